@@ -115,6 +115,7 @@ raft:
   # with 503 and Retry-After. At least twice election_timeout_max.
   quorum_wait: 1800ms
   # Sealed log kept, a shard, so that a node that was away catches up from the log instead of copying the whole shard. At most 1/64 of the disk.
+  # While all replicas keep up, none is kept.
   log_retain_bytes: 128MiB
   # Leaders are spread evenly over the nodes once the cluster has been stable for this long. 0s: never.
   balance_after: 10s
@@ -140,7 +141,8 @@ storage:
   # dropped without an error. Stored samples and their aggregates are deleted by UTC day, so some stay up to a day longer. Example:
   # - '{env="dev"} 2d'
   retention_by_selector: ""
-  # Memory for RocksDB's blocks and indexes (one half) and the chunks that queries have read (the other), shared by all shards.
+  # Memory for RocksDB's blocks and indexes (a quarter), the chunks and aggregates that queries have read (five eighths) and summaries of
+  # long windows (an eighth), shared by all shards.
   block_cache: 256MiB
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
   # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, large

@@ -8,6 +8,7 @@
 
 mod answer;
 mod data;
+mod long_ranges;
 mod split;
 mod random;
 mod results_cache;
@@ -75,7 +76,7 @@ async fn prometheus_and_tern_answer_the_same() -> TestResult {
     let flags: &[&str] = if is_version_3 { &[version_3::FEATURES] } else { &[] };
     let prometheus = peers::prometheus_with(directory.path(), "global: {}\n", flags).await?;
     let end_second = recent_second() - 600;
-    write_everywhere(&data::all(end_second), &cluster.client(1), &prometheus.client()).await?;
+    write_everywhere(&data::all(end_second), WRITE_SPAN_MS, &cluster.client(1), &prometheus.client()).await?;
     let mut queries = all_queries(end_second);
     if is_version_3 {
         version_3::write_histograms(end_second, [&cluster.client(1), &prometheus.client()]).await?;
@@ -104,16 +105,16 @@ fn version_of(program: &std::path::Path) -> anyhow::Result<String> {
 }
 
 /// In the order of time, as a sender would: Prometheus takes no sample older than the last of its series.
-async fn write_everywhere(series: &[data::Series], tern: &Client, prometheus: &Client) -> TestResult {
+async fn write_everywhere(series: &[data::Series], span_ms: i64, tern: &Client, prometheus: &Client) -> TestResult {
     let newest = |one: &data::Series| one.samples.last().map_or(i64::MIN, |sample| sample.0);
     let oldest = |one: &data::Series| one.samples.first().map_or(i64::MAX, |sample| sample.0);
     let end_ms = series.iter().map(newest).max().unwrap_or(0);
     let mut from_ms = series.iter().map(oldest).min().unwrap_or(0);
     while from_ms <= end_ms {
-        let to_ms = from_ms + WRITE_SPAN_MS;
+        let to_ms = from_ms + span_ms;
         let body = || encode_v1(data::slice(series, from_ms, to_ms));
         expect_status(&prometheus.remote_write(RemoteWriteVersion::V1, body()).await?, 204);
-        let to_tern = match (from_ms / WRITE_SPAN_MS) % 2 {
+        let to_tern = match (from_ms / span_ms) % 2 {
             0 => tern.remote_write(RemoteWriteVersion::V1, body()).await?,
             _ => tern.remote_write(RemoteWriteVersion::V2, encode_v2(data::slice(series, from_ms, to_ms))).await?,
         };

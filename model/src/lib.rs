@@ -12,3 +12,4 @@ pub mod matcher;
 pub mod histogram;
 pub mod sample;
 pub mod rollup;
+pub mod needs;

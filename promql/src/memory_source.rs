@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::histogram::FloatHistogram;
 use model::labels::Labels;
+use model::needs::Needs;
 use model::rollup::RollupBucket;
 use model::sample::SampleValue;
 
@@ -115,7 +116,8 @@ impl Source for MemorySource {
         let part = selected.len().div_ceil(self.partitions.max(1)).max(1);
         let cursor = |part: &[(&'a Labels, &'a MemorySeries)]| -> Box<dyn SeriesCursor + Send + 'a> {
             let (labels, start_ms, end_ms) = (request.hints.labels.clone(), request.start_ms, request.end_ms);
-            Box::new(MemoryCursor { series: part.to_vec(), labels, next: 0, start_ms, end_ms })
+            let needs = if request.hints.is_one_window { request.hints.needs } else { Needs::All };
+            Box::new(MemoryCursor { series: part.to_vec(), labels, needs, next: 0, start_ms, end_ms })
         };
         Ok(selected.chunks(part).map(cursor).collect())
     }
@@ -125,6 +127,8 @@ struct MemoryCursor<'a> {
     series: Vec<(&'a Labels, &'a MemorySeries)>,
     /// Other labels are omitted, which reveals if the engine uses more than it requests.
     labels: Option<Arc<[Arc<str>]>>,
+    /// Likewise for samples.
+    needs: Needs,
     next: usize,
     start_ms: i64,
     end_ms: i64,
@@ -152,6 +156,9 @@ impl SeriesCursor for MemoryCursor<'_> {
         }
         let buckets = series.buckets.iter().filter(|bucket| bucket.last_ms >= self.start_ms && bucket.first_ms <= self.end_ms);
         buffer.buckets.extend(buckets);
+        if series.histograms.is_empty() && series.start_timestamps.is_empty() && series.buckets.is_empty() {
+            buffer.omitted = self.needs.omit_samples(&mut buffer.timestamps, &mut buffer.values);
+        }
         Ok(true)
     }
 
@@ -164,6 +171,6 @@ impl SeriesCursor for MemoryCursor<'_> {
         Self: 'a,
     {
         let series = self.series.split_off(self.next + count);
-        Some(Box::new(MemoryCursor { series, labels: self.labels.clone(), next: 0, start_ms: self.start_ms, end_ms: self.end_ms }))
+        Some(Box::new(MemoryCursor { series, labels: self.labels.clone(), next: 0, ..*self }))
     }
 }

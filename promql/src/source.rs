@@ -12,6 +12,7 @@ use std::sync::Arc;
 use model::histogram::FloatHistogram;
 use model::labels::Labels;
 use model::matcher::Matcher;
+use model::needs::Needs;
 use model::rollup::{RollupBucket, Thinned};
 
 use crate::subplan::Subplan;
@@ -115,6 +116,11 @@ pub struct SelectHints {
     pub step_ms: i64,
     /// Length of a range selector; 0 for an instant selector.
     pub range_ms: i64,
+    /// What the query needs to know of floats. Other aggregates of rollup buckets may be left out.
+    pub needs: Needs,
+    /// Whether the requested range is a single window. Then samples that are not needed may be omitted and buckets merged, in series
+    /// without histograms and start timestamps.
+    pub is_one_window: bool,
     /// The only labels that the query looks at; the source may leave out others. None for all.
     pub labels: Option<Arc<[Arc<str>]>>,
 }
@@ -127,6 +133,8 @@ pub struct SeriesBuffer {
     pub timestamps: Vec<i64>,
     /// As long as `timestamps`. Staleness markers are passed through.
     pub values: Vec<f64>,
+    /// How many samples were left out; see [`SelectHints::is_one_window`].
+    pub omitted: u64,
     /// Which of the samples are histograms (by position, ascending); their entries in `values` mean nothing.
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
     /// When the counter of each sample started, 0 for unknown: as long as `timestamps`, or empty.
@@ -142,6 +150,7 @@ impl SeriesBuffer {
     pub fn clear(&mut self) {
         self.timestamps.clear();
         self.values.clear();
+        self.omitted = 0;
         self.histograms.clear();
         self.start_timestamps.clear();
         self.buckets.clear();

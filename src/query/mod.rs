@@ -26,3 +26,5 @@ pub mod top_series;
 pub mod movement;
 pub mod pushdown;
 pub mod peer_service;
+#[cfg(test)]
+mod summary_tests;

@@ -265,8 +265,8 @@ fn send_samples(
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor =
-        LocalCursor::open(replica, &matchers, (start_ms, end_ms), &SelectHints::default(), &deadline, metrics).map_err(status)?;
+    let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&SelectHints::default(), usize::MAX), &deadline, metrics)
+        .map_err(status)?;
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();

@@ -34,7 +34,8 @@ impl Source for ShardSource {
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
         let matchers = Vec::from_iter(request.matchers.iter().chain(&self.conditions).cloned());
-        let cursor = LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
+        let cursor =
+            LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), (&request.hints, usize::MAX), &self.deadline, metrics)?;
         Ok(vec![Box::new(cursor)])
     }
 }

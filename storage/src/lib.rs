@@ -54,6 +54,7 @@ pub use shard::reader::Reader;
 pub use shard::seal::{Frozen, Sealed};
 pub use shard::snapshot::SnapshotReader;
 pub use shard::state::ShardStats;
+pub use shard::summaries::SummaryReader;
 pub use state_db::EngineOptions;
 pub use state_db::keys;
 pub use state_db::rollups::{DayBytes, RollupRetention};

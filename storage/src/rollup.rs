@@ -20,10 +20,10 @@
 //!
 //! Sums and increases of decimals are decimals except for rounding: their *steps* are the error in units of the last place.
 
+use model::needs::Needs;
 use model::rollup::RollupBucket;
-use model::vectorized;
 
-use crate::chunk::{Encoder, Hint, take_integers, take_times, take_values};
+use crate::chunk::{Encoder, Hint, skip_integers, take_integers, take_times, take_values};
 use crate::encoding::decimal;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -40,7 +40,7 @@ const LAYOUT_PLAIN: u8 = 31;
 const LAYOUT_LISTED: u8 = 1 << 5;
 
 /// How much time the buckets of a stored rollup cover.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Resolution {
     /// 288 buckets a day.
     FiveMinutes,
@@ -211,107 +211,125 @@ fn to_columns(buckets: &[RollupBucket], decimals: &[Decimals]) -> [Vec<i64>; COL
     columns
 }
 
-/// The inverse of one row of [`to_columns`].
-#[inline(always)]
-fn from_row(row: [i64; COLUMNS], last_before: i64, count: u64) -> Decimals {
-    let [last, first_step, below, above, sum, sum_steps, increase, increase_steps] = row;
-    let first = last_before.wrapping_add(first_step);
-    Decimals {
-        min: first.min(last).wrapping_sub(below),
-        max: first.max(last).wrapping_add(above),
-        first,
-        last,
-        sum: (sum.wrapping_add(expected_sum(count, first, last)), sum_steps),
-        increase: (increase.wrapping_add(last.wrapping_sub(first)), increase_steps),
-    }
-}
-
 /// Appends the buckets of a record to `buckets`. Never panics, whatever the bytes; on an error what was
 /// appended is unspecified.
 pub fn decode(bytes: &[u8], base_ms: i64, buckets: &mut Vec<RollupBucket>) -> Result<()> {
-    let corrupt = |detail| Error::Corrupt { what: FORMAT, detail };
-    let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(corrupt("ends too early"))?;
-    if (crc32c::crc32c(body) as u16).to_le_bytes() != *checksum {
-        return Err(corrupt("checksum differs"));
-    }
-    let mut cursor = Cursor::new(body, FORMAT);
-    match cursor.byte()? {
-        VERSION => {}
-        version => return Err(Error::Unsupported { what: "rollup version", found: u64::from(version) }),
-    }
-    let count = cursor.count(BUCKETS_MAX)?;
-    if count == 0 {
-        return Err(corrupt("no buckets"));
-    }
-    let mut integers = Vec::with_capacity(COLUMNS * count);
-    take_times(&mut cursor, base_ms, count, &mut integers)?;
-    take_integers(&mut cursor, count, &mut integers)?;
-    take_integers(&mut cursor, count, &mut integers)?;
-    let [first_times, spans, counts] = split(&integers, count);
-    let from = buckets.len();
-    buckets.extend(first_times.iter().zip(spans).zip(counts).map(|((&first_ms, &span_ms), &count)| RollupBucket {
-        first_ms,
-        last_ms: first_ms.wrapping_add(span_ms),
-        count: count as u64,
-        ..RollupBucket::default()
-    }));
-    let (buckets, layout) = (&mut buckets[from..], cursor.byte()?);
-    let listed = layout & LAYOUT_LISTED != 0;
-    match layout & !LAYOUT_LISTED {
-        LAYOUT_PLAIN => take_plain(&mut cursor, buckets, listed)?,
-        exponent if exponent <= decimal::EXPONENT_MAX => take_decimals(&mut cursor, exponent, buckets, listed, &mut integers)?,
-        _ => return Err(cursor.corrupt("unknown layout")),
-    }
-    if listed {
-        integers.clear();
-        take_integers(&mut cursor, count, &mut integers)?;
-        buckets.iter_mut().zip(integers).for_each(|(bucket, resets)| bucket.resets = resets as u64);
-    }
-    if cursor.is_empty() { Ok(()) } else { Err(corrupt("bytes left over")) }
+    Decoder::default().decode(bytes, base_ms, Needs::All, buckets)
 }
 
-/// The first `N` columns of `count` numbers each.
-#[inline(always)]
-fn split<T, const N: usize>(numbers: &[T], count: usize) -> [&[T]; N] {
-    std::array::from_fn(|column| &numbers[column * count..][..count])
+/// Decodes records. Holds only buffers, which it keeps between them.
+#[derive(Default)]
+pub(crate) struct Decoder {
+    /// The times of the first samples, the spans and the counts.
+    times: [Vec<i64>; 3],
+    decimals: [Vec<i64>; COLUMNS],
+    plain: [Vec<f64>; 6],
+    resets: Vec<i64>,
 }
 
-fn take_plain(cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket], listed: bool) -> Result<()> {
-    let (count, mut values) = (buckets.len(), Vec::with_capacity(6 * buckets.len()));
-    for _ in 0..if listed { 6 } else { 5 } {
-        take_values(cursor, count, &mut values)?;
-    }
-    let columns: [_; 5] = split(&values, count);
-    for (index, bucket) in buckets.iter_mut().enumerate() {
-        let [sum, min, max, first, last] = columns.map(|column| column[index]);
-        let increase = if listed { values[5 * count + index] } else { last - first };
-        *bucket = RollupBucket { sum, min, max, first, last, increase, ..*bucket };
-    }
-    Ok(())
-}
-
-/// `integers` is a reusable buffer.
-fn take_decimals(cursor: &mut Cursor<'_>, exponent: u8, buckets: &mut [RollupBucket], listed: bool, integers: &mut Vec<i64>) -> Result<()> {
-    integers.clear();
-    for _ in 0..if listed { COLUMNS } else { VALUE_COLUMNS } {
-        take_integers(cursor, buckets.len(), integers)?;
-    }
-    integers.resize(COLUMNS * buckets.len(), 0);
-    vectorized!({
-        let columns: [_; COLUMNS] = split(integers, buckets.len());
-        let (power, mut last_before) = (decimal::power(exponent), integers[0]);
-        let exact = |mantissa: i64| decimal::small_to_double(mantissa) / power;
-        for (index, bucket) in buckets.iter_mut().enumerate() {
-            let mut row = [0; COLUMNS];
-            row.iter_mut().zip(&columns).for_each(|(number, column)| *number = column[index]);
-            let Decimals { min, max, first, last, sum, increase } = from_row(row, last_before, bucket.count);
-            (bucket.min, bucket.max, bucket.first, bucket.last) = (exact(min), exact(max), exact(first), exact(last));
-            bucket.sum = decimal::from_nearest(sum.0, power, sum.1);
-            bucket.increase = if listed { decimal::from_nearest(increase.0, power, increase.1) } else { bucket.last - bucket.first };
-            last_before = last;
+impl Decoder {
+    /// As [`decode`]. Aggregates that are not needed may be left at 0.
+    pub fn decode(&mut self, bytes: &[u8], base_ms: i64, needs: Needs, buckets: &mut Vec<RollupBucket>) -> Result<()> {
+        let corrupt = |detail| Error::Corrupt { what: FORMAT, detail };
+        let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(corrupt("ends too early"))?;
+        if (crc32c::crc32c(body) as u16).to_le_bytes() != *checksum {
+            return Err(corrupt("checksum differs"));
         }
-    });
-    Ok(())
+        let mut cursor = Cursor::new(body, FORMAT);
+        match cursor.byte()? {
+            VERSION => {}
+            version => return Err(Error::Unsupported { what: "rollup version", found: u64::from(version) }),
+        }
+        let count = cursor.count(BUCKETS_MAX)?;
+        if count == 0 {
+            return Err(corrupt("no buckets"));
+        }
+        self.times.iter_mut().for_each(Vec::clear);
+        let [first_times, spans, counts] = &mut self.times;
+        take_times(&mut cursor, base_ms, count, first_times)?;
+        take_integers(&mut cursor, count, spans)?;
+        take_integers(&mut cursor, count, counts)?;
+        let from = buckets.len();
+        buckets.extend(first_times.iter().zip(&*spans).zip(&*counts).map(|((&first_ms, &span_ms), &count)| RollupBucket {
+            first_ms,
+            last_ms: first_ms.wrapping_add(span_ms),
+            count: count as u64,
+            ..RollupBucket::default()
+        }));
+        let (buckets, layout) = (&mut buckets[from..], cursor.byte()?);
+        let listed = layout & LAYOUT_LISTED != 0;
+        // Only in the plain layout can an end be NaN. To interpolate within such a bucket, every function needs its extremes and resets.
+        let needs = if layout & !LAYOUT_LISTED == LAYOUT_PLAIN { Needs::All } else { needs };
+        match layout & !LAYOUT_LISTED {
+            LAYOUT_PLAIN => self.take_plain(&mut cursor, buckets, listed)?,
+            exponent if exponent <= decimal::EXPONENT_MAX => self.take_decimals(&mut cursor, exponent, buckets, listed, needs)?,
+            _ => return Err(cursor.corrupt("unknown layout")),
+        }
+        if listed {
+            take_if(matches!(needs, Needs::Resets | Needs::All), &mut cursor, count, &mut self.resets)?;
+            buckets.iter_mut().zip(&self.resets).for_each(|(bucket, resets)| bucket.resets = *resets as u64);
+        }
+        if cursor.is_empty() { Ok(()) } else { Err(corrupt("bytes left over")) }
+    }
+
+    fn take_plain(&mut self, cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket], listed: bool) -> Result<()> {
+        for column in &mut self.plain[..if listed { 6 } else { 5 }] {
+            column.clear();
+            take_values(cursor, buckets.len(), column)?;
+        }
+        for (index, bucket) in buckets.iter_mut().enumerate() {
+            let [sum, min, max, first, last] = std::array::from_fn(|column| self.plain[column][index]);
+            let increase = if listed { self.plain[5][index] } else { last - first };
+            *bucket = RollupBucket { sum, min, max, first, last, increase, ..*bucket };
+        }
+        Ok(())
+    }
+
+    /// The inverse of [`to_columns`].
+    fn take_decimals(
+        &mut self,
+        cursor: &mut Cursor<'_>,
+        exponent: u8,
+        buckets: &mut [RollupBucket],
+        listed: bool,
+        needs: Needs,
+    ) -> Result<()> {
+        let (has_extremes, has_sums) = (matches!(needs, Needs::Extremes | Needs::All), needs == Needs::All);
+        let has_growth = listed && matches!(needs, Needs::Resets | Needs::All);
+        let wanted = [true, true, has_extremes, has_extremes, has_sums, has_sums, has_growth, has_growth];
+        for (column, is_wanted) in self.decimals.iter_mut().zip(wanted).take(if listed { COLUMNS } else { VALUE_COLUMNS }) {
+            take_if(is_wanted, cursor, buckets.len(), column)?;
+        }
+        let [lasts, firsts, below, above, sums, sum_steps, increases, increase_steps] = &mut self.decimals;
+        let (power, mut last_before) = (decimal::power(exponent), lasts[0]);
+        let exact = |mantissa: i64| decimal::small_to_double(mantissa) / power;
+        for ((bucket, first), &last) in buckets.iter_mut().zip(&mut *firsts).zip(&*lasts) {
+            *first = first.wrapping_add(std::mem::replace(&mut last_before, last));
+            (bucket.first, bucket.last) = (exact(*first), exact(last));
+            bucket.increase = bucket.last - bucket.first;
+        }
+        // A column that was not wanted is empty.
+        let ends = || firsts.iter().copied().zip(lasts.iter().copied());
+        for ((bucket, (first, last)), (&below, &above)) in buckets.iter_mut().zip(ends()).zip(below.iter().zip(&*above)) {
+            (bucket.min, bucket.max) = (exact(first.min(last).wrapping_sub(below)), exact(first.max(last).wrapping_add(above)));
+        }
+        for ((bucket, (first, last)), (&sum, &steps)) in buckets.iter_mut().zip(ends()).zip(sums.iter().zip(&*sum_steps)) {
+            bucket.sum = decimal::from_nearest(sum.wrapping_add(expected_sum(bucket.count, first, last)), power, steps);
+        }
+        if has_growth {
+            for ((bucket, (first, last)), (&increase, &steps)) in buckets.iter_mut().zip(ends()).zip(increases.iter().zip(&*increase_steps))
+            {
+                bucket.increase = decimal::from_nearest(increase.wrapping_add(last.wrapping_sub(first)), power, steps);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Replaces `column` by the next one if that is wanted. Otherwise steps over it, and empties `column`.
+fn take_if(is_wanted: bool, cursor: &mut Cursor<'_>, count: usize, column: &mut Vec<i64>) -> Result<()> {
+    column.clear();
+    if is_wanted { take_integers(cursor, count, column) } else { skip_integers(cursor, count) }
 }
 
 #[cfg(test)]

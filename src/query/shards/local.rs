@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
+use model::needs::Needs;
 use model::rollup::{RollupBucket, Thinned};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
-use storage::{Histogram, Reader, Shard, StorageError};
+use storage::{Histogram, Reader, Shard, StorageError, SummaryReader};
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
@@ -24,7 +25,9 @@ pub const SERIES_BYTES_MAX: usize = 256 << 20;
 pub struct LocalCursor {
     shard: Arc<Shard>,
     reader: Reader,
-    resolution: Resolution,
+    /// For a single long window; tried before `reader`.
+    summaries: Option<SummaryReader>,
+    options: ReadOptions,
     /// The labels that the query needs; `None` for all.
     label_names: Option<Arc<[Arc<str>]>>,
     /// The labels of the previous series, if only some labels are needed.
@@ -33,45 +36,64 @@ pub struct LocalCursor {
     selected: Arc<[SeriesId]>,
     /// The part of `selected` that this cursor has yet to read.
     left: Range<usize>,
-    start_ms: i64,
-    end_ms: i64,
     samples_read: u64,
     metrics: Arc<SelfMetrics>,
 }
 
+/// What a cursor has in common with those that are split off.
+#[derive(Clone, Copy)]
+struct ReadOptions {
+    range: (i64, i64),
+    resolution: Resolution,
+    needs: Needs,
+    is_one_window: bool,
+    bytes_max: usize,
+}
+
 impl LocalCursor {
     /// Selects the series that match all matchers. Both ends of the range are inclusive. Where raw samples have expired, it reads rollup
-    /// buckets at a resolution that suffices for the query.
+    /// buckets at a resolution that suffices for the query. `bytes_max` lowers [`SERIES_BYTES_MAX`].
     pub fn open(
         shard: Arc<Shard>,
         matchers: &[Matcher],
-        (start_ms, end_ms): (i64, i64),
-        hints: &SelectHints,
+        range: (i64, i64),
+        (hints, bytes_max): (&SelectHints, usize),
         deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<LocalCursor, SourceError> {
-        let resolution = resolution_for(hints);
-        let series = select_until(matchers, deadline, |matchers| shard.select(matchers, start_ms, end_ms))?.map_err(read_failed)?;
-        let reader = shard.reader().cached().with_rollups(resolution).at_most(SERIES_BYTES_MAX);
-        Ok(LocalCursor {
-            shard,
-            reader,
-            resolution,
-            label_names: hints.labels.clone(),
-            labels_before: Labels::empty(),
-            left: 0..series.len(),
-            selected: series.into(),
-            start_ms,
-            end_ms,
-            samples_read: 0,
-            metrics,
-        })
+        let series = select_until(matchers, deadline, |matchers| shard.select(matchers, range.0, range.1))?.map_err(read_failed)?;
+        let (resolution, bytes_max) = (resolution_for(hints), bytes_max.min(SERIES_BYTES_MAX));
+        let options = ReadOptions { range, resolution, needs: hints.needs, is_one_window: hints.is_one_window, bytes_max };
+        Ok(LocalCursor::new(shard, options, hints.labels.clone(), (0..series.len(), series.into()), metrics))
     }
 
-    /// Lowers [`SERIES_BYTES_MAX`].
-    pub fn at_most(mut self, bytes: usize) -> LocalCursor {
-        self.reader.set_bytes_max(bytes.min(SERIES_BYTES_MAX));
-        self
+    fn new(
+        shard: Arc<Shard>,
+        options: ReadOptions,
+        label_names: Option<Arc<[Arc<str>]>>,
+        (left, selected): (Range<usize>, Arc<[SeriesId]>),
+        metrics: Arc<SelfMetrics>,
+    ) -> LocalCursor {
+        let ReadOptions { range, resolution, needs, is_one_window, bytes_max } = options;
+        let reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
+        let summaries = (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
+        let labels_before = Labels::empty();
+        LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics }
+    }
+
+    /// Reads a series into an empty buffer, all but its labels.
+    fn read(&mut self, id: SeriesId, buffer: &mut SeriesBuffer) -> Result<(), StorageError> {
+        if let Some(summaries) = &mut self.summaries
+            && let Some(omitted) = summaries.read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets)?
+        {
+            buffer.omitted = omitted;
+            return Ok(());
+        }
+        self.reader.read(id, self.options.range.0, self.options.range.1, &mut buffer.timestamps, &mut buffer.values)?;
+        histograms::to_engine(self.reader.histograms().drain(..), &mut buffer.histograms);
+        self.reader.swap_buckets(&mut buffer.buckets);
+        buffer.thinned.extend_from_slice(self.reader.thinned());
+        Ok(())
     }
 
     /// The next series that has samples or buckets in the range; its samples replace those in the two columns.
@@ -80,7 +102,7 @@ impl LocalCursor {
             let id = self.selected[at];
             timestamps.clear();
             values.clear();
-            self.reader.read(id, self.start_ms, self.end_ms, timestamps, values).map_err(read_failed)?;
+            self.reader.read(id, self.options.range.0, self.options.range.1, timestamps, values).map_err(read_failed)?;
             let buckets = self.reader.buckets().len();
             if !timestamps.is_empty() || buckets > 0 {
                 self.samples_read += (timestamps.len() + buckets) as u64;
@@ -144,19 +166,20 @@ impl Drop for LocalCursor {
 
 impl SeriesCursor for LocalCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
-        buffer.clear();
-        let labels = loop {
-            let Some(id) = self.next_into(&mut buffer.timestamps, &mut buffer.values)? else { return Ok(false) };
+        while let Some(id) = self.left.next().map(|at| self.selected[at]) {
+            buffer.clear();
+            self.read(id, buffer).map_err(read_failed)?;
+            self.samples_read += (buffer.timestamps.len() + buffer.buckets.len()) as u64 + buffer.omitted;
             // A series without labels was removed meanwhile: all its samples have expired.
-            if let Some(labels) = self.labels(id) {
-                break labels;
+            if !buffer.is_empty()
+                && let Some(labels) = self.labels(id)
+            {
+                buffer.labels = labels;
+                return Ok(true);
             }
-        };
-        histograms::to_engine(self.reader.histograms().drain(..), &mut buffer.histograms);
-        buffer.buckets.extend_from_slice(self.reader.buckets());
-        buffer.thinned.extend_from_slice(self.thinned());
-        buffer.labels = labels;
-        Ok(true)
+        }
+        buffer.clear();
+        Ok(false)
     }
 
     fn series_left(&self) -> Option<usize> {
@@ -169,17 +192,8 @@ impl SeriesCursor for LocalCursor {
     {
         let middle = self.left.start + count.min(self.left.len());
         let end = std::mem::replace(&mut self.left.end, middle);
-        Some(Box::new(LocalCursor {
-            shard: Arc::clone(&self.shard),
-            reader: self.shard.reader().cached().with_rollups(self.resolution).at_most(SERIES_BYTES_MAX),
-            label_names: self.label_names.clone(),
-            labels_before: Labels::empty(),
-            selected: Arc::clone(&self.selected),
-            left: middle..end,
-            samples_read: 0,
-            metrics: Arc::clone(&self.metrics),
-            ..*self
-        }))
+        let (shard, series) = (Arc::clone(&self.shard), (middle..end, Arc::clone(&self.selected)));
+        Some(Box::new(LocalCursor::new(shard, self.options, self.label_names.clone(), series, Arc::clone(&self.metrics))))
     }
 }
 

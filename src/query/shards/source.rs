@@ -74,9 +74,9 @@ impl ClusterSource {
             .map(|shard| {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };
                 let metrics = Arc::clone(&self.metrics);
-                let cursor =
-                    LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), &request.hints, &self.deadline, metrics)?;
-                Ok(local(Box::new(Counted::new(cursor.at_most(self.series_bytes_max), Arc::clone(&self.progress)))))
+                let how = (&request.hints, self.series_bytes_max);
+                let cursor = LocalCursor::open(Arc::clone(replica), &matchers, (start_ms, request.end_ms), how, &self.deadline, metrics)?;
+                Ok(local(Box::new(Counted::new(cursor, Arc::clone(&self.progress)))))
             })
             .collect();
         self.metrics.query.select.observe_since(start);

@@ -213,12 +213,22 @@ pub(super) fn put_column(encoder: &mut Encoder, elements: &[i64], out: &mut Vec<
 
 /// Reads what [`put_column`] wrote.
 pub(super) fn take_column(cursor: &mut Cursor<'_>, count: usize, elements: &mut Vec<i64>) -> Result<()> {
+    match parse_column(cursor, count)? {
+        (first, Some(sequence)) => sequence.decode(first, 0..count, elements, std::convert::identity),
+        (first, None) => {
+            elements.resize(elements.len() + count, first);
+            Ok(())
+        }
+    }
+}
+
+/// The first element of a column and, unless it is constant, the others.
+#[inline(always)]
+pub(super) fn parse_column<'a>(cursor: &mut Cursor<'a>, count: usize) -> Result<(i64, Option<Sequence<'a>>)> {
     let first = cursor.signed()?;
-    elements.reserve(count);
     if count == 1 || cursor.rest().first() == Some(&SHAPE_CONSTANT) {
         cursor.byte()?;
-        elements.extend(std::iter::repeat_n(first, count));
-        return Ok(());
+        return Ok((first, None));
     }
-    Sequence::parse(cursor, count)?.decode(first, 0..count, elements, std::convert::identity)
+    Ok((first, Some(Sequence::parse(cursor, count)?)))
 }

@@ -145,6 +145,11 @@ pub(crate) fn take_integers(cursor: &mut Cursor<'_>, count: usize, integers: &mu
     integers::take_column(cursor, count, integers)
 }
 
+/// Steps over what [`Encoder::put_integers`] wrote.
+pub(crate) fn skip_integers(cursor: &mut Cursor<'_>, count: usize) -> Result<()> {
+    integers::parse_column(cursor, count).map(drop)
+}
+
 fn put_head(kind: Kind, count: usize, out: &mut Vec<u8>) {
     assert!((1..=SAMPLES_MAX).contains(&count), "{count} samples in a chunk");
     out.push(VERSION | kind.to_bits() << KIND_SHIFT);

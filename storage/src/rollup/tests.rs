@@ -46,6 +46,14 @@ fn values() -> impl Strategy<Value = Vec<f64>> {
     ]
 }
 
+#[test]
+fn a_bucket_with_a_nan_at_its_end_is_decoded_whole_whatever_is_needed() {
+    let bucket = RollupBucket::of(&[1, 2, 3, 4], &[f64::NAN, 50.0, 40.0, 30.0]).unwrap();
+    let mut found = Vec::new();
+    Decoder::default().decode(&record(0, &[bucket]), 0, Needs::Ends, &mut found).unwrap();
+    assert!(same(&found, &[bucket]), "{found:?}");
+}
+
 proptest! {
     #[test]
     fn buckets_come_back(values in values(), start in 0i64..1 << 41, interval in 1i64..100_000, base_ms: i64) {

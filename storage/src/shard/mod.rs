@@ -14,6 +14,7 @@ pub mod state;
 mod matching;
 mod rolled_samples;
 pub mod reader;
+pub mod summaries;
 pub mod late;
 mod filters;
 pub mod digest;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 use model::labels::Labels;
 use model::matcher::Matcher;
+use model::needs::Needs;
 use parking_lot::{Mutex, RwLock};
 
 use crate::exemplar::{Exemplar, Metadata};
@@ -36,6 +38,7 @@ use crate::fault::{Result, StorageError};
 use crate::head::{BLOCK_BYTES, HeadExtent};
 use crate::index::{DAY_MS, LabelTable, day_of};
 use crate::labels::{self, SeriesHash, SeriesId, ShardId};
+use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
 use crate::shard::applied::journal::Skipped;
 use crate::shard::apply::{ApplyScratch, EntryOutcome};
@@ -45,6 +48,7 @@ use crate::shard::reader::Reader;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
 use crate::shard::state::{ShardState, ShardStats};
+use crate::shard::summaries::SummaryReader;
 use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket};
 use crate::state_db::rollups::DayBytes;
@@ -252,6 +256,11 @@ impl Shard {
     /// A reader of samples.
     pub fn reader(&self) -> Reader {
         Reader::new(self.state(), self.skips_damage)
+    }
+
+    /// A reader of one window (both ends inclusive), with rollups, in at most `bytes_max` a series. `None` if no part of it can be summarized.
+    pub fn summary_reader(&self, range: (i64, i64), needs: Needs, resolution: Resolution, bytes_max: usize) -> Option<SummaryReader> {
+        SummaryReader::new(self.state(), range, needs, resolution, bytes_max).filter(|_| !self.skips_damage)
     }
 
     /// A read-only handle on the same content that skips unreadable data instead of failing.

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use model::needs::Needs;
 use model::rollup::{RollupBucket, Thinned};
 
 use crate::fault::{Result, StorageError};
@@ -20,9 +21,9 @@ use crate::rocks::Rocks;
 use crate::rollup::Resolution;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableEntry, bucket_start};
+use crate::state_db::keys::{ChunkKind, ChunkPlace, bucket_start};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
-use crate::state_db::window::{Entries, StretchCache, Window};
+use crate::state_db::window::{TableChunks, Window};
 use crate::tombstones::Veil;
 
 /// The memory of a sample in the columns.
@@ -95,7 +96,7 @@ pub struct Reader {
 enum Source {
     Memory(Arc<RecentChunks>),
     /// Floats, and histograms if the table has some.
-    Disk(Window<ChunkPlace>, Option<Window<ChunkPlace>>),
+    Disk(Window, Option<Window>),
 }
 
 impl Reader {
@@ -165,6 +166,7 @@ impl Reader {
     /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for what checks or copies the disk.
     pub fn cached(mut self) -> Self {
         self.is_cached = true;
+        self.rolled.iter_mut().for_each(|rolled| rolled.is_cached = true);
         self
     }
 
@@ -177,8 +179,20 @@ impl Reader {
     /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
     /// ones outside the range; [`Self::buckets`] returns the aggregates of floats.
     pub fn with_rollups(mut self, resolution: Resolution) -> Self {
-        self.rolled = Some(RolledSamples::new(resolution));
+        self.rolled.insert(RolledSamples::new(resolution)).is_cached = self.is_cached;
         self
+    }
+
+    /// After [`Self::with_rollups`]: the aggregates that are not needed are not decoded, and have no meaning in the buckets.
+    pub fn needing(mut self, needs: Needs) -> Self {
+        self.rolled.iter_mut().for_each(|rolled| rolled.needs = needs);
+        self
+    }
+
+    /// Puts [`Self::buckets`] into `buckets` without a copy, and keeps their memory for the next `read`.
+    pub fn swap_buckets(&mut self, buckets: &mut Vec<RollupBucket>) {
+        buckets.clear();
+        self.rolled.iter_mut().for_each(|rolled| rolled.swap_buckets(buckets));
     }
 
     /// The rollup buckets that overlap the range of the last `read`, in time order.
@@ -197,6 +211,12 @@ impl Reader {
     /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `SeriesTooLarge`: see
     /// [`Self::at_most`].
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+        self.read_head(series, (start_ms, end_ms))?;
+        self.read_beside_head(series, (start_ms, end_ms), timestamps, values)
+    }
+
+    /// The first half of [`Self::read`]. Returns the number of samples in the head; the others are in [`Self::tables`].
+    pub(super) fn read_head(&mut self, series: SeriesId, (start_ms, end_ms): (i64, i64)) -> Result<usize> {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
         self.found.bytes = 0;
@@ -207,7 +227,22 @@ impl Reader {
             self.tables = self.state.tables.list();
             self.range = None;
         }
-        let read = self.merge_all(series, start_ms, end_ms, timestamps, values);
+        Ok(self.head.timestamps.len())
+    }
+
+    pub(super) fn tables(&self) -> &Arc<TableList> {
+        &self.tables
+    }
+
+    /// The second half of [`Self::read`].
+    pub(super) fn read_beside_head(
+        &mut self,
+        series: SeriesId,
+        range: (i64, i64),
+        times: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) -> Result<()> {
+        let read = self.merge_all(series, range.0, range.1, times, values);
         // Timestamps that were decoded stay for the next series.
         self.state.limit_table_memory();
         self.state.noting(read)
@@ -246,7 +281,7 @@ impl Reader {
         }
         let veil = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
-            let read = rolled.read(&self.state, &self.tables.rolled, series, (start_ms, end_ms), &veil);
+            let read = rolled.read(&self.state, &self.tables, series, (start_ms, end_ms), &veil);
             read.or_else(
                 |error| if self.skips_damage && error.is_damage() { self.state.noting(Err(error)).or(Ok(())) } else { Err(error) },
             )?;
@@ -319,15 +354,16 @@ impl Reader {
                     let rocks = &state.db.rocks;
                     let first = ChunkPlace { metric, series, part: 0 };
                     let all_parts = (first, ChunkPlace { part: u16::MAX, ..first });
-                    let chunks = TableChunks { table, cache, kind: ChunkKind::Floats };
-                    let mut outcome = floats.each(rocks, &chunks, all_parts, |_, chunk| {
+                    let chunks = TableChunks { table, kind: ChunkKind::Floats };
+                    let mut outcome = floats.each((rocks, cache), &chunks, all_parts, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
                         self.found.check_room(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
-                        let chunks = TableChunks { table, cache, kind: ChunkKind::Histograms };
-                        outcome =
-                            more.each(rocks, &chunks, all_parts, |_, chunk| table.add_histograms(chunk, start_ms..=end_ms, histograms));
+                        let chunks = TableChunks { table, kind: ChunkKind::Histograms };
+                        outcome = more.each((rocks, cache), &chunks, all_parts, |_, chunk| {
+                            table.add_histograms(chunk, start_ms..=end_ms, histograms)
+                        });
                     }
                     if let Err(error) = outcome {
                         timestamps.truncate(from);
@@ -437,39 +473,5 @@ pub(crate) fn merge(timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         }
         timestamps.push(time);
         values.push(value);
-    }
-}
-
-/// The chunks of one kind in a table.
-struct TableChunks<'a> {
-    table: &'a SortedTable,
-    cache: Option<&'a StretchCache<ChunkPlace>>,
-    kind: ChunkKind,
-}
-
-impl Entries for TableChunks<'_> {
-    type Place = ChunkPlace;
-
-    fn family(&self) -> String {
-        self.table.key.family()
-    }
-
-    fn key(&self, place: ChunkPlace) -> Vec<u8> {
-        self.table.key.chunk(self.kind, place)
-    }
-
-    fn end(&self) -> Vec<u8> {
-        self.table.key.chunks_end(self.kind)
-    }
-
-    fn cache(&self) -> Option<(&StretchCache<ChunkPlace>, u64)> {
-        Some((self.cache?, 2 * self.table.number + u64::from(self.kind == ChunkKind::Histograms)))
-    }
-
-    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {
-        Ok(match TableEntry::parse(key)? {
-            TableEntry::Chunk(_, place) => Some(place),
-            TableEntry::Times(_) => None,
-        })
     }
 }

@@ -1,9 +1,8 @@
 //! Reads the rollups of old samples.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
+use model::needs::Needs;
 use model::rollup::{RollupBucket, Thinned};
 
 use crate::fault::Result;
@@ -12,9 +11,11 @@ use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::{self, Resolution};
 use crate::shard::state::ShardState;
-use crate::state_db::keys::FAMILY_ROLLUPS;
-use crate::state_db::rollups::{RolledDays, RollupKind, RollupMonth, RollupPlace, base_of, month_of, place_of};
-use crate::state_db::window::{Entries, Window};
+use crate::state_db::cache::CacheId;
+use crate::state_db::keys::ChunkPlace;
+use crate::state_db::rollups::{RolledDays, RollupKind, RollupMonth, base_of, month_of};
+use crate::state_db::sorted_table::TableList;
+use crate::state_db::window::{MonthRecords, Window};
 use crate::tombstones::Veil;
 
 const WIDTH_MAX_MS: i64 = Resolution::Hour.width_ms();
@@ -22,12 +23,16 @@ const WIDTH_MAX_MS: i64 = Resolution::Hour.width_ms();
 /// Rollups of many series, read one after the other.
 pub(super) struct RolledSamples {
     wanted: Resolution,
-    windows: BTreeMap<RollupMonth, Window<RollupPlace>>,
+    /// Which aggregates are decoded.
+    pub needs: Needs,
+    pub is_cached: bool,
     /// The range and the days that `stretches` was made for.
-    range: Option<(i64, i64)>,
-    days: Arc<RolledDays>,
+    made_for: Option<((i64, i64), CacheId)>,
     /// Days of one month and resolution, first and last; those before and after the range too if they are near.
     stretches: Vec<(Resolution, i64, i64)>,
+    /// For each of them, the records of floats and of histograms.
+    windows: Vec<[Window; 2]>,
+    decoder: rollup::Decoder,
     /// The same ranges in milliseconds.
     thinned: Vec<Thinned>,
     /// The buckets that overlap the range, and those next to samples in it.
@@ -38,30 +43,18 @@ pub(super) struct RolledSamples {
     pub histograms: EncodedSamples,
 }
 
-impl Entries for RollupMonth {
-    type Place = RollupPlace;
-
-    fn family(&self) -> String {
-        FAMILY_ROLLUPS.to_owned()
-    }
-
-    fn key(&self, place: RollupPlace) -> Vec<u8> {
-        self.key(place)
-    }
-
-    fn end(&self) -> Vec<u8> {
-        self.end()
-    }
-
-    fn place(&self, key: &[u8]) -> Result<Option<RollupPlace>> {
-        place_of(key).map(Some)
-    }
-}
-
 impl RolledSamples {
     pub fn new(wanted: Resolution) -> Self {
-        let (windows, days, stretches, thinned, buckets, touching, histograms) = Default::default();
-        Self { wanted, windows, range: None, days, stretches, thinned, buckets, touching, histograms }
+        let (needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, touching, histograms) = Default::default();
+        Self { wanted, needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, touching, histograms }
+    }
+
+    /// Exchanges the buckets of the last series for an empty list.
+    pub fn swap_buckets(&mut self, empty: &mut Vec<RollupBucket>) {
+        let touching = std::mem::take(&mut self.touching);
+        self.buckets.truncate(touching.end);
+        self.buckets.drain(..touching.start);
+        std::mem::swap(&mut self.buckets, empty);
     }
 
     /// The buckets of the last series, in time order.
@@ -90,66 +83,64 @@ impl RolledSamples {
         &self.thinned
     }
 
-    /// Reads one series. `days` may grow from one call to the next.
-    pub fn read(
-        &mut self,
-        state: &ShardState,
-        days: &Arc<RolledDays>,
-        series: SeriesId,
-        (start_ms, end_ms): (i64, i64),
-        veil: &Veil,
-    ) -> Result<()> {
+    /// Reads one series. The rolled-up days of `tables` may grow from one call to the next.
+    pub fn read(&mut self, state: &ShardState, tables: &TableList, series: SeriesId, range: (i64, i64), veil: &Veil) -> Result<()> {
+        let (start_ms, end_ms) = range;
         self.buckets.clear();
         self.touching = 0..0;
         self.histograms.clear();
-        if self.range != Some((start_ms, end_ms)) || !Arc::ptr_eq(&self.days, days) {
-            self.range = Some((start_ms, end_ms));
-            self.days = Arc::clone(days);
-            // The buffered records are out of date.
-            self.windows.clear();
-            self.stretches = stretches(days, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
+        if self.made_for != Some((range, tables.rolled_id)) {
+            self.made_for = Some((range, tables.rolled_id));
+            self.stretches =
+                stretches(&tables.rolled, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
+            self.windows = self.stretches.iter().map(|_| Default::default()).collect();
             self.thinned = self.stretches.iter().map(thinned_of).collect();
         }
-        let read = self.read_stretches(state, series, (start_ms, end_ms), veil);
+        let read = self.read_stretches(state, tables, series, range, veil);
         // What was read before an error stays.
         let from = self.buckets.partition_point(|bucket| bucket.last_ms < start_ms);
         self.touching = from..self.buckets.partition_point(|bucket| bucket.first_ms <= end_ms).max(from);
         read
     }
 
-    fn read_stretches(&mut self, state: &ShardState, series: SeriesId, (start_ms, end_ms): (i64, i64), veil: &Veil) -> Result<()> {
+    fn read_stretches(&mut self, state: &ShardState, tables: &TableList, series: SeriesId, range: (i64, i64), veil: &Veil) -> Result<()> {
         if self.stretches.is_empty() {
             return Ok(());
         }
-        let days = &self.days;
+        let (start_ms, end_ms) = range;
         let metric = state.series.metric(series);
-        for &(resolution, first, last) in &self.stretches {
-            let places = (RollupPlace { metric, series, day: first }, RollupPlace { metric, series, day: last });
-            let cleaned = |day: i64| days.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
-            let month = |kind| RollupMonth { owner: state.owner, resolution, kind, month: month_of(first) };
-            let key = month(RollupKind::Buckets);
-            self.windows.entry(key).or_default().each(&state.db.rocks, &key, places, |place, record| {
-                let Some(cleaned) = cleaned(place.day) else { return Ok(()) };
+        let disk = (&state.db.rocks, self.is_cached.then_some(&state.db.chunk_cache));
+        let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
+        for (&(resolution, first, last), [of_floats, of_histograms]) in self.stretches.iter().zip(&mut self.windows) {
+            let month = RollupMonth { owner: state.owner, resolution, kind: RollupKind::Buckets, month: month_of(first) };
+            let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, id: tables.rolled_id };
+            let place = |day: i64| ChunkPlace { metric, series, part: (day - month.first_day()) as u16 };
+            of_floats.each(disk, &records(RollupKind::Buckets), (place(first), place(last)), |place, record| {
+                let day = month.first_day() + i64::from(place.part);
+                // The neighbouring days are read for their histograms.
+                let Some(cleaned) = cleaned(day).filter(|_| (day_of(start_ms)..=day_of(end_ms)).contains(&day)) else { return Ok(()) };
                 let from = self.buckets.len();
-                rollup::decode(record, base_of(place.day), &mut self.buckets)?;
-                if veil.is_empty() && day_of(start_ms) < place.day && place.day < day_of(end_ms) {
+                self.decoder.decode(record, base_of(day), self.needs, &mut self.buckets)?;
+                if veil.is_empty() && day_of(start_ms) < day && day < day_of(end_ms) {
                     return Ok(());
                 }
                 let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
                 // The first moment of all belongs to no bucket.
                 let near = slot(start_ms.max(i64::MIN + 1))..=slot(end_ms);
+                let (after_ms, until_ms) =
+                    (near.start().saturating_mul(resolution.width_ms()), (near.end() + 1).saturating_mul(resolution.width_ms()));
                 retain_from(&mut self.buckets, from, |bucket| {
-                    near.contains(&slot(bucket.first_ms)) && !veil.touches(cleaned, bucket.first_ms, bucket.last_ms)
+                    after_ms < bucket.first_ms && bucket.first_ms <= until_ms && !veil.touches(cleaned, bucket.first_ms, bucket.last_ms)
                 });
                 Ok(())
             })?;
-            let key = month(RollupKind::Histograms);
-            self.windows.entry(key).or_default().each(&state.db.rocks, &key, places, |place, record| {
-                let Some(cleaned) = cleaned(place.day) else { return Ok(()) };
+            of_histograms.each(disk, &records(RollupKind::Histograms), (place(first), place(last)), |place, record| {
+                let day = month.first_day() + i64::from(place.part);
+                let Some(cleaned) = cleaned(day) else { return Ok(()) };
                 let from = self.histograms.rows.len();
                 // Include the neighbours of the range: a reader may interpolate between the few that are left.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
-                self.histograms.add(record, base_of(place.day), first_ms..=last_ms)?;
+                self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
                 retain_from(&mut self.histograms.rows, from, |row| !veil.touches(cleaned, row.time_ms, row.time_ms));
                 Ok(())
             })?;

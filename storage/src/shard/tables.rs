@@ -13,6 +13,7 @@ use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
 use crate::series_set::SeriesSet;
 use crate::shard::locks::{Held, Rank, Ranked};
+use crate::state_db::cache::CacheId;
 use crate::state_db::keys::{TableKey, TimeBucket};
 use crate::state_db::rollups::RolledDays;
 use crate::state_db::sorted_table::{SortedTable, TableList};
@@ -94,7 +95,7 @@ impl ShardTables {
     pub fn set_rolled(&self, rolled: RolledDays, replaced: &[TableKey]) {
         self.change(|list| {
             self.retired.lock().extend(list.remove(replaced));
-            list.rolled = Arc::new(rolled);
+            (list.rolled, list.rolled_id) = (Arc::new(rolled), CacheId::default());
         });
     }
 

@@ -216,7 +216,7 @@ impl ChunkKind {
 pub(crate) struct ChunkPlace {
     pub metric: MetricId,
     pub series: SeriesId,
-    /// Series with more samples than a chunk holds have several, counted from 0 in the order of time.
+    /// Series with more samples than a chunk holds have several, counted from 0 in the order of time. Among rollups it is the day of the month.
     pub part: u16,
 }
 

@@ -1,11 +1,12 @@
 //! What all shards of a node share: the *state* instance, limits, and metadata.
 
 pub mod keys;
-pub mod window;
+pub mod cache;
 pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
 pub mod sorted_table;
+pub mod window;
 pub mod table_writer;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +20,8 @@ use crate::index::DAY_MS;
 use crate::labels::HashKey;
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::rocks::{Rocks, StateTuning};
-use crate::state_db::keys::{ChunkPlace, FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBucket};
+use crate::state_db::cache::SummaryCache;
+use crate::state_db::keys::{FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBucket};
 use crate::state_db::rollups::RollupRetention;
 use crate::state_db::sorted_table::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
@@ -84,7 +86,8 @@ pub(crate) struct StateDb {
     pub options: EngineOptions,
     pub files: SortedFiles,
     pub table_memory: TableMemory,
-    pub chunk_cache: StretchCache<ChunkPlace>,
+    pub chunk_cache: StretchCache,
+    pub summary_cache: SummaryCache,
     pub damages: Damages,
     /// None in memory.
     pub directory: Option<PathBuf>,
@@ -102,7 +105,7 @@ impl StateDb {
     /// Opens the *state* instance in `directory`.
     pub fn open(directory: &Path, options: EngineOptions) -> Result<Self> {
         damage::refuse_noted(directory)?;
-        let tuning = StateTuning { block_cache_bytes: options.block_cache_bytes / 2, open_files_max: options.open_files_max };
+        let tuning = StateTuning { block_cache_bytes: options.block_cache_bytes / 4, open_files_max: options.open_files_max };
         let rocks = Rocks::open_state(&directory.join("rocks"), &tuning)?;
         let ingest = directory.join("ingest");
         recreate(&ingest)?;
@@ -124,7 +127,8 @@ impl StateDb {
         let generation = read_fact(&rocks, FACT_GENERATION)?.map_or(0, u32::from_le_bytes);
         Ok(Self {
             rocks,
-            chunk_cache: StretchCache::new(options.block_cache_bytes / 2),
+            chunk_cache: StretchCache::new(options.block_cache_bytes / 8 * 5, 16 << 10),
+            summary_cache: SummaryCache::new(options.block_cache_bytes / 8, 512),
             options,
             files: SortedFiles::new(ingest),
             table_memory: TableMemory::default(),

@@ -108,6 +108,11 @@ impl RollupMonth {
         key
     }
 
+    /// Counted since 1970.
+    pub fn first_day(&self) -> i64 {
+        self.month * MONTH_DAYS
+    }
+
     /// The first key after the month.
     pub fn end(&self) -> Vec<u8> {
         Self { month: self.month + 1, ..*self }.prefix()

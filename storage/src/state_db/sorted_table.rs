@@ -16,6 +16,7 @@ use crate::fault::{Result, StorageError};
 use crate::histogram::EncodedSamples;
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
+use crate::state_db::cache::CacheId;
 use crate::state_db::keys::{
     ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -29,8 +30,8 @@ pub(crate) type TableMemory = Arc<AtomicU64>;
 pub(crate) struct SortedTable {
     /// The table's identity.
     pub key: TableKey,
-    /// Unique in this process, unlike the key, which a table may get again. For caches.
-    pub number: u64,
+    /// Unlike the key, no other table gets it again.
+    pub id: CacheId,
     /// Its size on disk, roughly.
     pub bytes: u64,
     memory: TableMemory,
@@ -88,9 +89,16 @@ impl SortedTable {
     }
 
     fn new(key: TableKey, bytes: u64, memory: TableMemory, recent: Option<Arc<RecentChunks>>, has_histograms: OnceLock<bool>) -> Self {
-        static MADE: AtomicU64 = AtomicU64::new(0);
-        let number = MADE.fetch_add(1, Ordering::Relaxed);
-        Self { key, number, bytes, memory, recent: RwLock::new(recent), times: Mutex::default(), has_histograms, cleaned: 0 }
+        Self {
+            key,
+            id: CacheId::default(),
+            bytes,
+            memory,
+            recent: RwLock::new(recent),
+            times: Mutex::default(),
+            has_histograms,
+            cleaned: 0,
+        }
     }
 
     /// The table, known to hold nothing that tombstones up to this number hide.
@@ -406,6 +414,8 @@ pub(crate) struct TableList {
     pub tombstones: Tombstones,
     /// Days whose samples were rolled up. The tables that went into them are not in the list.
     pub rolled: Arc<RolledDays>,
+    /// Changes with `rolled`, which is set after every change of the rollups on disk.
+    pub rolled_id: CacheId,
 }
 
 impl TableList {

@@ -1,144 +1,194 @@
 //! A read-ahead buffer of sorted RocksDB entries, so that reading series in order rarely needs a seek.
 //!
 //! A query over weeks needs an iterator for each of dozens of tables, which costs more than decoding their chunks, even from RocksDB's
-//! block cache. So what queries fetch from tables is cached.
+//! block cache. So what queries fetch from tables and rollups is cached.
 
-use std::hash::Hash;
 use std::sync::Arc;
 
 use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
+use crate::state_db::cache::{Cache, CacheId, Cached};
+use crate::state_db::keys::{ChunkKind, ChunkPlace, FAMILY_ROLLUPS, TableEntry};
+use crate::state_db::rollups::{RollupMonth, RollupPlace, place_of};
+use crate::state_db::sorted_table::SortedTable;
 
 /// Entries that the first stretch has behind those asked for. Most queries want few series, and each entry costs a step of RocksDB's iterator.
 const AHEAD_MIN: usize = 4;
 /// Each further stretch has so many times as many.
 const AHEAD_GROWTH: usize = 4;
+/// The most entries that a fetch steps over, wanted or not.
+const AHEAD_MAX: usize = 1 << 16;
 /// The largest stretch, in bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
-/// What the cache needs for a stretch besides its contents.
-const CACHE_ENTRY_BYTES: usize = 192;
-
 /// Adjacent entries of a family. Their places sort like their keys.
 pub(crate) trait Entries {
-    type Place: Copy + Ord;
-
     fn family(&self) -> String;
-    fn key(&self, place: Self::Place) -> Vec<u8>;
+    fn key(&self, place: ChunkPlace) -> Vec<u8>;
     /// The first key after them.
     fn end(&self) -> Vec<u8>;
     /// `None`: an entry of another kind.
-    fn place(&self, key: &[u8]) -> Result<Option<Self::Place>>;
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>>;
+    /// Identifies the entries in the cache: what they belong to, and which of its entries they are.
+    fn name(&self) -> (CacheId, i64);
+}
 
-    /// For entries that never change: a cache, and a number that no other entries have in it.
-    fn cache(&self) -> Option<(&StretchCache<Self::Place>, u64)> {
-        None
+/// The chunks of one kind in a table.
+pub(crate) struct TableChunks<'a> {
+    pub table: &'a SortedTable,
+    pub kind: ChunkKind,
+}
+
+impl Entries for TableChunks<'_> {
+    fn family(&self) -> String {
+        self.table.key.family()
+    }
+
+    fn key(&self, place: ChunkPlace) -> Vec<u8> {
+        self.table.key.chunk(self.kind, place)
+    }
+
+    fn end(&self) -> Vec<u8> {
+        self.table.key.chunks_end(self.kind)
+    }
+
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {
+        Ok(match TableEntry::parse(key)? {
+            TableEntry::Chunk(_, place) => Some(place),
+            TableEntry::Times(_) => None,
+        })
+    }
+
+    fn name(&self) -> (CacheId, i64) {
+        (self.table.id, i64::from(self.kind == ChunkKind::Histograms))
     }
 }
 
-/// Stretches by the number of their entries and the places that were asked for. A long scan does not evict those in use (S3-FIFO).
-pub(crate) struct StretchCache<P>(quick_cache::sync::Cache<(u64, P, P), Arc<Stretch<P>>, MemoryBytes>);
+/// The rollups of a month. A record's `part` is its day in the month, counted from 0.
+pub(crate) struct MonthRecords {
+    pub month: RollupMonth,
+    /// See `TableList::rolled_id`.
+    pub id: CacheId,
+}
 
-impl<P: Eq + Hash> StretchCache<P> {
-    pub fn new(bytes_max: usize) -> Self {
-        Self(quick_cache::sync::Cache::with_weighter(bytes_max / (16 << 10), bytes_max as u64, MemoryBytes))
+impl Entries for MonthRecords {
+    fn family(&self) -> String {
+        FAMILY_ROLLUPS.to_owned()
     }
 
-    /// Does not wait for another thread's fetch: that thread may have a lower priority.
-    fn get_or_fetch(&self, key: (u64, P, P), fetch: impl FnOnce() -> Result<Arc<Stretch<P>>>) -> Result<Arc<Stretch<P>>> {
-        self.0.get(&key).map_or_else(|| fetch().inspect(|stretch| self.0.insert(key, Arc::clone(stretch))), Ok)
+    fn key(&self, ChunkPlace { metric, series, part }: ChunkPlace) -> Vec<u8> {
+        self.month.key(RollupPlace { metric, series, day: self.month.first_day() + i64::from(part) })
+    }
+
+    fn end(&self) -> Vec<u8> {
+        self.month.end()
+    }
+
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {
+        let RollupPlace { metric, series, day } = place_of(key)?;
+        Ok(u16::try_from(day - self.month.first_day()).ok().map(|part| ChunkPlace { metric, series, part }))
+    }
+
+    fn name(&self) -> (CacheId, i64) {
+        (self.id, self.month.month * 4 + self.month.resolution as i64 * 2 + self.month.kind as i64)
     }
 }
 
-#[derive(Clone)]
-struct MemoryBytes;
-
-impl<K, P> quick_cache::Weighter<K, Arc<Stretch<P>>> for MemoryBytes {
-    fn weight(&self, _: &K, stretch: &Arc<Stretch<P>>) -> u64 {
-        (CACHE_ENTRY_BYTES + stretch.bytes.capacity() + stretch.entries.capacity() * size_of::<(P, usize)>()) as u64
-    }
-}
+/// Stretches by the name of their entries and the places that were asked for.
+pub(crate) type StretchCache = Cache<((CacheId, i64), ChunkPlace, ChunkPlace), Stretch>;
 
 /// The entries of one fetch.
-struct Stretch<P> {
+pub(crate) struct Stretch {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
-    entries: Vec<(P, usize)>,
+    entries: Vec<(ChunkPlace, usize)>,
     /// First place covered.
-    from: P,
-    /// Whether it reaches the last entry.
-    is_last: bool,
+    from: ChunkPlace,
+    /// The first place that is not covered; `None` if it reaches the last entry.
+    until: Option<ChunkPlace>,
 }
 
-impl<P: Copy + Ord> Stretch<P> {
-    fn covers(&self, first: P, last: P) -> bool {
-        self.from <= first && (self.is_last || self.entries.last().is_some_and(|entry| entry.0 > last))
+impl Cached for Stretch {
+    fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPlace, usize)>()
+    }
+}
+
+impl Stretch {
+    fn covers(&self, first: ChunkPlace, last: ChunkPlace) -> bool {
+        self.from <= first && self.until.is_none_or(|until| last < until)
     }
 
-    /// Reads the entries of `first..=last`, and up to `ahead_max` more.
-    fn fetch(rocks: &Rocks, entries: &impl Entries<Place = P>, (first, last): (P, P), ahead_max: usize) -> Result<Arc<Self>> {
-        let (mut stretch, mut ahead) = (Stretch { bytes: Vec::new(), entries: Vec::new(), from: first, is_last: true }, 0);
+    /// Reads the entries of `first..=last`, and of the next `ahead_max` entries those with the same parts.
+    fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPlace, ChunkPlace), ahead_max: usize) -> Result<Self> {
+        let (mut stretch, mut ahead) = (Stretch { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
         let family = entries.family();
         if !rocks.has_family(&family) {
-            return Ok(Arc::new(stretch));
+            return Ok(stretch);
         }
         let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), Caching::Fill)?;
         while let Some((key, value)) = scan.item()? {
-            if let Some(place) = entries.place(key)? {
+            let place = entries.place(key)?;
+            ahead += usize::from(place > Some(last));
+            if place > Some(last) && (ahead > ahead_max || stretch.bytes.len() >= WINDOW_BYTES_MAX) {
+                stretch.until = place;
+                break;
+            }
+            if let Some(place) = place.filter(|place| (first.part..=last.part).contains(&place.part)) {
                 if stretch.entries.is_empty() {
                     // Neighbours are of about the same size.
                     stretch.bytes.reserve(value.len().saturating_mul(ahead_max.saturating_add(2)).min(WINDOW_BYTES_MAX));
                 }
                 stretch.bytes.extend_from_slice(value);
                 stretch.entries.push((place, stretch.bytes.len()));
-                ahead += usize::from(place > last);
-                if place > last && (ahead >= ahead_max || stretch.bytes.len() >= WINDOW_BYTES_MAX) {
-                    stretch.is_last = false;
-                    break;
-                }
             }
             scan.advance();
         }
-        Ok(Arc::new(stretch))
+        stretch.bytes.shrink_to_fit();
+        Ok(stretch)
     }
 }
 
 /// One reader's current stretch.
-pub(crate) struct Window<P> {
-    stretch: Option<Arc<Stretch<P>>>,
+#[derive(Default)]
+pub(crate) struct Window {
+    stretch: Option<Arc<Stretch>>,
     /// How many entries the last fetch was to read behind those asked for.
     ahead: usize,
+    /// Where the next series probably begins in the stretch.
+    next: usize,
 }
 
-impl<P> Default for Window<P> {
-    fn default() -> Self {
-        Self { stretch: None, ahead: 0 }
-    }
-}
-
-impl<P: Copy + Ord + Hash> Window<P> {
-    /// Calls `each` with the entries whose places are in `first..=last`. An expired family has none.
+impl Window {
+    /// Calls `each` with the entries of one series whose places are in `first..=last`. Every call must ask for the same parts. An expired
+    /// family has no entries.
     pub fn each(
         &mut self,
-        rocks: &Rocks,
-        entries: &impl Entries<Place = P>,
-        (first, last): (P, P),
-        mut each: impl FnMut(P, &[u8]) -> Result<()>,
+        (rocks, cache): (&Rocks, Option<&StretchCache>),
+        entries: &impl Entries,
+        (first, last): (ChunkPlace, ChunkPlace),
+        mut each: impl FnMut(ChunkPlace, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let stretch = match self.stretch.take().filter(|stretch| stretch.covers(first, last)) {
             Some(stretch) => stretch,
             None => {
-                self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).max(AHEAD_MIN);
+                self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX);
                 let fetch = || Stretch::fetch(rocks, entries, (first, last), self.ahead);
-                entries.cache().map_or_else(fetch, |(cache, number)| cache.get_or_fetch((number, first, last), fetch))?
+                match cache {
+                    Some(cache) => cache.get_or_make((entries.name(), first, last), fetch)?,
+                    None => Arc::new(fetch()?),
+                }
             }
         };
         let Stretch { bytes, entries, .. } = &**self.stretch.insert(stretch);
-        let position = entries.partition_point(|(place, _)| *place < first);
+        let is_next =
+            matches!(entries.get(self.next.wrapping_sub(1)..self.next + 1), Some([before, at]) if before.0 < first && first <= at.0);
+        let position = if is_next { self.next } else { entries.partition_point(|(place, _)| *place < first) };
+        self.next = position;
         let mut start = if position == 0 { 0 } else { entries[position - 1].1 };
         for (place, end) in entries[position..].iter().take_while(|(place, _)| *place <= last) {
             each(*place, &bytes[start..*end])?;
-            start = *end;
+            (start, self.next) = (*end, self.next + 1);
         }
         Ok(())
     }

@@ -132,7 +132,8 @@ impl Evaluator<'_> {
                 continue;
             }
             let histograms: usize = scratch.buffer.histograms.iter().map(|(_, histogram)| histogram.size_in_samples()).sum();
-            let samples = scratch.buffer.buckets.len() + scratch.buffer.timestamps.len() + histograms;
+            // Omitted samples count too, as in Prometheus. Buckets that were merged count as one.
+            let samples = scratch.buffer.buckets.len() + scratch.buffer.timestamps.len() + scratch.buffer.omitted as usize + histograms;
             charge.replace(samples)?;
             if how.largest.load(Ordering::Relaxed) < samples {
                 how.largest.fetch_max(samples, Ordering::Relaxed);

@@ -10,6 +10,7 @@ use super::super::plan::{HistogramDetail, Selector};
 use super::reading::{Each, Reading, Scratch};
 use super::sink::PartOptions;
 use super::{Evaluator, parallel};
+use crate::ast::Extension;
 use crate::source::{Part, SelectHints, SelectRequest};
 
 /// The fixed cost of reading a series, expressed in values.
@@ -38,7 +39,9 @@ impl Evaluator<'_> {
         let without_buckets = selector.detail == HistogramDetail::WithoutBuckets;
         // A sample right at the open end of the range says whether the next one comes after a reset.
         let start_ms = if without_buckets { start_ms - 1 } else { start_ms };
-        let hints = SelectHints { labels: parts.labels.cloned(), ..selector.hints.clone() };
+        let is_plain = selector.extension == Extension::None && !without_buckets && !self.count_first_value;
+        let is_one_window = grid.steps == 1 && selector.hints.range_ms > 0 && is_plain;
+        let hints = SelectHints { labels: parts.labels.cloned(), is_one_window, ..selector.hints.clone() };
         let request = SelectRequest { matchers: selector.matchers.clone(), start_ms, end_ms, hints };
         let select = || match parts.offer {
             Some(offer) => self.source.select_or_evaluate(&request, &offer.subplan),

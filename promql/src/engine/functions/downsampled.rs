@@ -1,35 +1,108 @@
 //! Range functions over downsampled data, where old samples were replaced by buckets of a few aggregates.
 //!
-//! A window that is aligned with the buckets gets the same result as from raw samples: exactly for `count`, `sum`, `avg`, `min`, `max` and
-//! `last_over_time`, and up to rounding for `rate`, `increase` and `delta`. A bucket that a window cuts counts in proportion, assuming that
-//! the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
+//! A window that is aligned with the buckets gets the same result as from raw samples: exactly for `count`, `min`, `max` and
+//! `last_over_time`, for `delta`, and for `rate` and `increase` without a reset in a bucket; otherwise up to rounding. A bucket that a window
+//! cuts counts in proportion, assuming that the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
+
+use std::collections::VecDeque;
 
 use model::kahan::KahanSum;
 use model::rollup::RollupBucket;
+use model::vectorized;
 
 use super::extrapolation::{RateKind, Reach};
 use super::over_time::Extreme;
-use super::window::{Samples, SplitSeries};
+use super::rate::resets_of;
+use super::window::{Bounds, Samples, SplitSeries};
 use crate::function_signatures::Function;
+
+/// A window that moves forward over a series with buckets. Counts and counter resets are noted as buckets enter it, so that a rate
+/// visits only the resets and the first and last bucket.
+pub struct SlidingBuckets<'a> {
+    series: &'a SplitSeries,
+    is_counter: bool,
+    buckets: Bounds,
+    floats: Bounds,
+    /// The samples in `buckets`.
+    count: u64,
+    /// The resets in and between `buckets`, with the value that each took from the counter. Position 2n is the one before bucket n, and
+    /// 2n + 1 those in it.
+    resets: VecDeque<(usize, f64)>,
+    /// The values before the resets among `floats`.
+    resets_of_floats: Vec<f64>,
+}
+
+impl<'a> SlidingBuckets<'a> {
+    pub fn new(series: &'a SplitSeries, function: Function) -> Self {
+        let is_counter = matches!(function, Function::Rate | Function::Irate | Function::Increase);
+        let (buckets, floats, count, resets, resets_of_floats) = Default::default();
+        Self { series, is_counter, buckets, floats, count, resets, resets_of_floats }
+    }
+
+    /// Moves to the window after `start_ms` up to and including `end_ms`. `None` once that is past all buckets. `of_samples` is the
+    /// function's value for the window's samples alone.
+    #[inline]
+    pub fn advance(&mut self, start_ms: i64, end_ms: i64, of_samples: f64) -> Option<Downsampled<'_>> {
+        let (all, Bounds { from, to }) = (self.series.buckets.as_slice(), &mut self.buckets);
+        while let Some(bucket) = all.get(*to).filter(|bucket| bucket.first_ms <= end_ms) {
+            self.count += bucket.count;
+            if self.is_counter && *to > 0 && bucket.first < all[*to - 1].last {
+                self.resets.push_back((2 * *to, all[*to - 1].last));
+            }
+            if self.is_counter && bucket.resets > 0 {
+                self.resets.push_back((2 * *to + 1, bucket.increase - (finite(bucket.last) - finite(bucket.first))));
+            }
+            *to += 1;
+        }
+        while *from < *to && all[*from].last_ms <= start_ms {
+            self.count -= all[*from].count;
+            *from += 1;
+        }
+        while self.resets.pop_front_if(|(position, _)| *position <= 2 * *from).is_some() {}
+        let (from, to) = (*from, *to);
+        if from == all.len() {
+            return None;
+        }
+        // The floats come after all buckets, so a window with a bucket has them from the first on.
+        if to == all.len() {
+            let new = self.floats.advance(&self.series.floats.times, start_ms, end_ms);
+            if self.is_counter {
+                let values = &self.series.floats.values[new.from.saturating_sub(1)..new.to];
+                self.resets_of_floats.extend(vectorized!(resets_of(values)).into_iter().map(|reset| values[reset - 1]));
+            }
+        }
+        let (buckets, samples) = (&all[from..to], self.series.floats_view(self.floats));
+        Some(Downsampled { buckets, samples, of_samples, sliding: self, start_ms, end_ms })
+    }
+}
 
 /// The part of a series within one window: buckets, then samples.
 #[derive(Clone, Copy)]
 pub struct Downsampled<'a> {
-    /// Those that touch the window, by their time; at least one.
+    /// Those that touch the window, by their time. Functions need at least one.
     pub buckets: &'a [RollupBucket],
-    pub samples: Samples<'a, f64>,
+    samples: Samples<'a, f64>,
     /// The function's value for the samples alone; NaN where there are none.
-    pub of_samples: f64,
-    /// How much the samples alone grew as a counter.
-    pub grown: f64,
+    of_samples: f64,
+    sliding: &'a SlidingBuckets<'a>,
     /// Exclusive.
-    pub start_ms: i64,
+    start_ms: i64,
     /// Inclusive.
-    pub end_ms: i64,
+    end_ms: i64,
+}
+
+/// How a series grew over some time.
+#[derive(Clone, Copy)]
+struct Growth {
+    first: (i64, f64),
+    last: (i64, f64),
+    /// Ends that are not finite count as 0.
+    increase: f64,
 }
 
 impl Downsampled<'_> {
     /// The value of a function; the outer `None` for functions that need single samples, see [`add_ends`].
+    #[inline]
     pub fn evaluate(&self, function: Function) -> Option<Option<f64>> {
         let kind = match function {
             // The last two samples are unknown, so `irate` is approximated by `rate`.
@@ -55,18 +128,22 @@ impl Downsampled<'_> {
         (!self.samples.is_empty() || self.samples_within().any(|(_, samples)| samples > 0.0)).then(value)
     }
 
-    /// Each bucket with the number of its samples that lie in the window, if they are equally far apart.
+    /// Each bucket with the number of its samples that lie in the window.
     fn samples_within(&self) -> impl Iterator<Item = (&RollupBucket, f64)> {
-        self.buckets.iter().map(|bucket| {
-            if self.start_ms < bucket.first_ms && bucket.last_ms <= self.end_ms || bucket.first_ms == bucket.last_ms {
-                return (bucket, bucket.count as f64);
-            }
-            let intervals = bucket.count.saturating_sub(1) as f64;
-            let distance = (bucket.last_ms - bucket.first_ms) as f64 / intervals.max(1.0);
-            // Samples up to a time, the first one included.
-            let upto = |time_ms: i64| ((time_ms - bucket.first_ms) as f64 / distance + 1e-9).floor().clamp(-1.0, intervals) + 1.0;
-            (bucket, upto(self.end_ms) - upto(self.start_ms))
-        })
+        self.buckets.iter().map(|bucket| (bucket, self.samples_of(bucket)))
+    }
+
+    /// The number of a bucket's samples that lie in the window, if they are equally far apart.
+    #[inline]
+    fn samples_of(&self, bucket: &RollupBucket) -> f64 {
+        if self.start_ms < bucket.first_ms && bucket.last_ms <= self.end_ms || bucket.first_ms == bucket.last_ms {
+            return bucket.count as i64 as f64;
+        }
+        let intervals = bucket.count.saturating_sub(1) as f64;
+        let distance = (bucket.last_ms - bucket.first_ms) as f64 / intervals.max(1.0);
+        // Samples up to a time, the first one included. The cast rounds down.
+        let upto = |time_ms: i64| (((time_ms - bucket.first_ms) as f64 / distance + 1e-9).clamp(-1.0, intervals) + 1.0) as i64 as f64;
+        upto(self.end_ms) - upto(self.start_ms)
     }
 
     /// The last value. For a bucket that the window cuts, its first value is used.
@@ -81,8 +158,15 @@ impl Downsampled<'_> {
         (bucket.first_ms.max(self.start_ms), bucket.last_ms.min(self.end_ms))
     }
 
+    #[inline]
     fn count(&self) -> f64 {
-        self.samples_within().map(|(_, samples)| samples).sum::<f64>() + self.samples.len() as f64
+        // Only the first and the last bucket can be cut.
+        let outside = |bucket: &RollupBucket| bucket.count as i64 as f64 - self.samples_of(bucket);
+        let outside = match self.buckets {
+            [first, .., last] => outside(first) + outside(last),
+            one => one.iter().map(outside).sum(),
+        };
+        (self.sliding.count + self.sliding.series.omitted + self.samples.len() as u64) as i64 as f64 - outside
     }
 
     fn sum_of_buckets(&self) -> f64 {
@@ -127,46 +211,65 @@ impl Downsampled<'_> {
     }
 
     /// As `rate` of samples: the increase from the first to the last known time, extrapolated to the edges of the window.
+    #[inline]
     fn growth(&self, kind: RateKind) -> Option<f64> {
+        let is_cut = |at: usize| self.cut(&self.buckets[at]) != (self.buckets[at].first_ms, self.buckets[at].last_ms);
+        let (count, from) = (self.buckets.len(), usize::from(is_cut(0)));
+        let to = count - usize::from(count > from && is_cut(count - 1));
         let step = |before: f64, after: f64| if kind.is_counter() { counter_step(before, after) } else { finite(after) - finite(before) };
-        let mut growth = 0.0;
-        let mut first: Option<(i64, f64)> = None;
-        let mut last: Option<(i64, f64)> = None;
-        for bucket in self.buckets {
-            let (from_ms, to_ms) = self.cut(bucket);
-            let bucket = if (from_ms, to_ms) == (bucket.first_ms, bucket.last_ms) { *bucket } else { with_finite_ends(bucket) };
-            let increase =
-                if kind.is_counter() && bucket.resets > 0 { bucket.increase } else { finite(bucket.last) - finite(bucket.first) };
-            // Only the first and the last bucket can be cut, and then nothing lies before or after the cut.
-            let length = (bucket.last_ms - bucket.first_ms).max(1) as f64;
-            let from = if from_ms > bucket.first_ms {
-                bucket.first + increase * ((from_ms - bucket.first_ms) as f64 / length)
-            } else {
-                bucket.first
-            };
-            growth += last.map_or(0.0, |(_, before)| step(before, from));
-            growth += if (from_ms, to_ms) == (bucket.first_ms, bucket.last_ms) {
-                increase
-            } else {
-                increase * ((to_ms - from_ms) as f64 / length)
-            };
-            first = first.or(Some((from_ms, from)));
-            last = Some((to_ms, bucket.last));
+        let join = |before: Option<Growth>, after: Option<Growth>| match (before, after) {
+            (Some(before), Some(after)) => {
+                Some(Growth { last: after.last, increase: before.increase + step(before.last.1, after.first.1) + after.increase, ..before })
+            }
+            _ => before.or(after),
+        };
+        let mut growth = self.growth_of_whole(from, to, kind);
+        if from > 0 {
+            growth = join(Some(self.growth_of_cut(&self.buckets[0], kind)), growth);
         }
-        if let (Some((from_ms, from)), Some((to_ms, to))) = (self.samples.first(), self.samples.last()) {
-            growth += last.map_or(0.0, |(_, before)| step(before, *from)) + if kind.is_counter() { self.grown } else { step(*from, *to) };
-            first = first.or(Some((from_ms, *from)));
-            last = Some((to_ms, *to));
+        if to < count {
+            growth = join(growth, Some(self.growth_of_cut(&self.buckets[to], kind)));
         }
-        let ((first_ms, first), (last_ms, last)) = (first?, last?);
-        growth += (last - finite(last)) - (first - finite(first));
+        let Growth { first: (first_ms, first), last: (last_ms, last), mut increase } = growth?;
+        if !(first.is_finite() && last.is_finite()) {
+            increase += (last - finite(last)) - (first - finite(first));
+        }
         if last_ms <= first_ms {
             return None;
         }
-        let samples = (self.count() as usize).max(2);
+        let samples = (self.count() as i64).max(2) as usize;
         let reach = Reach::new((first_ms, last_ms), samples, (self.start_ms, self.end_ms));
-        let reach = if kind.is_counter() { reach.not_below_zero(growth, first) } else { reach };
-        Some(growth * (reach.factor() / kind.divisor(self.end_ms - self.start_ms)))
+        let reach = if kind.is_counter() { reach.not_below_zero(increase, first) } else { reach };
+        Some(increase * (reach.factor() / kind.divisor(self.end_ms - self.start_ms)))
+    }
+
+    /// Of the buckets `from..to`, which the window does not cut, and the samples after them. It is computed as Prometheus does: the last
+    /// value minus the first, plus the value before each reset.
+    #[inline]
+    fn growth_of_whole(&self, from: usize, to: usize, kind: RateKind) -> Option<Growth> {
+        let (whole, sample) = (&self.buckets[from..to], |(time_ms, value): (i64, &f64)| (time_ms, *value));
+        let first = whole.first().map(|bucket| (bucket.first_ms, bucket.first)).or(self.samples.first().map(sample))?;
+        let last = self.samples.last().map(sample).or(whole.last().map(|bucket| (bucket.last_ms, bucket.last)))?;
+        let mut increase = finite(last.1) - finite(first.1);
+        if kind.is_counter() {
+            let SlidingBuckets { buckets, resets, resets_of_floats, .. } = self.sliding;
+            let within = 2 * (buckets.from + from) + 1..2 * (buckets.from + to);
+            resets.iter().filter(|(position, _)| within.contains(position)).for_each(|(_, value)| increase += value);
+            if let Some((bucket, _)) = whole.last().zip(self.samples.values.first()).filter(|(bucket, next)| **next < bucket.last) {
+                increase += bucket.last;
+            }
+            resets_of_floats.iter().for_each(|value| increase += value);
+        }
+        Some(Growth { first, last, increase })
+    }
+
+    /// Of the part of a bucket that lies in the window.
+    fn growth_of_cut(&self, bucket: &RollupBucket, kind: RateKind) -> Growth {
+        let ((from_ms, to_ms), bucket) = (self.cut(bucket), with_finite_ends(bucket));
+        let increase = if kind.is_counter() && bucket.resets > 0 { bucket.increase } else { finite(bucket.last) - finite(bucket.first) };
+        let share = |duration_ms: i64| increase * (duration_ms as f64 / (bucket.last_ms - bucket.first_ms).max(1) as f64);
+        let first = if from_ms > bucket.first_ms { bucket.first + share(from_ms - bucket.first_ms) } else { bucket.first };
+        Growth { first: (from_ms, first), last: (to_ms, bucket.last), increase: share(to_ms - from_ms) }
     }
 }
 
@@ -187,17 +290,6 @@ fn with_finite_ends(bucket: &RollupBucket) -> RollupBucket {
 
 fn counter_step(before: f64, after: f64) -> f64 {
     if after < before { finite(after) + (before - finite(before)) } else { finite(after) - finite(before) }
-}
-
-/// How much a counter has grown since its first sample, at each of them.
-pub fn growth_up_to(values: &[f64]) -> Vec<f64> {
-    let mut grown = 0.0;
-    let step = |at: usize| if at == 0 { 0.0 } else { counter_step(values[at - 1], values[at]) };
-    let sums = (0..values.len()).map(|at| {
-        grown += step(at);
-        grown
-    });
-    sums.collect()
 }
 
 /// Makes samples of the buckets' first and last ones, for functions that look at single samples.

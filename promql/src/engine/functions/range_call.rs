@@ -13,7 +13,7 @@ use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::RangeCall;
 use super::changes::{Event, count_events};
-use super::downsampled::{self, Downsampled};
+use super::downsampled::{self, SlidingBuckets};
 use super::extended::{extended_rate_of_floats, extended_rate_of_histograms};
 use super::extrapolation::RateKind;
 use super::histogram_over_time;
@@ -62,33 +62,15 @@ impl<'a> RangeFunction<'a> {
     /// Replaces the values of the windows that touch buckets.
     fn evaluate_buckets(&self, series: &SplitSeries, column: &mut Column, subject: Subject, notes: &mut Notes) -> Result<(), QueryError> {
         let mut ticker = self.budget.ticker();
-        let (mut touched, mut floats, mut ends) = (Bounds::default(), Bounds::default(), Bounds::default());
-        let mut with_ends = None;
-        // Only the samples that share a window with a bucket.
-        let reach_ms = series.buckets.iter().map(|bucket| bucket.last_ms).max().unwrap_or(0).saturating_add(self.call.source.range_ms());
-        let grown = downsampled::growth_up_to(&series.floats.values[..series.floats.times.partition_point(|time_ms| *time_ms <= reach_ms)]);
+        let (mut sliding, mut ends, mut with_ends) = (SlidingBuckets::new(series, self.call.function), Bounds::default(), None);
         for step in 0..self.grid.steps {
             let mut window = self.window(self.grid.time_ms(step));
-            while series.buckets.get(touched.to).is_some_and(|bucket| bucket.first_ms <= window.end_ms) {
-                touched.to += 1;
-            }
-            while touched.from < touched.to && series.buckets[touched.from].last_ms <= window.start_ms {
-                touched.from += 1;
-            }
-            floats.advance(&series.floats.times, window.start_ms, window.end_ms);
-            if touched.len() == 0 || column.histogram(step).is_some() {
+            let Some(old) = sliding.advance(window.start_ms, window.end_ms, column.floats[step]) else { break };
+            if old.buckets.is_empty() || column.histogram(step).is_some() {
                 continue;
             }
-            ticker.tick(touched.len())?;
-            notes.count(step, touched.len());
-            let old = Downsampled {
-                buckets: &series.buckets[touched.from..touched.to],
-                samples: series.floats_view(floats),
-                of_samples: column.floats[step],
-                grown: if floats.len() == 0 { 0.0 } else { grown[floats.to - 1] - grown[floats.from] },
-                start_ms: window.start_ms,
-                end_ms: window.end_ms,
-            };
+            ticker.tick(old.buckets.len())?;
+            notes.count(step, old.buckets.len());
             let value = match old.evaluate(self.call.function) {
                 Some(value) => value.map(SampleValue::Float),
                 None => {
@@ -177,7 +159,7 @@ impl<'a> RangeFunction<'a> {
             return Ok(false);
         }
         let (times, values) = (series.floats.times.as_slice(), series.floats.values.as_slice());
-        windows.find(times, self.ranges());
+        windows.find(times, series.omitted, self.ranges());
         if let Some(kind) = rate_kind_of(self.call.function) {
             windows.find_reaches(times, self.ranges());
             rate_over_windows(values, kind, windows, self.call.source.range_ms(), column);
@@ -204,8 +186,8 @@ impl<'a> RangeFunction<'a> {
                 self.note_quantiles(bounds, quantiles, subject, notes);
                 sliding::quantiles(values, bounds, quantiles, column, &mut ticker)?;
             }
-            Function::CountOverTime => of_each(bounds, column, |window| window.len() as f64),
-            Function::PresentOverTime => of_each(bounds, column, |_| 1.0),
+            Function::CountOverTime => of_each(bounds, column, |window| (window.len() as u64 + series.omitted) as f64),
+            Function::PresentOverTime | Function::AbsentOverTime => of_each(bounds, column, |_| 1.0),
             Function::FirstOverTime => of_each(bounds, column, |window| values[window.from]),
             Function::LastOverTime => of_each(bounds, column, |window| values[window.to - 1]),
             Function::TsOfFirstOverTime => of_each(bounds, column, |window| time_of(window.from)),

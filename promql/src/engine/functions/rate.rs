@@ -100,7 +100,7 @@ fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64])
 /// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without a branch per
 /// sample.
 #[inline(always)]
-fn resets_of(values: &[f64]) -> Vec<usize> {
+pub fn resets_of(values: &[f64]) -> Vec<usize> {
     const BLOCK: usize = 256;
     let mut resets = Vec::new();
     for from in (1..values.len()).step_by(BLOCK) {

@@ -19,6 +19,8 @@ use super::super::notes::Notes;
 #[derive(Debug, Default)]
 pub struct SplitSeries {
     pub floats: SampleList<f64>,
+    /// How many floats the source has left out of the only window.
+    pub omitted: u64,
     pub histograms: SampleList<Arc<FloatHistogram>>,
     /// For each position in `histograms`, the size in samples of all before it.
     sizes: Vec<usize>,
@@ -68,6 +70,7 @@ impl SplitSeries {
         self.floats.clear();
         self.histograms.clear();
         self.sizes.clear();
+        self.omitted = buffer.omitted;
         std::mem::swap(&mut self.buckets, &mut buffer.buckets);
         std::mem::swap(&mut self.thinned, &mut buffer.thinned);
         if start_times == StartTimes::Ignore {

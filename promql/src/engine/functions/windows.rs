@@ -6,15 +6,24 @@
 use super::extrapolation::Reach;
 use super::window::{Bounds, EvenSearch};
 
-/// Comparing so many timestamps takes as long as finding a window.
-const COMPARED_PER_WINDOW: usize = 48;
+/// Comparing so many timestamps takes as long as comparing those at the edges of a window.
+const COMPARED_PER_WINDOW: usize = 16;
+
+/// The times before and after each edge of a window; 0 beyond the ends of the series.
+#[inline]
+fn at_edges(times: &[i64], window: &Bounds) -> [i64; 4] {
+    let at = |position: usize| times.get(position).copied().unwrap_or(0);
+    [at(window.from.wrapping_sub(1)), at(window.from), at(window.to.wrapping_sub(1)), at(window.to)]
+}
 
 /// The windows at the times of the series seen last. One belongs to one function on one grid.
 #[derive(Debug, Default)]
 pub struct Windows {
+    /// All of them or, if they are too many to compare, those on both sides of each window's edges.
     times: Vec<i64>,
-    /// False if they were too many to compare.
-    has_times: bool,
+    /// How many times there were; `None` before the first series.
+    count: Option<usize>,
+    omitted: u64,
     bounds: Vec<Bounds>,
     samples: Vec<u64>,
     read: Vec<u64>,
@@ -32,11 +41,13 @@ pub struct Reaches {
 }
 
 impl Windows {
-    /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window.
-    pub fn find(&mut self, times: &[i64], ranges: impl Iterator<Item = (i64, i64)>) {
-        if self.has_times && self.times == times {
+    /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window. If samples were
+    /// `omitted`, there is only one.
+    pub fn find(&mut self, times: &[i64], omitted: u64, ranges: impl Iterator<Item = (i64, i64)>) {
+        if (self.count, self.omitted) == (Some(times.len()), omitted) && self.has_times(times) {
             return;
         }
+        (self.count, self.omitted) = (Some(times.len()), omitted);
         self.times.clear();
         self.bounds.clear();
         self.samples.clear();
@@ -47,14 +58,27 @@ impl Windows {
             let to = to.first_after(times, until_ms);
             Bounds { from: from.first_after(times, after_ms).min(to), to }
         }));
-        self.has_times = times.len() <= COMPARED_PER_WINDOW * self.bounds.len();
-        if self.has_times {
-            self.times.extend_from_slice(times);
+        match self.compares_all(times) {
+            true => self.times.extend_from_slice(times),
+            false => self.times.extend(self.bounds.iter().flat_map(|window| at_edges(times, window))),
         }
-        self.samples.extend(self.bounds.iter().map(|bounds| bounds.len() as u64));
+        self.samples.extend(self.bounds.iter().map(|bounds| bounds.len() as u64 + omitted));
         let mut known = 0;
-        self.read
-            .extend(self.bounds.iter().map(move |bounds| (bounds.to - std::mem::replace(&mut known, bounds.to).max(bounds.from)) as u64));
+        self.read.extend(
+            self.bounds.iter().map(move |bounds| (bounds.to - std::mem::replace(&mut known, bounds.to).max(bounds.from)) as u64 + omitted),
+        );
+    }
+
+    fn compares_all(&self, times: &[i64]) -> bool {
+        times.len() <= COMPARED_PER_WINDOW * self.bounds.len()
+    }
+
+    /// Whether `times`, which are as many as before, have the same windows with the same first and last times.
+    fn has_times(&self, times: &[i64]) -> bool {
+        match self.compares_all(times) {
+            true => self.times == times,
+            false => self.bounds.iter().zip(self.times.as_chunks().0).all(|(window, known)| at_edges(times, window) == *known),
+        }
     }
 
     /// The samples of each step's window.
@@ -82,7 +106,7 @@ impl Windows {
         for (window, range) in self.bounds.iter().zip(ranges) {
             let reach = match window.len() {
                 0 | 1 => Reach { sampled: 0.0, to_start: 0.0, to_end: 0.0 },
-                samples => Reach::new((times[window.from], times[window.to - 1]), samples, range),
+                samples => Reach::new((times[window.from], times[window.to - 1]), samples + self.omitted as usize, range),
             };
             self.reaches.sampled.push(reach.sampled);
             self.reaches.to_start.push(reach.to_start);

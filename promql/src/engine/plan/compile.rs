@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::matcher::Matcher;
+use model::needs::Needs;
 
 use crate::ast::{AggregateExpr, AtModifier, BinaryExpr, Call as CallExpr, Expr, MatrixSelector, SubqueryExpr, TimeSpan, VectorSelector};
 use crate::function_signatures::Function;
@@ -20,6 +21,17 @@ use super::{
 /// Compiles `expr` for one run.
 pub fn compile(expr: &Expr, times: EvaluationTimes) -> Result<Node, QueryError> {
     Ok(Compiler { times }.compile(expr, &Surroundings::default())?.wrapped())
+}
+
+/// What a function of a range vector needs to know of floats.
+fn needs_of(function: Function) -> Needs {
+    use Function::*;
+    match function {
+        Delta | CountOverTime | PresentOverTime | AbsentOverTime | FirstOverTime | LastOverTime => Needs::Ends,
+        Rate | Increase | Resets => Needs::Resets,
+        MinOverTime | MaxOverTime => Needs::Extremes,
+        _ => Needs::All,
+    }
 }
 
 struct Compiler {
@@ -192,9 +204,12 @@ impl Compiler {
         let matchers = own_matchers(call.function, &args);
         let finish = |arg: Compiled| if invariant { arg.node } else { arg.wrapped() };
         if let Some(range) = range
-            && let Node::Range(source) = compiled.remove(range).node
+            && let Node::Range(mut source) = compiled.remove(range).node
         {
             check_extension(call.function, &source)?;
+            if let RangeSource::Selector { selector, .. } = &mut source {
+                selector.hints.needs = needs_of(call.function);
+            }
             let scalars = compiled.into_iter().map(finish).collect();
             let node = Node::RangeCall(Box::new(RangeCall { function: call.function, source, scalars, position, matchers }));
             return Ok(Compiled { node, variance });
@@ -219,7 +234,8 @@ impl Compiler {
     }
 
     fn selector(&self, selector: &VectorSelector, range_ms: i64, around: &Surroundings) -> Result<Selector, QueryError> {
-        let hints = SelectHints { step_ms: around.step_ms.unwrap_or(self.times.step_ms), range_ms, labels: None };
+        let needs = if range_ms == 0 { Needs::Ends } else { Needs::All };
+        let hints = SelectHints { step_ms: around.step_ms.unwrap_or(self.times.step_ms), range_ms, needs, ..SelectHints::default() };
         Ok(Selector {
             matchers: selector.matchers.clone(),
             at_ms: self.at_ms(selector.at),

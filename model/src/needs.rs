@@ -1,0 +1,136 @@
+//! What a function needs to know of the floats in a window, so that storage can leave out the rest (ARCHITECTURE.md, decision 13).
+//!
+//! Samples are omitted, never computed: the function runs as always over those that are left, and gives the same bits. That is why there
+//! is nothing here for sums. Prometheus adds a window's samples one after the other, and partial sums would round differently.
+
+use crate::rollup::RollupBucket;
+use crate::{simd, vectorized};
+
+/// So many samples are checked together for one that has to stay.
+const BLOCK: usize = 64;
+/// The most samples that are worth picking out.
+pub const KEPT_MAX: usize = 4096;
+
+/// What the result of a function depends on, besides the number of samples and the first and the last of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Needs {
+    /// Nothing else, as for `delta` and `count_over_time`.
+    Ends,
+    /// The samples before and after each counter reset, as for `rate`.
+    Resets,
+    /// The least and the greatest value.
+    Extremes,
+    /// Every sample, and every aggregate of a rollup bucket.
+    #[default]
+    All,
+}
+
+impl Needs {
+    /// Removes the samples that are not needed from a part of one window, and returns how many those were. A NaN stays with its
+    /// neighbours, because it may be a staleness marker, and hides a reset if it is not. If thousands are needed, all stay.
+    pub fn omit_samples(self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> u64 {
+        if self == Needs::All || values.is_empty() {
+            return 0;
+        }
+        let kept = match self {
+            Needs::Resets => pairs_where(values, |before, after| (after < before) | before.is_nan() | after.is_nan()),
+            _ => pairs_where(values, |before, after| before.is_nan() | after.is_nan()),
+        };
+        let Some(mut kept) = kept else { return 0 };
+        kept.extend([0, values.len() - 1]);
+        if self == Needs::Extremes {
+            kept.extend(first_best(values, f64::INFINITY, |value, best| value < best));
+            kept.extend(first_best(values, f64::NEG_INFINITY, |value, best| value > best));
+        }
+        kept.sort_unstable();
+        kept.dedup();
+        for (to, &from) in kept.iter().enumerate() {
+            (timestamps[to], values[to]) = (timestamps[from], values[from]);
+        }
+        let omitted = values.len() - kept.len();
+        timestamps.truncate(kept.len());
+        values.truncate(kept.len());
+        omitted as u64
+    }
+
+    /// Merges consecutive rollup buckets that lie wholly within one window. In a merged bucket only what is needed has a meaning.
+    pub fn merge_buckets(self, buckets: &mut Vec<RollupBucket>) {
+        buckets.dedup_by(|later, merged| {
+            let has_reset = merged.resets > 0 || later.resets > 0 || later.first < merged.last;
+            if self == Needs::All || self == Needs::Resets && has_reset {
+                return false;
+            }
+            // Of equal extremes the first counts, as among samples: 0 and -0 are equal.
+            let min = if later.min < merged.min || merged.min.is_nan() { later.min } else { merged.min };
+            let max = if later.max > merged.max || merged.max.is_nan() { later.max } else { merged.max };
+            *merged = RollupBucket { last_ms: later.last_ms, last: later.last, count: merged.count + later.count, min, max, ..*merged };
+            true
+        });
+    }
+}
+
+/// The positions of both samples of each pair of neighbours for which `holds` is true. `None` if they are too many.
+fn pairs_where(values: &[f64], holds: impl Fn(f64, f64) -> bool) -> Option<Vec<usize>> {
+    let mut positions = Vec::new();
+    for from in (1..values.len()).step_by(BLOCK) {
+        let to = (from + BLOCK).min(values.len());
+        let pairs = values[from - 1..to - 1].iter().zip(&values[from..to]);
+        if vectorized!(pairs.fold(0, |found, (before, after)| found + u64::from(holds(*before, *after)))) > 0 {
+            positions.extend((from..to).filter(|at| holds(values[at - 1], values[*at])).flat_map(|at| [at - 1, at]));
+        }
+        if positions.len() > KEPT_MAX {
+            return None;
+        }
+    }
+    Some(positions)
+}
+
+/// The position of the first of the best values; `None` if all are NaN.
+fn first_best(values: &[f64], worst: f64, is_better: impl Fn(f64, f64) -> bool) -> Option<usize> {
+    let (mut best, mut position) = (worst, None);
+    for (number, block) in values.chunks(BLOCK).enumerate() {
+        if position.is_some() && !simd::any(block, |value| is_better(value, best)) {
+            continue;
+        }
+        for (at, &value) in block.iter().enumerate() {
+            if is_better(value, best) || position.is_none() && value == worst {
+                (best, position) = (value, Some(number * BLOCK + at));
+            }
+        }
+    }
+    position
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The positions of the samples that stay.
+    fn kept(needs: Needs, values: &[f64]) -> Vec<i64> {
+        let mut timestamps = Vec::from_iter(0..values.len() as i64);
+        let omitted = needs.omit_samples(&mut timestamps, &mut values.to_vec());
+        assert_eq!(omitted as usize + timestamps.len(), values.len());
+        timestamps
+    }
+
+    #[test]
+    fn only_what_is_needed_stays() {
+        let values = [3.0, 4.0, 5.0, 9.0, 1.0, 2.0, 3.0, 9.0, 9.0];
+        assert_eq!(kept(Needs::Ends, &values), [0, 8]);
+        assert_eq!(kept(Needs::Resets, &values), [0, 3, 4, 8]);
+        assert_eq!(kept(Needs::Extremes, &[5.0, 9.0, 7.0, 9.0, 0.0, -0.0, 3.0]), [0, 1, 4, 6]);
+        assert_eq!(kept(Needs::All, &values).len(), 9);
+    }
+
+    #[test]
+    fn a_gauge_has_too_many_resets_to_be_picked_out() {
+        let values = Vec::from_iter((0..100_000).map(|at| f64::from(at % 10)));
+        assert_eq!(kept(Needs::Resets, &values).len(), values.len());
+    }
+
+    #[test]
+    fn a_nan_stays_with_its_neighbours() {
+        assert_eq!(kept(Needs::Resets, &[1.0, 2.0, 10.0, f64::NAN, 5.0, 6.0, 7.0]), [0, 2, 3, 4, 6]);
+        assert_eq!(kept(Needs::Extremes, &[f64::NAN; 3]), [0, 1, 2]);
+    }
+}
