@@ -54,7 +54,7 @@ pub struct Settings {
     pub seal_check_interval: Duration,
     /// Log that is kept after a seal, so that followers that lag can catch up without a snapshot.
     pub log_retain_bytes: u64,
-    /// A backfill is sealed when it has paused for this long. A group with one replica keeps sealed log for this long: time for remote write
+    /// A backfill is sealed when it has paused for this long. Sealed log that no replica needs is kept for this long: time for remote write
     /// to say how far it has come.
     pub quiet_time: Duration,
     /// The meta group writes its image after this many entries, once they are half as large as its store.

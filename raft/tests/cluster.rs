@@ -86,6 +86,21 @@ fn one_node_alone_seals_a_backfill_and_purges_its_log() {
 }
 
 #[test]
+fn three_nodes_purge_the_sealed_log_that_all_have_applied() {
+    support::run(async {
+        let settings = Settings { quiet_time: Duration::from_millis(100), log_retain_bytes: 1 << 30, ..settings() };
+        let mut cluster = Cluster::found(21_095, 3, settings).await;
+        cluster.write(1, "before the seal", 10).await;
+        cluster.assert_everywhere(10).await;
+        cluster.seal().await;
+        cluster.wait("the log is purged", Duration::from_secs(30), |cluster| (1..=3).all(|node| cluster.purged(node))).await;
+        cluster.restart(3).await;
+        cluster.assert_everywhere(10).await;
+        cluster.stop().await;
+    });
+}
+
+#[test]
 fn the_cluster_survives_the_loss_of_each_node() {
     support::run(async {
         let mut cluster = Cluster::found(21_020, 3, settings()).await;

@@ -244,9 +244,14 @@ impl Group {
         self.raft.metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
-    /// Whether the group has no other member, not even a learner.
-    pub fn has_one_replica(&self) -> bool {
-        self.raft.metrics().borrow_watched().membership_config.nodes().count() == 1
+    /// The voters and the learners.
+    pub fn replicas(&self) -> Vec<NodeId> {
+        self.raft.metrics().borrow_watched().membership_config.nodes().map(|(node, _)| *node).collect()
+    }
+
+    /// The last entry in Raft's snapshot, up to which the log can be purged.
+    pub fn snapshot_index(&self) -> Option<u64> {
+        self.raft.metrics().borrow_watched().snapshot.map(|id| id.index())
     }
 
     pub fn leads(&self) -> bool {

@@ -2,23 +2,25 @@
 //!
 //! One task of the node looks at all groups now and then and seals them one after the other, so that one node never
 //! writes two images at once. The log is purged behind an image, but not right behind it: a follower that was away for a
-//! while should find its place in the log and not need a snapshot. A group with one replica has no follower, so its log goes soon after a seal.
+//! while should find its place in the log and not need a snapshot. Once every replica has applied all that an image holds, that log goes too.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::metrics::WaitError;
+use proto::raft as wire;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::cluster::context::NodeContext;
+use crate::cluster::status;
 use crate::error::NodeError;
 use crate::groups::group::Group;
 use crate::runtime;
 use crate::settings::Settings;
 use crate::space::Space;
-use crate::types::{GroupId, META_GROUP, shard_of};
+use crate::types::{GroupId, META_GROUP, NodeId, shard_of};
 
 /// How long to wait for a seal. One that takes longer continues, and is checked again later.
 const SEAL_PATIENCE: Duration = Duration::from_secs(300);
@@ -30,7 +32,7 @@ const QUIET_SHARE: u64 = 256;
 /// It was a backfill if it left so much log, and so many samples a series that a seal writes chunks of a good length.
 const BACKFILL_LOG_BYTES: u64 = 1 << 20;
 const BACKFILL_SERIES_SAMPLES: u64 = 120;
-/// How often to check whether purged entries take much disk space.
+/// How often to check whether other replicas need sealed log, and whether purged entries take much disk space.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A group's state between two checks.
@@ -42,6 +44,8 @@ struct History {
     sealed_bytes: u64,
     /// The images whose log is not purged yet, oldest first: their last entry, and the log's appended bytes at that time.
     images: VecDeque<(u64, u64)>,
+    /// The last entry of the newest image that was seen, and when that was.
+    newest_image: (Option<u64>, Instant),
     /// When the log last grew by more than a trickle, and the bytes it had taken in by then.
     grown: (Instant, u64),
 }
@@ -71,19 +75,22 @@ pub async fn run(context: Arc<NodeContext>) {
                 *history = History::begin(&group);
             }
             history.watch(group.log.appended_bytes());
+            // Images are also made on request, and for followers.
+            history.note_image(group.snapshot_index(), group.log.appended_bytes());
             if is_due(&context, &group, history)
                 && let Err(error) = seal(&context, &group, history).await
             {
                 tracing::warn!(%error, "seal");
             }
             // With little room nobody may wait for log.
-            if context.common.space.get() != Space::Ample || !history.images.is_empty() && needs_no_log(&context, &group, history) {
-                purge(&context, &group, history).await;
+            if context.common.space.get() != Space::Ample {
+                purge(&context, &group, history, None).await;
             }
         }
         histories.retain(|id, _| context.groups.get(*id).is_some());
         // It may take minutes, and seals cannot wait for it.
         if reclaimed_at.elapsed() >= RECLAIM_INTERVAL && reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
+            purge_what_all_have(&context, &mut histories).await;
             reclaiming = Some(runtime::spawn(reclaim(Arc::clone(&context))));
             reclaimed_at = Instant::now();
         }
@@ -97,7 +104,16 @@ impl History {
             replayed: behind_image(group, group.log.last_index()),
             sealed_bytes: group.log.appended_bytes(),
             images: VecDeque::new(),
+            newest_image: (None, Instant::now()),
             grown: (Instant::now(), group.log.appended_bytes()),
+        }
+    }
+
+    /// Notes an image up to the entry `upto`, unless it is known. By then the log had taken in at most `appended` bytes.
+    fn note_image(&mut self, upto: Option<u64>, appended: u64) {
+        if upto > self.newest_image.0 {
+            self.newest_image = (upto, Instant::now());
+            self.images.extend(upto.map(|upto| (upto, appended)));
         }
     }
 
@@ -109,9 +125,25 @@ impl History {
     }
 }
 
-/// Whether no replica can ask for sealed log.
-fn needs_no_log(context: &NodeContext, group: &Group, history: &History) -> bool {
-    history.sealed_at.elapsed() >= context.common.settings.quiet_time && group.has_one_replica()
+/// Purges the sealed log that every replica has applied. Consumers such as `remote_write` get `quiet_time` to say how far they have come.
+async fn purge_what_all_have(context: &NodeContext, histories: &mut HashMap<GroupId, History>) {
+    let is_waiting =
+        |history: &History| !history.images.is_empty() && history.newest_image.1.elapsed() >= context.common.settings.quiet_time;
+    if !histories.values().any(is_waiting) {
+        return;
+    }
+    let statuses = status::of_members(context).await;
+    for group in context.groups.all() {
+        if let Some(history) = histories.get_mut(&group.id).filter(|history| is_waiting(history)) {
+            purge(context, &group, history, applied_by_all(group.id, &group.replicas(), &statuses)).await;
+        }
+    }
+}
+
+/// The last entry of a group that all its replicas have applied. `None` if one did not answer.
+fn applied_by_all(group: GroupId, replicas: &[NodeId], statuses: &BTreeMap<NodeId, wire::NodeStatus>) -> Option<u64> {
+    let applied = |node: &NodeId| Some(statuses.get(node)?.groups.iter().find(|own| own.group == group)?.applied_index);
+    replicas.iter().map(applied).min().flatten()
 }
 
 /// Entries up to an index that are not in the image.
@@ -171,8 +203,8 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
     assert!(Some(upto) <= durable, "invariant: group {} has a snapshot up to {upto} and is durable up to {durable:?}", group.id);
     tracing::info!(node = context.local(), group = group.id, upto, took_ms = begun.elapsed().as_millis() as u64, "sealed");
     (history.sealed_at, history.replayed, history.sealed_bytes) = (Instant::now(), 0, appended);
-    history.images.push_back((upto, appended));
-    purge(context, group, history).await;
+    history.note_image(Some(upto), appended);
+    purge(context, group, history, None).await;
     Ok(())
 }
 
@@ -184,13 +216,13 @@ fn take_purgeable(images: &mut VecDeque<(u64, u64)>, appended: u64, retain: u64,
     images.drain(..count).next_back().map(|(index, _)| index)
 }
 
-/// Purges up to the newest image that leaves enough log for followers that lag.
-async fn purge(context: &NodeContext, group: &Group, history: &mut History) {
+/// Purges up to the newest image that leaves enough log for followers that lag. If all have applied the newest image, that is no log.
+async fn purge(context: &NodeContext, group: &Group, history: &mut History, applied_by_all: Option<u64>) {
     if context.groups.is_healing(group.id) {
         return;
     }
     let appended = group.log.appended_bytes();
-    let retain = if needs_no_log(context, group, history) { 0 } else { context.common.settings.log_retain_bytes };
+    let retain = if applied_by_all >= history.newest_image.0 { 0 } else { context.common.settings.log_retain_bytes };
     let snapshots = group.snapshots.purge_limit();
     let limit = snapshots.into_iter().chain(group.log_readers.purge_limit()).min();
     let purgeable = take_purgeable(&mut history.images, appended, retain, limit);
@@ -228,7 +260,14 @@ mod tests {
     async fn scrapes_are_never_quiet_but_the_time_after_a_backfill_is() {
         for (backfill_bytes, is_quiet) in [(0, false), (50 << 20, true)] {
             let now = Instant::now();
-            let mut history = History { sealed_at: now, replayed: 0, sealed_bytes: 0, images: VecDeque::new(), grown: (now, 0) };
+            let mut history = History {
+                sealed_at: now,
+                replayed: 0,
+                sealed_bytes: 0,
+                images: VecDeque::new(),
+                newest_image: (None, now),
+                grown: (now, 0),
+            };
             let mut was_quiet = false;
             for second in 1..=900 {
                 tokio::time::advance(Duration::from_secs(1)).await;
@@ -244,6 +283,18 @@ mod tests {
         let settings = Settings::default();
         assert_eq!(samples_max(&settings, 10_000), 8_000_000);
         assert_eq!(samples_max(&settings, 3_000_000) / 3_000_000, 60);
+    }
+
+    #[test]
+    fn a_replica_that_lags_or_does_not_answer_needs_the_log() {
+        let status = |group, applied_index| wire::NodeStatus {
+            groups: vec![wire::GroupStatus { group, applied_index, ..Default::default() }],
+            ..Default::default()
+        };
+        let statuses = BTreeMap::from([(1, status(7, 30)), (2, status(7, 20)), (3, status(8, 40))]);
+        assert_eq!(applied_by_all(7, &[1, 2], &statuses), Some(20));
+        assert_eq!(applied_by_all(7, &[1, 2, 3], &statuses), None, "it has not opened the group");
+        assert_eq!(applied_by_all(7, &[1, 2, 4], &statuses), None, "it is away");
     }
 
     #[test]
