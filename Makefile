@@ -135,10 +135,16 @@ verify:
 	@if command -v cargo-deny >/dev/null; then set -x; cargo deny check bans licenses sources; \
 	else echo 'cargo-deny is not installed, so dependencies were not checked (cargo install --locked cargo-deny)'; fi
 
+# Without BENCH_ARGUMENTS: an hour, two weeks and a year.
+BENCH = PATH="$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH" $(CARGO_TARGET_DIR)/release/tern-bench
 bench:
 	cargo build --release --locked --workspace --bin tern --bin tern-bench
 	bench/peers.sh $(CARGO_TARGET_DIR)/peers
-	PATH="$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH" $(CARGO_TARGET_DIR)/release/tern-bench $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
+	$(BENCH) $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
+ifndef BENCH_ARGUMENTS
+	$(BENCH) --days 13 --targets 3 --systems victoria-metrics,tern-one,tern-three --tern $(CARGO_TARGET_DIR)/release/tern
+	$(BENCH) --year --targets 3 --order days --systems victoria-metrics,tern-one --tern $(CARGO_TARGET_DIR)/release/tern
+endif
 
 # TERN=FILE measures a binary that is there already.
 bench-alerts:

@@ -33,11 +33,11 @@ pub enum Order {
 }
 
 /// Size and shape of a load.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct LoadOptions {
     pub targets: usize,
-    pub scrapes: usize,
-    pub interval_ms: i64,
+    /// Numbers of scrapes and their interval in milliseconds, the newest first.
+    pub scrapes: Vec<(usize, i64)>,
     pub order: Order,
     pub batch_samples: usize,
     pub connections: usize,
@@ -87,11 +87,13 @@ impl Load {
         let rounds = count.div_ceil(options.connections * options.batch_samples).max(1);
         let group_size = count.div_ceil(options.connections * rounds);
         let mut random = StdRng::seed_from_u64(SEED);
+        let intervals_ms = options.scrapes.iter().flat_map(|(scrapes, interval_ms)| std::iter::repeat_n(*interval_ms, *scrapes));
+        let mut times: Vec<i64> =
+            intervals_ms.scan(end_ms, |time_ms, interval_ms| Some(std::mem::replace(time_ms, *time_ms - interval_ms))).collect();
+        times.reverse();
         // A sender that is behind fills its requests, so with few series per connection a request has several scrapes.
-        let scrapes_together = (options.batch_samples / group_size.max(1)).clamp(1, options.scrapes.max(1));
-        let time_of = |scrape: usize| end_ms - (options.scrapes - 1 - scrape) as i64 * options.interval_ms;
-        let times: Vec<i64> = (0..options.scrapes).map(time_of).collect();
-        let scrapes_a_day = (86_400_000 / options.interval_ms) as usize;
+        let scrapes_together = (options.batch_samples / group_size.max(1)).clamp(1, times.len().max(1));
+        let scrapes_a_day = (86_400_000 / options.scrapes[0].1) as usize;
         // For each group its bodies, round by round.
         let mut groups: Vec<Vec<Vec<Body>>> = Vec::new();
         let mut series = series_of(0..options.targets);
@@ -477,14 +479,8 @@ mod tests {
 
     #[test]
     fn every_sample_is_sent_once_and_in_time_order() {
-        let options = LoadOptions {
-            targets: 1,
-            scrapes: 3,
-            interval_ms: SCRAPE_INTERVAL_MS,
-            order: Order::Scrapes,
-            batch_samples: 100,
-            connections: 4,
-        };
+        let scrapes = vec![(3, SCRAPE_INTERVAL_MS)];
+        let options = LoadOptions { targets: 1, scrapes, order: Order::Scrapes, batch_samples: 100, connections: 4 };
         let load = Load::generate(&options);
         assert_eq!((load.samples, load.connections.len()), (2100, 4));
         assert!(load.connections.iter().flatten().all(|body| body.samples <= 100));

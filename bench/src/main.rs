@@ -1,8 +1,8 @@
 //! `tern-bench`: one load, four systems, one table.
 //!
-//! The load ([`load`]) is encoded before any clock starts. Then each system ([`system`]) is started fresh, ingests the load as fast as it
-//! can ([`sender`]), settles, answers dashboard queries ([`queries`]), and is stopped before the next one starts, so that each has the
-//! machine for itself. The table ([`report`]) puts Tern's figures next to the peers'.
+//! The load ([`load`]) is encoded before any clock starts. Then one system ([`system`]) after the other is started fresh, ingests the load as
+//! fast as it can ([`sender`]) and settles. Dashboard queries ([`queries`]) go to all in turns, because the speed of a machine changes from
+//! minute to minute. The table ([`report`]) puts Tern's figures next to the peers'.
 //!
 //! `tern-bench rules` ([`rules`]) measures something else: what many cheap rules cost three nodes. `tern-bench scraping` measures what
 //! scraping costs Tern alone ([`scraping`]), `tern-bench soak` how Tern handles a sustained load ([`soak`]).
@@ -47,9 +47,14 @@ struct Arguments {
     /// Scrapes of every target, 15 s apart, the last one now. 240 are an hour.
     #[arg(long, default_value_t = 240)]
     scrapes: usize,
-    /// Instead of these scrapes, one a minute for so many days, and questions over a day and twelve days. Meant for few targets.
+    /// Instead of these scrapes, one a minute for so many days, and questions over a day and twelve days. Meant for few targets. Unless
+    /// --unsealed, the first query of each kind follows a restart.
     #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u8).range(1..=14))]
     days: Option<u8>,
+    /// Likewise, but 364 days, and questions over them; not for Prometheus. Tern rolls up what is older than 15 days. To keep the load
+    /// small, scrapes are 5 minutes apart after 15 days, and 30 minutes after 90.
+    #[arg(long, conflicts_with_all = ["scrapes", "days"])]
+    year: bool,
     /// In which order the samples are sent.
     #[arg(long, value_enum, default_value_t = Order::Scrapes)]
     order: Order,
@@ -69,7 +74,7 @@ struct Arguments {
     #[arg(long, default_value = "target/release/tern")]
     tern: PathBuf,
     /// Time limit per system for the load; what was sent until then counts.
-    #[arg(long, default_value_t = 90)]
+    #[arg(long, default_value_t = 600)]
     load_seconds_max: u64,
     /// Do not flush the systems before the queries, so that results also come from memory.
     #[arg(long)]
@@ -77,7 +82,7 @@ struct Arguments {
     /// Stop after the load: no queries, restart or disk sizes. For many comparisons in a short time.
     #[arg(long)]
     writes_only: bool,
-    /// Keep each system up this long after its queries, for profilers and manual queries; its address is printed.
+    /// Keep the systems up this long after the queries, for profilers and manual queries; their addresses are printed.
     #[arg(long, default_value_t = 0)]
     hold_seconds: u64,
     /// Writes the table to this file too.
@@ -87,7 +92,26 @@ struct Arguments {
 
 impl Arguments {
     fn questions(&self) -> Questions {
-        if self.days.is_some() { queries::OF_WEEKS } else { queries::OF_AN_HOUR }
+        match self.days {
+            _ if self.year => queries::OF_A_YEAR,
+            Some(_) => queries::OF_WEEKS,
+            None => queries::OF_AN_HOUR,
+        }
+    }
+
+    /// See [`LoadOptions::scrapes`].
+    fn scrapes(&self) -> Vec<(usize, i64)> {
+        let days = |days: usize, minutes: usize| (days * 24 * 60 / minutes, minutes as i64 * 60_000);
+        match self.days {
+            _ if self.year => vec![days(15, 1), days(75, 5), days(274, 30)],
+            Some(count) => vec![days(count.into(), 1)],
+            None => vec![(self.scrapes, SCRAPE_INTERVAL_MS)],
+        }
+    }
+
+    /// Whether the systems merge days after the load, and are restarted before each question.
+    fn seals_days(&self) -> bool {
+        (self.days.is_some() || self.year) && !self.unsealed
     }
 }
 
@@ -115,18 +139,20 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
     let load = Load::generate(&LoadOptions {
         targets: arguments.targets,
-        scrapes: arguments.days.map_or(arguments.scrapes, |days| usize::from(days) * 24 * 60),
-        interval_ms: if arguments.days.is_some() { 60_000 } else { SCRAPE_INTERVAL_MS },
+        scrapes: arguments.scrapes(),
         order: arguments.order,
         batch_samples: arguments.batch_samples,
         connections: arguments.connections,
     });
     eprintln!("load: {load}");
-    let mut all_figures: Vec<Figures> = Vec::new();
-    let mut failures = 0;
+    let (mut all_running, mut all_figures, mut failures) = (Vec::new(), Vec::new(), 0);
     for &system in &arguments.systems {
-        match measure(system, &arguments, &load, all_figures.first()).await {
-            Ok(figures) => all_figures.extend(figures),
+        match ingest(system, &arguments, &load).await {
+            Ok(Some((running, figures))) => {
+                all_running.push(running);
+                all_figures.push(figures);
+            }
+            Ok(None) => {}
             Err(error) => {
                 failures += 1;
                 eprintln!("{}: left out: {error:#}", system.name());
@@ -134,19 +160,70 @@ async fn main() -> anyhow::Result<ExitCode> {
         }
     }
     if !arguments.writes_only {
+        settle(&mut all_running, &mut all_figures, &arguments, &load).await?;
+        query(&mut all_running, &mut all_figures, &arguments, &load).await?;
         let table = report::table(&load.to_string(), arguments.questions(), &all_figures);
         println!("{table}");
         if let Some(file) = &arguments.write {
             std::fs::write(file, table)?;
         }
     }
+    all_running.into_iter().try_for_each(Running::finish)?;
     // The reasons were printed above.
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn measure(system: System, arguments: &Arguments, load: &Load, reference: Option<&Figures>) -> anyhow::Result<Option<Figures>> {
+/// Waits for the merges of past days, and measures the disks.
+async fn settle(all_running: &mut [Running], all_figures: &mut [Figures], arguments: &Arguments, load: &Load) -> anyhow::Result<()> {
+    if arguments.seals_days() {
+        wait::pace(MERGE_WAIT).await;
+    }
+    for (running, figures) in all_running.iter_mut().zip(all_figures) {
+        running.settle(false).await?;
+        let a_sample = |amount: f64| amount / figures.samples as f64;
+        figures.cpu_micros_a_sample_settled = a_sample(running.usage()?.cpu_seconds * 1e6);
+        if arguments.year {
+            running.roll_up(load.end_ms).await?;
+            wait::pace(MERGE_WAIT).await;
+            running.settle(false).await?;
+        }
+        let (disk, replicas) = (running.disk_bytes().await?, running.replicas() as f64);
+        figures.disk_bytes_a_sample = a_sample(disk.data_bytes as f64) / replicas;
+        figures.disk_bytes_a_sample_with_log = a_sample(disk.all_bytes as f64) / replicas;
+    }
+    Ok(())
+}
+
+async fn query(all_running: &mut [Running], all_figures: &mut [Figures], arguments: &Arguments, load: &Load) -> anyhow::Result<()> {
+    let addresses = |all_running: &[Running]| Vec::from_iter(all_running.iter().map(|running| running.addresses()[0].clone()));
+    for &question in arguments.questions() {
+        if arguments.seals_days() {
+            for running in &mut *all_running {
+                running.empty_caches(load.end_ms).await?;
+            }
+            // A moment for what follows a start; the same for all.
+            wait::pace(Duration::from_secs(2)).await;
+        }
+        let answers = queries::ask_in_turns(&addresses(all_running), question, load.end_ms, arguments.query_runs).await;
+        all_figures.iter_mut().zip(answers).for_each(|(figures, answer)| figures.answers.push(answer));
+    }
+    if let [reference, others @ ..] = all_figures {
+        others.iter_mut().for_each(|figures| figures.differences = Some(queries::differences(&reference.answers, &figures.answers)));
+    }
+    if arguments.hold_seconds > 0 {
+        eprintln!("up at {:?} for {} s, newest sample at {} ms", addresses(all_running), arguments.hold_seconds, load.end_ms);
+        wait::pace(Duration::from_secs(arguments.hold_seconds)).await;
+    }
+    for (running, figures) in all_running.iter_mut().zip(all_figures).filter(|(_, figures)| figures.system.is_tern()) {
+        figures.restart = Some(running.restart(load.end_ms).await?);
+    }
+    Ok(())
+}
+
+/// Starts a system and sends it the load. With --writes-only, the figures are printed and the system is stopped.
+async fn ingest(system: System, arguments: &Arguments, load: &Load) -> anyhow::Result<Option<(Running, Figures)>> {
     eprintln!("{}: starting", system.name());
-    let mut running = Running::start(system, &arguments.tern).await?;
+    let running = Running::start(system, &arguments.tern, arguments.year).await?;
     let own_before = usage_of(std::process::id())?;
     let before = running.usage()?;
     let limit = Duration::from_secs(arguments.load_seconds_max);
@@ -168,39 +245,18 @@ async fn measure(system: System, arguments: &Arguments, load: &Load, reference: 
         return Ok(None);
     }
     running.settle(!arguments.unsealed).await?;
-    if arguments.days.is_some() && !arguments.unsealed {
-        wait::pace(MERGE_WAIT).await;
-        running.settle(false).await?;
-    }
-    let settled = running.usage()?;
-    let disk = running.disk_bytes().await?;
-    eprintln!("{}: querying", system.name());
-    // A moment for caches and background work of the peers; the same for all.
-    wait::pace(Duration::from_secs(2)).await;
-    let answers = queries::run_all(&running.addresses()[0], arguments.questions(), load.end_ms, arguments.query_runs).await;
-    if arguments.hold_seconds > 0 {
-        let address = &running.addresses()[0];
-        eprintln!("{}: up at {address} for {} s, newest sample at {} ms", system.name(), arguments.hold_seconds, load.end_ms);
-        wait::pace(Duration::from_secs(arguments.hold_seconds)).await;
-    }
-    let restart = if system.is_tern() { Some(running.restart(load.end_ms).await?) } else { None };
     let figures = Figures {
         system,
         samples_a_second: sent.samples as f64 / sent.elapsed.as_secs_f64(),
         samples_a_second_when_known: sent.rate_when_known,
         cpu_micros_a_sample: micros_a_sample(loaded.cpu_seconds - before.cpu_seconds),
-        cpu_micros_a_sample_settled: micros_a_sample(settled.cpu_seconds - before.cpu_seconds),
         client_cpu_micros_a_sample: micros_a_sample(own_after.cpu_seconds - own_before.cpu_seconds),
         acknowledged_p50: sent.latency(0.5),
         acknowledged_p99: sent.latency(0.99),
         retries: sent.retries,
-        restart,
         resident_bytes: loaded.resident_bytes,
-        disk_bytes_a_sample: disk.data_bytes as f64 / sent.samples as f64 / running.replicas() as f64,
-        disk_bytes_a_sample_with_log: disk.all_bytes as f64 / sent.samples as f64 / running.replicas() as f64,
-        differences: reference.map(|reference| queries::differences(&reference.answers, &answers)),
-        answers,
+        samples: sent.samples,
+        ..Figures::default()
     };
-    running.finish()?;
-    Ok(Some(figures))
+    Ok(Some((running, figures)))
 }

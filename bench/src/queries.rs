@@ -1,5 +1,5 @@
 //! What dashboards ask: ten queries over the last hour in steps of a minute, two of one moment, and the look-ups behind menus and completion.
-//! Of a load of weeks: queries over a day and over twelve days.
+//! Of a load of weeks: queries over a day and over twelve days. Of a year: queries over 360 days, so that windows begin within the data.
 //!
 //! Results are compared with those of the first system. Prometheus is the reference; VictoriaMetrics computes `rate` differently by design,
 //! so its differences are not errors.
@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::Value;
-use tern_jepsen::client::{Client, parse_sample, parse_samples};
+use tern_jepsen::client::{Answer, Client, parse_sample, parse_samples};
 
 const HOUR_SECONDS: i64 = 3600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
@@ -94,14 +94,30 @@ pub const OF_WEEKS: Questions = &[
     ("memory share", Question::Instant("avg_over_time((node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes)[12d:5m])")),
 ];
 
+pub const OF_A_YEAR: Questions = &[
+    ("load", Question::Days { query: "avg_over_time(node_load1[1h])", days: 360, step_seconds: 3600 }),
+    ("cpu busy", Question::Days { query: r#"1 - avg(rate(node_cpu_seconds_total{mode="idle"}[1h]))"#, days: 360, step_seconds: 3600 }),
+    ("cpu by mode", Question::Days { query: CPU_BY_MODE, days: 360, step_seconds: 3600 }),
+    (
+        "traffic a day",
+        Question::Days { query: "sum(increase(node_network_receive_bytes_total[1d]))", days: 360, step_seconds: DAY_SECONDS },
+    ),
+    ("highest load", Question::Instant("max_over_time(node_load1[360d])")),
+    ("requests of a month", Question::Instant("sum by (path) (increase(http_request_duration_seconds_bucket[30d]))")),
+    ("requests", Question::Instant("sum by (path) (increase(http_request_duration_seconds_bucket[360d]))")),
+    ("all series", Question::Instant(r#"sum by (dc) (last_over_time({job="node"}[360d]))"#)),
+];
+
 /// Series by their labels, as text.
 type Matrix = BTreeMap<String, Vec<(i64, f64)>>;
 
 /// The result of one query and how long it took.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct QueryAnswer {
     /// `None` if the query failed.
     pub median: Option<Duration>,
+    /// How long it took the first time.
+    pub first: Option<Duration>,
     matrix: Matrix,
 }
 
@@ -111,20 +127,39 @@ impl QueryAnswer {
     }
 }
 
-/// Asks every question at least `runs` times; keeps the median time. What is refused is told, and the others are asked all the same.
-pub async fn run_all(address: &str, questions: Questions, end_ms: i64, runs: usize) -> Vec<QueryAnswer> {
-    let client = Client::new(address);
-    let mut answers = Vec::with_capacity(questions.len());
-    for &(name, question) in questions {
-        answers.push(run(&client, question, end_ms, runs).await.unwrap_or_else(|error| {
-            eprintln!("query {name:?}: {error:#}");
-            QueryAnswer { median: None, matrix: Matrix::new() }
-        }));
+/// Asks the systems in turns, so that all see the same machine, each at least `runs` times. What is refused is told, and the other systems
+/// are asked all the same.
+pub async fn ask_in_turns(addresses: &[String], (name, question): (&str, Question), end_ms: i64, runs: usize) -> Vec<QueryAnswer> {
+    let clients: Vec<Client> = addresses.iter().map(|address| Client::new(address)).collect();
+    for client in &clients {
+        // Opens the connection.
+        let _ = client.instant("1", 0.0).await;
     }
-    answers
+    let mut asked: Vec<_> = clients.iter().map(|_| Ok((Vec::new(), None))).collect();
+    let (began, mut rounds) = (Instant::now(), 0);
+    while rounds < runs.max(1) || runs > 1 && began.elapsed() < ASKED_FOR * clients.len() as u32 {
+        rounds += 1;
+        for (client, asked) in clients.iter().zip(&mut asked) {
+            let Ok((times, last)) = asked else { continue };
+            match ask(client, question, end_ms).await {
+                Ok((took, answer)) => {
+                    times.push(took);
+                    *last = Some(answer);
+                }
+                Err(error) => *asked = Err(error),
+            }
+        }
+    }
+    let answer = |asked: anyhow::Result<(Vec<Duration>, Option<Answer>)>| {
+        let (mut times, last) = asked?;
+        let first = times.first().copied();
+        times.sort_unstable();
+        anyhow::Ok(QueryAnswer { first, median: Some(times[times.len() / 2]), matrix: matrix_of(&last.context("not asked")?.data()?)? })
+    };
+    asked.into_iter().map(|asked| answer(asked).inspect_err(|error| eprintln!("query {name:?}: {error:#}")).unwrap_or_default()).collect()
 }
 
-async fn run(client: &Client, question: Question, end_ms: i64, runs: usize) -> anyhow::Result<QueryAnswer> {
+async fn ask(client: &Client, question: Question, end_ms: i64) -> anyhow::Result<(Duration, Answer)> {
     // On whole minutes, since VictoriaMetrics moves the ends of the range there.
     let end = end_ms / 60_000 * 60;
     let (span_seconds, step_seconds) = match question {
@@ -146,17 +181,10 @@ async fn run(client: &Client, question: Question, end_ms: i64, runs: usize) -> a
         }
         Question::Series(selector) => ("/api/v1/series".to_owned(), [&range[..], &[("match[]", selector)]].concat()),
     };
-    let mut times = Vec::with_capacity(runs);
-    let mut data = Value::Null;
-    let first = Instant::now();
-    while times.len() < runs.max(1) || runs > 1 && first.elapsed() < ASKED_FOR {
-        let began = Instant::now();
-        let answer = client.get(&path, &parameters).await?;
-        times.push(began.elapsed());
-        data = answer.data()?;
-    }
-    times.sort_unstable();
-    Ok(QueryAnswer { median: Some(times[times.len() / 2]), matrix: matrix_of(&data)? })
+    let began = Instant::now();
+    let answer = client.get(&path, &parameters).await?;
+    ensure!(answer.status == 200, "status {}: {:.300}", answer.status, answer.text());
+    Ok((began.elapsed(), answer))
 }
 
 /// Series with their points; for look-ups the items, without points.

@@ -7,8 +7,11 @@ use crate::queries::{QueryAnswer, Questions};
 use crate::system::System;
 
 /// All figures of one system.
+#[derive(Default)]
 pub struct Figures {
     pub system: System,
+    /// Those that were acknowledged.
+    pub samples: u64,
     pub samples_a_second: f64,
     /// The rate after all series were created.
     pub samples_a_second_when_known: f64,
@@ -58,6 +61,11 @@ pub fn table(load: &str, questions: Questions, all_figures: &[Figures]) -> Strin
         let series = all_figures.first().map_or(0, |figures| figures.answers[index].series());
         row(&mut out, &format!("query: {name} ({series} results), ms"), all_figures, |figures| {
             figures.answers[index].median.map_or(f64::NAN, milliseconds)
+        });
+    }
+    for (index, (name, _)) in questions.iter().enumerate() {
+        row(&mut out, &format!("first query: {name}, ms"), all_figures, |figures| {
+            figures.answers[index].first.map_or(f64::NAN, milliseconds)
         });
     }
     out.push('\n');

@@ -93,7 +93,7 @@ impl Progress {
 
 /// Runs it; returns the figures as text.
 pub async fn run(options: &Options) -> anyhow::Result<String> {
-    let mut running = Running::start(options.system, &options.tern).await?;
+    let mut running = Running::start(options.system, &options.tern, false).await?;
     let progress = Rc::new(Progress::default());
     let tasks = LocalSet::new();
     let (addresses, share) = (running.addresses().to_vec(), options.targets.div_ceil(options.connections));

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
+use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::peers::{self, Peer};
-use tern_jepsen::process::{Usage, usage_of};
+use tern_jepsen::process::{Signal, Usage, usage_of};
 use tern_jepsen::run_directory::RunDirectory;
 use tern_jepsen::wait;
 
@@ -16,11 +17,15 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(25);
 /// A system has settled when its processes together used less than a tenth of this time.
 const SETTLE_WINDOW: Duration = Duration::from_secs(2);
 
+/// Longest time given to seal or roll up a year.
+const YEAR_LIMIT: Duration = Duration::from_secs(1800);
+
 /// In a load of days, one connection gets hours ahead of another. Without the window Prometheus would refuse the slower one.
 const PROMETHEUS_CONFIGURATION: &str = "storage:\n  tsdb:\n    out_of_order_time_window: 15d\n";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum System {
+    #[default]
     TernOne,
     TernThree,
     VictoriaMetrics,
@@ -66,11 +71,13 @@ pub struct Running {
 }
 
 impl Running {
-    pub async fn start(system: System, tern: &Path) -> anyhow::Result<Running> {
+    /// With `takes_a_year`, Tern accepts samples of a whole year until [`Self::roll_up`].
+    pub async fn start(system: System, tern: &Path, takes_a_year: bool) -> anyhow::Result<Running> {
+        let flags: &[&str] = if takes_a_year { &["--storage-retention", "365d"] } else { &[] };
         let directory = RunDirectory::create()?;
         let servers = match system {
-            System::TernOne => Servers::Tern(Cluster::start(tern, 1).await?),
-            System::TernThree => Servers::Tern(Cluster::start(tern, 3).await?),
+            System::TernOne => Servers::Tern(Cluster::start_with(tern, 1, flags).await?),
+            System::TernThree => Servers::Tern(Cluster::start_with(tern, 3, flags).await?),
             System::VictoriaMetrics => Servers::VictoriaMetrics(peers::victoria_metrics(directory.path()).await?),
             System::Prometheus => Servers::Prometheus(peers::prometheus(directory.path(), PROMETHEUS_CONFIGURATION).await?),
         };
@@ -129,15 +136,53 @@ impl Running {
         Ok(began.elapsed())
     }
 
+    /// Empties the caches of Tern and VictoriaMetrics by a restart. Files stay in the kernel's cache. Prometheus goes on: it would replay
+    /// its whole log.
+    pub async fn empty_caches(&mut self, newest_ms: i64) -> anyhow::Result<()> {
+        match &mut self.servers {
+            Servers::Tern(_) => drop(self.restart(newest_ms).await?),
+            Servers::VictoriaMetrics(peer) => {
+                peer.process.signal(Signal::Terminate)?;
+                wait::until("VictoriaMetrics to end", SETTLE_LIMIT, || {
+                    std::future::ready(peer.process.check_alive().err().map(drop).ok_or("it runs".to_owned()))
+                })
+                .await?;
+                *peer = peers::victoria_metrics(self.directory.path()).await?;
+                self.addresses = vec![peer.address()];
+            }
+            Servers::Prometheus(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Gives Tern its default retention, and waits until what is older has been rolled up.
+    pub async fn roll_up(&mut self, newest_ms: i64) -> anyhow::Result<()> {
+        let Servers::Tern(cluster) = &mut self.servers else { return Ok(()) };
+        cluster.set_arguments(&[]);
+        self.restart(newest_ms).await?;
+        for address in &self.addresses {
+            let client = Client::new(address);
+            let question = [("query", "count(last_over_time(node_cpu_seconds_total[1h] offset 17d))"), ("stats", "all")];
+            wait::until("old days to be rolled up", YEAR_LIMIT, || async {
+                wait::pace(SETTLE_WINDOW).await;
+                let answer = client.get("/api/v1/query", &question).await.map_err(|error| error.to_string())?;
+                let samples = answer.data().map_err(|error| error.to_string())?["stats"]["samples"].take();
+                if samples["bucketsRead"] == samples["totalQueryableSamples"] { Ok(()) } else { Err(samples.to_string()) }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Asks for everything to be written out, if `flush` is set, then waits until the processes are quiet.
     pub async fn settle(&self, flush: bool) -> anyhow::Result<()> {
         match &self.servers {
             _ if !flush => {}
-            Servers::Tern(cluster) => {
-                for (number, client) in cluster.clients() {
-                    let answer = client.post("/debug/flush", &[], "").await?;
+            Servers::Tern(_) => {
+                for address in &self.addresses {
+                    let answer = Client::with_timeout(address, YEAR_LIMIT).post("/debug/flush", &[], "").await?;
                     if answer.status >= 300 {
-                        eprintln!("node {number} did not flush, its size on disk tells little: {} {:.200}", answer.status, answer.text());
+                        eprintln!("{address} did not flush, its size on disk tells little: {} {:.200}", answer.status, answer.text());
                     }
                 }
             }
