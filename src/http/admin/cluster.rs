@@ -20,6 +20,7 @@ use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
+use crate::http::transport::answer;
 use crate::http::transport::client::PeerAddress;
 use crate::system::blocking::spawn_blocking;
 
@@ -101,7 +102,7 @@ pub async fn content_hash(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
     params: Params,
-) -> Result<axum::Json<Value>, Failure> {
+) -> Result<Response, Failure> {
     allow(&app, peer)?;
     let shard = u32::try_from(number(&params, "shard")?).map_err(|error| Failure::parameter("shard", error))?;
     let replica = app.node.replica(shard);
@@ -112,16 +113,12 @@ pub async fn content_hash(
     let hash = spawn_blocking(move || replica.content_hash(start_ms)).await;
     let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
-    Ok(axum::Json(json!({"shard": shard, "hash": format!("{hash:x}")})))
+    Ok(answer::json(json!({"shard": shard, "hash": format!("{hash:x}")})))
 }
 
 /// `GET /debug/log?group=&from=&to=`: index, term and CRC-32C of this node's log entries in `from..to`, cut off at a limit. Replicas must
 /// agree on every committed entry.
-pub async fn log(
-    State(app): State<Arc<App>>,
-    Extension(peer): Extension<PeerAddress>,
-    params: Params,
-) -> Result<axum::Json<Value>, Failure> {
+pub async fn log(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, params: Params) -> Result<Response, Failure> {
     allow(&app, peer)?;
     let (group, range) = (number(&params, "group")?, number(&params, "from")?..number(&params, "to")?);
     let node = Arc::clone(&app.node);
@@ -130,7 +127,7 @@ pub async fn log(
     let lines = lines.ok_or_else(|| Failure::new(Kind::NotFound, format!("this node holds no replica of group {group}")))?;
     let lines = lines.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     let entries: Vec<Value> = lines.iter().map(|line| json!([line.index, line.term, line.hash])).collect();
-    Ok(axum::Json(json!({"group": group, "entries": entries})))
+    Ok(answer::json(json!({"group": group, "entries": entries})))
 }
 
 /// `POST /debug/flush`: seals all data in memory now instead of waiting for the sealer.

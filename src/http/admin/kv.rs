@@ -18,6 +18,7 @@ use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::envelope::small;
+use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
 
@@ -102,7 +103,7 @@ fn conflict(key: &str, version: Option<u64>) -> Response {
         None => format!("there is no document {key:?}"),
     };
     let body = json!({"status": "error", "errorType": "conflict", "error": text, "data": {"version": version}});
-    (StatusCode::PRECONDITION_FAILED, axum::Json(body)).into_response()
+    (StatusCode::PRECONDITION_FAILED, answer::json(body)).into_response()
 }
 
 fn check_key(key: &str) -> Result<(), Failure> {

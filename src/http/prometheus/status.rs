@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::clock;
 use crate::http::App;
 use crate::http::prometheus::envelope::small;
+use crate::http::transport::answer;
 use crate::version;
 
 /// `20260131-23:59:59`, which clients parse. Builds are reproducible and hold no date, so this is the modification time of the executable.
@@ -29,8 +30,8 @@ pub async fn build_info() -> Response {
     small(&fields)
 }
 
-pub async fn version() -> axum::Json<serde_json::Value> {
-    axum::Json(build_fields())
+pub async fn version() -> Response {
+    answer::json(build_fields())
 }
 
 fn build_fields() -> serde_json::Value {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::shown;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
+use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::rules::native_rule::{NativeRule, shown_address};
 use crate::rules::{EditError, GroupView};
@@ -22,27 +23,27 @@ const HINT: &str = r#"send {"name": "High error rate", "expr": "sum(rate(http_er
 pub async fn create(State(app): State<Arc<App>>, body: Received) -> Result<Response, NativeFailure> {
     let rule = read(&body)?;
     let id = app.rules.add_native(&rule).await.map_err(failure)?;
-    Ok(axum::Json(json!({"ruleId": id})).into_response())
+    Ok(answer::json(json!({"ruleId": id})))
 }
 
 /// `GET /alerts/rules`
 pub async fn list(State(app): State<Arc<App>>) -> Result<Response, NativeFailure> {
     let rules: Vec<Value> = shown::native_groups(&app).await?.iter().filter_map(rule_json).collect();
-    Ok(axum::Json(json!({"rules": rules})).into_response())
+    Ok(answer::json(json!({"rules": rules})))
 }
 
 /// `GET /alerts/rules/{id}`
 pub async fn one(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, NativeFailure> {
     let groups = shown::native_groups(&app).await?;
     let found = groups.iter().filter(|view| view.group.id.name == id).find_map(rule_json);
-    Ok(axum::Json(found.ok_or_else(|| failure(EditError::Missing))?).into_response())
+    Ok(answer::json(found.ok_or_else(|| failure(EditError::Missing))?))
 }
 
 /// `PUT /alerts/rules/{id}`
 pub async fn replace(State(app): State<Arc<App>>, Path(id): Path<String>, body: Received) -> Result<Response, NativeFailure> {
     let rule = read(&body)?;
     app.rules.replace_native(&id, rule).await.map_err(failure)?;
-    Ok(axum::Json(json!({"ruleId": id})).into_response())
+    Ok(answer::json(json!({"ruleId": id})))
 }
 
 /// `DELETE /alerts/rules/{id}`

@@ -15,6 +15,7 @@ use super::shown;
 use crate::http::App;
 use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::rules::EditError;
 
@@ -84,5 +85,5 @@ fn accepted(done: Result<(), EditError>) -> Result<Response, PlainFailure> {
         EditError::Missing => PlainFailure::new(StatusCode::NOT_FOUND, NO_GROUP),
         EditError::Unavailable(text) => PlainFailure::new(StatusCode::SERVICE_UNAVAILABLE, text),
     })?;
-    Ok((StatusCode::ACCEPTED, axum::Json(serde_json::json!({"status": "success"}))).into_response())
+    Ok((StatusCode::ACCEPTED, answer::json(serde_json::json!({"status": "success"}))).into_response())
 }

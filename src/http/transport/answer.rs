@@ -128,6 +128,25 @@ where
     Ok(writer.compressor.finish()?.flush()?)
 }
 
+/// A small JSON response, for [`deliver`].
+pub fn json(value: serde_json::Value) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+}
+
+// `axum::Json` would do the same, but it turns on serde_json's feature `raw_value`. With that, one request overflowed a node's stack. If a
+// dependency turns it on again, the name below is ambiguous and this does not compile.
+#[allow(dead_code, unused_imports)]
+mod without_raw_value {
+    use self::own::*;
+    use serde_json::value::*;
+
+    mod own {
+        pub struct RawValue;
+    }
+
+    type Unambiguous = RawValue;
+}
+
 /// Marks a response whose body is accounted for.
 #[derive(Clone)]
 struct Counted;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
-use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::reply::Reply;
@@ -29,10 +28,6 @@ pub fn parse(name: &str, text: &[u8]) -> Result<Value, Reply> {
     if count_outside_strings(text, b",[{") > VALUES_MAX {
         return Err(wrong_type(name, &format!("it has more than {VALUES_MAX} values in one object; send fewer labels or matchers")));
     }
-    read_leniently(name, text)
-}
-
-fn read_leniently<T: DeserializeOwned>(name: &str, text: &[u8]) -> Result<T, Reply> {
     let parsed = serde_json::from_slice(text).or_else(|_| serde_json::from_slice(&with_whole_characters(text)));
     parsed.map_err(|error| wrong_type(name, &error.to_string()))
 }
@@ -62,7 +57,16 @@ impl Elements {
         if count_outside_strings(body, b"{") > OBJECTS_MAX {
             return Err(wrong_type(name, &format!("it has more than {OBJECTS_MAX} objects; send fewer at a time")));
         }
-        match read_leniently::<Box<RawValue>>(name, body)?.get() {
+        let whole;
+        let text = match std::str::from_utf8(body) {
+            Ok(text) => text,
+            Err(_) => {
+                whole = String::from_utf8_lossy(&with_whole_characters(body)).into_owned();
+                &whole
+            }
+        };
+        serde_json::from_str::<IgnoredAny>(text).map_err(|error| wrong_type(name, &error.to_string()))?;
+        match text.trim_start() {
             list if list.starts_with('[') => Ok(Elements { list: list.into(), at: 0 }),
             _ => Err(wrong_type(name, &format!("json: cannot unmarshal this into an array of {name}"))),
         }
@@ -71,10 +75,10 @@ impl Elements {
     pub fn next_text(&mut self) -> Option<&str> {
         // Skips the bracket or comma.
         let rest = self.list.get(self.at..)?.trim_start().get(1..)?;
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
-        let text = values.next()?.ok()?.get();
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
         self.at = self.list.len() - rest.len() + values.byte_offset();
-        Some(text)
+        Some(rest[..values.byte_offset()].trim_start())
     }
 }
 
