@@ -121,7 +121,7 @@ impl Replica {
             0 => self.write([time_ms].into_iter()),
             1 => self.write([time_ms / STEP_MS * STEP_MS].into_iter()),
             2 => self.apply(|builder, random| {
-                let matchers = vec![Matcher::equal("n", &random.random_range(0..SERIES).to_string())];
+                let matchers = vec![Matcher::equal("n", random.random_range(0..SERIES).to_string())];
                 builder.push_deletion(&Deletion { matchers, start_ms: time_ms, end_ms: time_ms + random.random_range(0..DAY_MS / 2) });
             }),
             3 => drop(self.source.replica.compact_day(time_ms / DAY_MS, &|| true).unwrap()),
