@@ -213,7 +213,7 @@ impl Node {
     }
 
     /// The local replica of a shard, if there is one.
-    /// Also `None` while a full disk keeps the replica from following its leader, so that other nodes serve the read.
+    /// Also `None` while a full disk or a full head keeps the replica from following its leader, so that other nodes serve the read.
     pub fn replica(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.groups.get(group_of(shard)).filter(|group| !group.is_behind())?;
         self.context.common.engine.shard(shard)

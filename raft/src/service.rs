@@ -18,17 +18,17 @@ use crate::cluster::context::NodeContext;
 use crate::cluster::founding;
 use crate::cluster::{controller, heal, members, status};
 use crate::error::WriteError;
-use crate::groups::group::Group;
+use crate::groups::group::{Common, Group};
 use crate::groups::proposer::{Proposal, Rejected};
 use crate::maintenance::consistency_check;
 use crate::meta::{Member, MetaAnswer, MetaCommand};
 use crate::requests::forward;
 use crate::runtime;
-use crate::space::{Space, SpaceGauge};
+use crate::space::Space;
 use crate::state_machine::snapshot::Snapshot;
 use crate::transport::peers::check_format_version;
 use crate::transport::transfer::{self, Head};
-use crate::types::{GroupId, META_GROUP, Proposed, TypeConfig, Vote};
+use crate::types::{GroupId, META_GROUP, Proposed, TypeConfig, Vote, shard_of};
 use crate::{convert, identity};
 
 /// Answers of one forwarding stream that wait to be sent.
@@ -45,8 +45,8 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A reader asks for the groups it holds; a node holds far fewer.
 const GROUPS_ASKED_MAX: usize = 10_000;
 
-/// The largest append request that a follower accepts when its disk is almost full: enough for deletions and membership changes.
-const APPEND_BYTES_CRITICAL_MAX: usize = 16 << 10;
+/// The largest append request that a follower accepts without room on its disk or in its head: enough for deletions and membership changes.
+const SMALL_APPEND_BYTES_MAX: usize = 16 << 10;
 
 type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -132,7 +132,7 @@ impl RaftPeer for RaftService {
             let first = first?;
             let group = group(&context, first.group)?;
             let raft = group.raft.clone();
-            let (requests, refused) = checked(group, Arc::clone(&context.common.space), first, requests);
+            let (requests, refused) = checked(group, context, first, requests);
             let mut answers = Box::pin(raft.stream_append(requests));
             while let Some(answer) = answers.next().await {
                 yield convert::append_answer_to_proto(answer.map_err(stopped)?);
@@ -311,7 +311,7 @@ type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 /// Converts the requests of one group's stream for Raft. The stream ends at the first invalid request, and the reason is reported.
 fn checked(
     group: Arc<Group>,
-    space: Arc<SpaceGauge>,
+    context: Arc<NodeContext>,
     first: wire::AppendRequest,
     rest: Streaming<wire::AppendRequest>,
 ) -> (impl Stream<Item = AppendRequest> + Send + 'static, tokio::sync::oneshot::Receiver<Status>) {
@@ -320,7 +320,7 @@ fn checked(
         let mut requests = Box::pin(futures::stream::iter([Ok(first)]).chain(rest));
         while let Some(Ok(request)) = requests.next().await {
             group.hear();
-            let request = match check_room(&group, space.get(), &request) {
+            let request = match check_room(&context.common, &group, &request) {
                 Ok(()) if request.group == group.id => check_append(&group, request),
                 Ok(()) => Err(invalid("another group on the same stream".to_owned())),
                 Err(status) => Err(status),
@@ -344,21 +344,29 @@ fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendReq
     Ok(request)
 }
 
-/// A follower whose disk is all but full takes only what is small. Entries that it has already do not count: a new leader sends some of them
-/// to find where the logs agree.
-fn check_room(group: &Group, space: Space, request: &wire::AppendRequest) -> Result<(), Status> {
+/// A follower takes only small requests while its disk is nearly full or its seals are far behind; the leader continues with the other
+/// replicas. Entries that it has already do not count: a new leader sends some of them to find where the logs agree.
+fn check_room(common: &Common, group: &Group, request: &wire::AppendRequest) -> Result<(), Status> {
     if request.entries.is_empty() {
         return Ok(());
     }
     let last = group.log.last_index();
     let new = request.entries.iter().filter(|entry| Some(entry.index) > last);
     let bytes: usize = new.map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
-    let has_room = space < Space::Critical || bytes <= APPEND_BYTES_CRITICAL_MAX;
-    group.set_behind(!has_room);
-    match has_room {
-        true => Ok(()),
-        false => Err(Status::resource_exhausted("the disk of this node is nearly full")),
+    let shard = || shard_of(group.id).and_then(|shard| common.engine.shard(shard));
+    let reason = if bytes <= SMALL_APPEND_BYTES_MAX {
+        None
+    } else if common.space.get() >= Space::Critical {
+        Some("the disk of this node is nearly full")
+    } else {
+        shard().filter(|shard| common.settings.is_seal_behind(shard, 3)).map(|_| "samples arrive faster than this node seals them to disk")
+    };
+    let was_behind = group.set_behind(reason.is_some());
+    let Some(reason) = reason else { return Ok(()) };
+    if !was_behind {
+        tracing::warn!(group = group.id, reason, "this replica stops following its leader until it has room");
     }
+    Err(Status::resource_exhausted(reason))
 }
 
 impl AdminService {

@@ -52,6 +52,9 @@ pub struct Settings {
     pub seal_replayed_entries: u64,
     /// How often these conditions are checked.
     pub seal_check_interval: Duration,
+    /// A head that waits for its seal grows in steps of its limit, or of this size. After one step large writes wait, after two all writes,
+    /// and after three a follower refuses entries.
+    pub head_step_bytes_min: u64,
     /// Log that is kept after a seal, so that followers that lag can catch up without a snapshot.
     pub log_retain_bytes: u64,
     /// A backfill is sealed when it has paused for this long. Sealed log that no replica needs is kept for this long: time for remote write
@@ -112,6 +115,7 @@ impl Default for Settings {
             seal_samples: 8_000_000,
             seal_samples_per_series: 60,
             seal_bytes: 256 << 20,
+            head_step_bytes_min: 64 << 20,
             seal_log_bytes: 1 << 30,
             seal_interval: Duration::from_secs(15 * 60),
             seal_replayed_entries: 10_000,
@@ -139,5 +143,14 @@ impl Settings {
     /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each.
     pub(crate) fn seal_bytes_of(&self, shard: &storage::Shard) -> u64 {
         (shard.head_bytes_min() * 2).clamp(self.seal_bytes, 4 * self.seal_bytes)
+    }
+
+    /// Whether this shard's head has outgrown its limit by more than so many steps; see [`Self::head_step_bytes_min`].
+    pub(crate) fn is_seal_behind(&self, shard: &storage::Shard, steps: u64) -> bool {
+        // The limit reads the index, which costs a lock.
+        shard.head_bytes() > self.seal_bytes && {
+            let limit = self.seal_bytes_of(shard);
+            shard.head_bytes() > limit + steps * limit.max(self.head_step_bytes_min)
+        }
     }
 }

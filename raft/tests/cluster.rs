@@ -76,7 +76,7 @@ fn one_node_alone_seals_a_backfill_and_purges_its_log() {
     support::run(async {
         let settings = Settings { quiet_time: Duration::from_millis(100), log_retain_bytes: 1 << 30, ..settings() };
         let mut cluster = Cluster::found(21_018, 1, settings).await;
-        cluster.backfill(1).await;
+        cluster.backfill(1, 0).await;
         let is_purged = |cluster: &Cluster| cluster.status(1).groups.iter().all(|group| group.group == 0 || group.purged_index > 0);
         cluster.wait("the log is purged", Duration::from_secs(30), is_purged).await;
         cluster.restart(1).await;
@@ -96,6 +96,33 @@ fn three_nodes_purge_the_sealed_log_that_all_have_applied() {
         cluster.wait("the log is purged", Duration::from_secs(30), |cluster| (1..=3).all(|node| cluster.purged(node))).await;
         cluster.restart(3).await;
         cluster.assert_everywhere(10).await;
+        cluster.stop().await;
+    });
+}
+
+/// The leader waits only for its own seals. A follower with a slower disk would otherwise run out of memory.
+#[test]
+fn a_follower_whose_seals_fall_behind_refuses_entries_and_catches_up() {
+    support::run(async {
+        let settings = Settings { seal_bytes: 1 << 20, head_step_bytes_min: 0, log_retain_bytes: 1 << 30, ..settings() };
+        let mut cluster = Cluster::found(21_110, 3, settings).await;
+        cluster.halt(3).await;
+        cluster.write(1, "others lead", 1).await;
+        cluster.settings.seal_check_interval = Duration::from_secs(3600);
+        cluster.start(3).await;
+        let mut round = 0;
+        while cluster.readable_shards(3) > 0 {
+            assert!(round < 40, "node 3 still follows with {round} times its limit in memory");
+            cluster.backfill(1, round).await;
+            round += 1;
+        }
+        cluster.backfill(1, round).await;
+        for shard in 0..3 {
+            while cluster.try_barrier(3, shard, Duration::from_millis(500)).await.is_err() {
+                cluster.seal().await;
+            }
+        }
+        cluster.assert_everywhere(2).await;
         cluster.stop().await;
     });
 }

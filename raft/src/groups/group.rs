@@ -182,13 +182,14 @@ impl Group {
             && self.applied.borrow().is_some_and(|it| it.term >= self.opened_in_term)
     }
 
-    /// Whether entries from the leader were refused and none have been accepted since.
+    /// Whether this is a follower that has refused entries, and accepted none since.
     pub fn is_behind(&self) -> bool {
-        self.behind.load(Ordering::Relaxed)
+        self.behind.load(Ordering::Relaxed) && self.view().leader != Some(self.node)
     }
 
-    pub fn set_behind(&self, behind: bool) {
-        self.behind.store(behind, Ordering::Relaxed);
+    /// Returns the previous value.
+    pub fn set_behind(&self, behind: bool) -> bool {
+        self.behind.swap(behind, Ordering::Relaxed)
     }
 
     /// The leader, if there was a sign of it within this time: a request from it or, if this node leads, an answer from a majority.

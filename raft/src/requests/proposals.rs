@@ -28,10 +28,8 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
-/// A head that waits for its seal may grow by its limit once more, or by this much. Small batches may add the same again.
-const HEAD_EXCESS_BYTES_MIN: u64 = 64 << 20;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
-/// The pause before a batch for such a head is tried again.
+/// The pause before a batch is tried again whose shard waits for a seal.
 const SEAL_WAIT: Duration = Duration::from_millis(200);
 
 /// Routes proposals to leaders and retries them.
@@ -83,10 +81,7 @@ impl Proposals {
     /// Whether the head has outgrown its limit so far that a batch of this size must wait. Large batches wait first.
     fn is_seal_behind(&self, group: GroupId, batch_bytes: usize) -> bool {
         let shard = shard_of(group).and_then(|shard| self.common.engine.shard(shard));
-        shard.filter(|shard| shard.head_bytes() > self.common.settings.seal_bytes).is_some_and(|shard| {
-            let limit = self.common.settings.seal_bytes_of(&shard);
-            shard.head_bytes() > limit + limit.max(HEAD_EXCESS_BYTES_MIN) * if batch_bytes > SMALL_BATCH_BYTES { 1 } else { 2 }
-        })
+        shard.is_some_and(|shard| self.common.settings.is_seal_behind(&shard, if batch_bytes > SMALL_BATCH_BYTES { 1 } else { 2 }))
     }
 
     /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.

@@ -45,7 +45,8 @@ pub fn run(test: impl Future<Output = ()>) {
 pub struct Cluster {
     port: u16,
     founders: NodeId,
-    settings: Settings,
+    /// Of the nodes that start from now on.
+    pub settings: Settings,
     /// With a CA, nodes use TLS.
     authority: Option<Authority>,
     /// The proxies through which nodes are reached, if any.
@@ -217,13 +218,13 @@ impl Cluster {
         futures::future::try_join_all(writes).await.unwrap();
     }
 
-    /// Writes one series with more than a MiB of samples to every shard.
-    pub async fn backfill(&self, id: NodeId) {
+    /// Writes one series with more than a MiB of samples to every shard. Each round follows the one before in time.
+    pub async fn backfill(&self, id: NodeId, round: i64) {
         let mut canonical = Vec::new();
         labels::canonicalize(&mut vec![("__name__", "m")], &mut canonical).unwrap();
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
         let series = builder.define(&canonical);
-        (0..150_000).for_each(|at| builder.push_defined(series, 1_700_000_000_000 + at, (at as f64).sin()));
+        (round * 150_000..(round + 1) * 150_000).for_each(|at| builder.push_defined(series, 1_700_000_000_000 + at, (at as f64).sin()));
         let payload = Bytes::from(builder.encode());
         assert!(payload.len() > 1 << 20, "{} bytes", payload.len());
         for shard in self.shards() {
@@ -280,6 +281,11 @@ impl Cluster {
         for running in self.nodes.values() {
             running.node.seal_all().await.unwrap();
         }
+    }
+
+    /// The shards whose replica on this node follows its leader, and so may be read.
+    pub fn readable_shards(&self, id: NodeId) -> usize {
+        self.shards().into_iter().filter_map(|shard| self.nodes[&id].node.replica(shard)).count()
     }
 
     pub fn purged(&self, id: NodeId) -> bool {
