@@ -1,7 +1,7 @@
 //! This node's own metrics, exposed at `/metrics` in Prometheus' text format.
 //!
 //! Counters on hot paths are plain atomics reached without a lookup; only HTTP's (route, code) pairs sit behind a lock.
-//! Figures that other parts already keep (Raft positions, storage sizes) are read when the page is asked for and
+//! Values that other parts already keep (Raft positions, storage sizes) are read when the page is asked for and
 //! written by [`Page`] directly.
 
 use std::collections::BTreeMap;
@@ -152,17 +152,17 @@ pub struct Family {
     /// `counter`, `gauge` or `histogram`.
     pub kind: &'static str,
     pub help: &'static str,
-    pub series: Vec<Figures>,
+    pub series: Vec<Metric>,
 }
 
 /// The value for one label set: a number, or a histogram.
-pub struct Figures {
+pub struct Metric {
     /// What stands between the braces, without them; values are escaped.
     pub labels: String,
-    pub value: Figure,
+    pub value: MetricValue,
 }
 
-pub enum Figure {
+pub enum MetricValue {
     Number(f64),
     Histogram {
         /// Upper bound (the last is infinite) and cumulative count.
@@ -179,7 +179,7 @@ impl Page {
     /// A sample of the family begun last, whose name it has. `labels` is what stands between the braces, without them;
     /// values must already be escaped.
     pub fn sample(&mut self, name: &str, labels: &str, value: f64) {
-        self.push(name, labels, Figure::Number(value));
+        self.push(name, labels, MetricValue::Number(value));
     }
 
     pub fn counter(&mut self, name: &str, help: &'static str, value: u64) {
@@ -207,13 +207,13 @@ impl Page {
         });
         let buckets = buckets.collect();
         let sum = histogram.sum_microseconds.load(Ordering::Relaxed) as f64 / 1e6;
-        self.push(name, labels, Figure::Histogram { buckets, sum });
+        self.push(name, labels, MetricValue::Histogram { buckets, sum });
     }
 
-    fn push(&mut self, name: &str, labels: &str, value: Figure) {
+    fn push(&mut self, name: &str, labels: &str, value: MetricValue) {
         debug_assert_eq!(self.families.last().map(|family| family.name.as_str()), Some(name));
         if let Some(family) = self.families.last_mut() {
-            family.series.push(Figures { labels: labels.to_string(), value });
+            family.series.push(Metric { labels: labels.to_string(), value });
         }
     }
 
@@ -225,18 +225,18 @@ impl Page {
         let mut text = String::new();
         for Family { name, kind, help, series } in &self.families {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            series.iter().for_each(|figures| figures.write_text(name, &mut text));
+            series.iter().for_each(|metric| metric.write_text(name, &mut text));
         }
         text
     }
 }
 
-impl Figures {
+impl Metric {
     fn write_text(&self, name: &str, text: &mut String) {
         let labels = &self.labels;
         match &self.value {
-            Figure::Number(value) => write_line(text, name, labels, *value),
-            Figure::Histogram { buckets, sum } => {
+            MetricValue::Number(value) => write_line(text, name, labels, *value),
+            MetricValue::Histogram { buckets, sum } => {
                 let comma = if labels.is_empty() { "" } else { "," };
                 for (bound, cumulative) in buckets {
                     let bound = formats::number::value_text(*bound);

@@ -21,7 +21,7 @@ use crate::ledger::{Line, Profile};
 use crate::leftovers::Claim;
 use crate::nemesis::kind::Kind;
 use crate::nemesis::member;
-use crate::nemesis::swarm::{self, Fate, Means, Stroke, Swarm, possible, subset};
+use crate::nemesis::swarm::{self, FaultOutcome, Means, Stroke, Swarm, possible, subset};
 use crate::nemesis::world::World;
 use crate::network::lan::Lan;
 use crate::observers::log_keeper::LogKeeper;
@@ -342,7 +342,7 @@ impl Run {
             self.doubts.push("nothing had time to expire".to_owned());
         }
         self.doubts.extend(swarm::doubts(&strokes));
-        for broken in strokes.iter().filter(|stroke| stroke.effect == Fate::Broken) {
+        for broken in strokes.iter().filter(|stroke| stroke.effect == FaultOutcome::Broken) {
             self.fault(format!("{}: {}", broken.nemesis, broken.note));
         }
         let line = self.line(plan, operations.len() as u64, &strokes, &judgement);
@@ -427,7 +427,7 @@ impl Run {
     fn line(&self, plan: &Plan, operations: u64, strokes: &[Stroke], judgement: &Judgement) -> Line {
         let faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut nemeses = BTreeMap::new();
-        for stroke in strokes.iter().filter(|stroke| stroke.effect == Fate::Seen) {
+        for stroke in strokes.iter().filter(|stroke| stroke.effect == FaultOutcome::Seen) {
             *nemeses.entry(stroke.nemesis.clone()).or_insert(0) += 1;
         }
         let doubted = if self.doubts.is_empty() { Verdict::Valid } else { Verdict::Unknown };

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn mended_buckets_add_up() {
+    fn monotonicity_fixes_add_up() {
         let mut annotations = Annotations::new();
         for (time_ms, low, high, difference) in [(5_000, 1.0, 2.0, 0.5), (1_000, 2.0, 10.0, 0.125)] {
             let extent = ForcedMonotonicity::at(time_ms, low, high, difference);

@@ -106,7 +106,7 @@ pub async fn count_start(writer: &LogWriter, known: u64) -> io::Result<u64> {
 
 /// The identity and the peers' addresses, kept as text outside the log for when the log can no longer be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct IdentityFile {
     pub cluster_id: String,
     pub node_id: NodeId,
     pub directory_id: u64,
@@ -116,12 +116,12 @@ pub struct Card {
     pub nodes: BTreeMap<NodeId, String>,
 }
 
-const CARD_FILE: &str = "identity";
+const IDENTITY_FILE: &str = "identity";
 
-impl Card {
-    /// Reads the card in a node's folder; `None` if it is missing or damaged. A read error is an error: the file may be intact.
+impl IdentityFile {
+    /// Reads the file in a node's folder; `None` if it is missing or damaged. A read error is an error: the file may be intact.
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
-        let bytes = match std::fs::read(folder.join(CARD_FILE)) {
+        let bytes = match std::fs::read(folder.join(IDENTITY_FILE)) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -134,14 +134,14 @@ impl Card {
         (checksum == format!("{:08x}", crc32c::crc32c(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
     }
 
-    /// Writes the card if it has changed; durable on return.
+    /// Writes the file if it has changed; durable on return.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
         if Self::read(folder)?.as_ref() == Some(self) {
             return Ok(());
         }
         let json = serde_json::to_string(self)?;
         let text = format!("{json}\n{:08x}\n", crc32c::crc32c(json.as_bytes()));
-        storage::write_durably(&folder.join(CARD_FILE), text.as_bytes()).map_err(io::Error::other)
+        storage::write_durably(&folder.join(IDENTITY_FILE), text.as_bytes()).map_err(io::Error::other)
     }
 
     /// Whether this node is the only member.
@@ -152,14 +152,14 @@ impl Card {
 
 /// A file in the data directory that keeps the node from starting.
 #[derive(Debug, Clone, Copy)]
-pub enum Notice {
+pub enum StartBlocker {
     /// `tern recover` has begun here. The file holds the id of the new cluster.
     Recovering,
     /// The cluster was founded anew without this node. The file holds what the new cluster answered.
     LeftBehind,
 }
 
-impl Notice {
+impl StartBlocker {
     fn path(self, folder: &Path) -> PathBuf {
         folder.join(match self {
             Self::Recovering => "recovering",

@@ -1,7 +1,7 @@
 //! A node of the cluster: everything of this crate that runs in one process.
 //!
 //! Start: identity → log writer → gRPC server → founding check → meta group → the groups held before → the tasks that
-//! keep all that going ([`Keeper`], [`Controller`], sealing).
+//! keep all that going ([`ReplicaManager`], [`Controller`], sealing).
 //! Shutdown: refuse new work → hand leadership over → stop the groups → stop the server.
 
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ use crate::cluster::addresses::{self, Greeter};
 use crate::cluster::context::NodeContext;
 use crate::cluster::controller::Controller;
 use crate::cluster::data_copy;
-use crate::cluster::founding::{Applicant, Founding, join};
+use crate::cluster::founding::{Founding, JoiningNode, join};
 use crate::cluster::probes::Probes;
-use crate::cluster::replicas::{Announcement, Keeper};
+use crate::cluster::replicas::{Announcement, ReplicaManager};
 use crate::cluster::status;
 use crate::error::{NodeError, ReadError, WriteError};
 use crate::groups::applied_entries::AppliedLog;
@@ -149,21 +149,26 @@ impl Node {
             founding.start_meta_group(context, &meta).await?;
         }
         self.spawn(Greeter::new(Arc::clone(context), config.bootstrap.addresses().clone(), identity.directory_id).run());
-        Keeper::open_known(context).await?;
+        ReplicaManager::open_known(context).await?;
         let announcement = Announcement { grpc: config.grpc_address.clone(), http: config.http_address.clone() };
         let founders_written = identity::load_founders(context.common.writer.db()).map_err(|e| NodeError::storage("load founders", e))?;
-        let keeper = Keeper {
+        let replica_manager = ReplicaManager {
             context: Arc::clone(context),
             announcement,
             stopped,
             has_directories: founders_written.is_some(),
             pristine_since: Default::default(),
-            complaints: Default::default(),
+            warnings: Default::default(),
             is_tidied: false,
         };
-        let controller =
-            Controller { context: Arc::clone(context), founders, founders_written, sights: BTreeMap::new(), balanced_at: Instant::now() };
-        self.spawn(keeper.run());
+        let controller = Controller {
+            context: Arc::clone(context),
+            founders,
+            founders_written,
+            liveness_by_node: BTreeMap::new(),
+            balanced_at: Instant::now(),
+        };
+        self.spawn(replica_manager.run());
         self.spawn(controller.run());
         self.spawn(sealing::run(Arc::clone(context)));
         self.spawn(expiry::run(Arc::clone(context)));
@@ -309,7 +314,7 @@ impl Node {
 
     /// Whether this node is in contact with a quorum: directly as the meta leader, or through that leader.
     pub fn hears_majority(&self) -> bool {
-        self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leader_within(self.context.leader_patience()).is_some())
+        self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leader_within(self.context.leader_timeout()).is_some())
     }
 
     /// The rounds of probes by which the leader of the meta group learns which members are alive.
@@ -420,10 +425,10 @@ impl Node {
     async fn hand_over(&self) {
         let led: Vec<_> = self.context.groups.all().into_iter().filter(|group| group.leads()).collect();
         let others = if led.is_empty() { BTreeMap::new() } else { status::of_others(&self.context).await };
-        let patience = self.context.leader_patience();
-        let transfers = led.iter().filter_map(|group| Some((group, status::heir(&status::group_status(group, patience), &others)?.0)));
-        let waits = transfers.map(|(group, heir)| async move {
-            if group.raft.trigger().transfer_leader(heir).await.is_ok() {
+        let timeout = self.context.leader_timeout();
+        let transfers = led.iter().filter_map(|group| Some((group, status::transferee(&status::group_status(group, timeout), &others)?.0)));
+        let waits = transfers.map(|(group, transferee)| async move {
+            if group.raft.trigger().transfer_leader(transferee).await.is_ok() {
                 let mut view = group.watch_view();
                 let moved = view.wait_for(|(view, _)| view.leader.is_some_and(|leader| leader != self.id()));
                 let _ = tokio::time::timeout(self.context.common.settings.hand_over_timeout, moved).await;
@@ -465,9 +470,9 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
         Bootstrap::Join { members } if identity.node_id == 0 => {
             // Before asking: the token must be the same when the answer is lost and the process starts again.
             identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
-            let applicant =
-                Applicant { grpc: &config.grpc_address, http: &config.http_address, directory_id: identity.directory_id, replaces: None };
-            let answer = join(&applicant, members, config.tls.as_ref(), config.settings.connect_timeout).await?;
+            let joining =
+                JoiningNode { grpc: &config.grpc_address, http: &config.http_address, directory_id: identity.directory_id, replaces: None };
+            let answer = join(&joining, members, config.tls.as_ref(), config.settings.connect_timeout).await?;
             identity.node_id = answer.node_id;
             identity.cluster_id = answer.cluster_id;
             // The cluster has just given this id to this directory.

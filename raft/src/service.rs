@@ -422,11 +422,11 @@ impl Admin for AdminService {
             tracing::warn!(old, node, "a node lost its log; another id takes its place");
         }
         let state = self.context.state();
-        let living = state.members.values().filter(|member| !member.is_removed());
+        let live = state.members.values().filter(|member| !member.is_removed());
         Ok(Response::new(wire::JoinAnswer {
             node_id: node,
             cluster_id: state.cluster_id.clone(),
-            nodes: living.map(|member| wire::NodeAddress { node_id: member.id, grpc_address: member.grpc.clone() }).collect(),
+            nodes: live.map(|member| wire::NodeAddress { node_id: member.id, grpc_address: member.grpc.clone() }).collect(),
         }))
     }
 

@@ -90,7 +90,7 @@ pub struct Settings {
 
 impl Settings {
     /// A leader that has not been heard from for this long no longer counts as the leader.
-    pub fn leader_patience(&self) -> Duration {
+    pub fn leader_timeout(&self) -> Duration {
         2 * self.election_timeout_max
     }
 }

@@ -242,11 +242,11 @@ impl AlertManager {
         let wire::ApiCall { path, query, .. } = call;
         let queue = (!query.is_empty()).then_some(READERS);
         let parameters = read_on_blocking_thread(queue, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
-        let place = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
+        let slot = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
             // Held until the work ends, even if the client has disconnected.
-            let _place = place;
+            let _slot = slot;
             api::read(&snapshot, &server, &path, &parameters, now_ms)
         };
         read_on_blocking_thread(None, read).await.map_err(Status::internal)

@@ -16,7 +16,7 @@ pub const LISTINGS_MAX: usize = 2;
 type Listing = Result<ApiAnswer, String>;
 
 pub struct Listings {
-    places: Semaphore,
+    slots: Semaphore,
     /// Requests that have not started, by path and query.
     waiting: Mutex<HashMap<String, Weak<OnceCell<Listing>>>>,
 }
@@ -28,14 +28,14 @@ pub fn is_listing(path: &str) -> bool {
 
 impl Listings {
     pub fn new() -> Listings {
-        Listings { places: Semaphore::new(LISTINGS_MAX), waiting: Mutex::default() }
+        Listings { slots: Semaphore::new(LISTINGS_MAX), waiting: Mutex::default() }
     }
 
     /// Returns the result of `fetch`, or of another request with the same key.
     pub async fn get(&self, key: String, fetch: impl Future<Output = Listing>) -> Listing {
         let shared = self.join(&key);
         let in_turn = || async {
-            let _place = self.places.acquire().await.map_err(|error| error.to_string())?;
+            let _slot = self.slots.acquire().await.map_err(|error| error.to_string())?;
             self.waiting.lock().remove(&key);
             fetch.await
         };

@@ -22,14 +22,14 @@ pub struct ManagerMetrics {
     /// Failed writes to the store. No notifications are sent until the next one succeeds.
     pub commits_failed: Counter,
     /// By the kind of receiver.
-    integrations: Mutex<BTreeMap<&'static str, IntegrationFigures>>,
-    figures: Mutex<CounterIncrements>,
+    integrations: Mutex<BTreeMap<&'static str, IntegrationStats>>,
+    stats: Mutex<CounterIncrements>,
     /// Receivers, integrations and inhibition rules of the configuration that this node ran last.
     configured: Mutex<[usize; 3]>,
 }
 
 #[derive(Default)]
-struct IntegrationFigures {
+struct IntegrationStats {
     attempts: u64,
     attempts_failed: u64,
     /// Notifications that have had their last attempt.
@@ -55,14 +55,14 @@ impl Fallbacks {
 }
 
 /// The name, the help and the value of a counter that each kind of integration has.
-type IntegrationCounter = (&'static str, &'static str, fn(&IntegrationFigures) -> u64);
+type IntegrationCounter = (&'static str, &'static str, fn(&IntegrationStats) -> u64);
 
 const INTEGRATION_COUNTERS: [IntegrationCounter; 5] = [
-    ("alertmanager_notifications_total", "Notifications, however many attempts each took.", |figures| figures.notifications),
-    ("alertmanager_notification_requests_total", "Attempts to notify.", |figures| figures.attempts),
-    ("alertmanager_notification_requests_failed_total", "Attempts to notify that failed.", |figures| figures.attempts_failed),
-    ("tern_alertmanager_default_texts_total", "Notifications that arrived with the default text only.", |figures| figures.default_texts),
-    ("tern_alertmanager_fallbacks_total", "Notifications to a fallback receiver in the place of another.", |figures| figures.fallbacks),
+    ("alertmanager_notifications_total", "Notifications, however many attempts each took.", |stats| stats.notifications),
+    ("alertmanager_notification_requests_total", "Attempts to notify.", |stats| stats.attempts),
+    ("alertmanager_notification_requests_failed_total", "Attempts to notify that failed.", |stats| stats.attempts_failed),
+    ("tern_alertmanager_default_texts_total", "Notifications that arrived with the default text only.", |stats| stats.default_texts),
+    ("tern_alertmanager_fallbacks_total", "Notifications to a fallback receiver in the place of another.", |stats| stats.fallbacks),
 ];
 
 /// Values that are read when the metrics are requested.
@@ -92,20 +92,20 @@ impl ManagerMetrics {
     /// Counts an attempt to notify.
     pub fn attempted(&self, kind: &'static str, duration: Duration, outcome: &Outcome) {
         let mut integrations = self.integrations.lock();
-        let figures = integrations.entry(kind).or_default();
-        figures.attempts += 1;
-        figures.attempts_failed += u64::from(!matches!(outcome, Outcome::Done { .. }));
-        figures.latency.observe(duration);
+        let stats = integrations.entry(kind).or_default();
+        stats.attempts += 1;
+        stats.attempts_failed += u64::from(!matches!(outcome, Outcome::Done { .. }));
+        stats.latency.observe(duration);
     }
 
     /// Counts a notification by the outcome of its last attempt.
     pub fn ended(&self, kind: &'static str, outcome: &Outcome, fallbacks: Fallbacks) {
         let mut integrations = self.integrations.lock();
-        let figures = integrations.entry(kind).or_default();
-        figures.notifications += 1;
-        figures.default_texts += u64::from(fallbacks.has_default_text && matches!(outcome, Outcome::Done { .. }));
-        figures.fallbacks += u64::from(fallbacks.is_for_fallback);
-        let [auth_errors, rate_limited, client_errors, server_errors, others] = &mut figures.failed;
+        let stats = integrations.entry(kind).or_default();
+        stats.notifications += 1;
+        stats.default_texts += u64::from(fallbacks.has_default_text && matches!(outcome, Outcome::Done { .. }));
+        stats.fallbacks += u64::from(fallbacks.is_for_fallback);
+        let [auth_errors, rate_limited, client_errors, server_errors, others] = &mut stats.failed;
         match outcome {
             Outcome::Done { .. } => {}
             Outcome::Refused { cause } if cause.contains("status code 401") || cause.contains("status code 403") => *auth_errors += 1,
@@ -117,7 +117,7 @@ impl ManagerMetrics {
     }
 
     pub fn add(&self, more: CounterIncrements) {
-        self.figures.lock().add(more);
+        self.stats.lock().add(more);
     }
 
     pub fn write(&self, page: &mut Page, gauges: &ClusterGauges) {
@@ -167,16 +167,16 @@ impl ManagerMetrics {
     }
 
     fn write_alerts(&self, page: &mut Page, counts: Option<AlertCounts>) {
-        let figures = *self.figures.lock();
+        let stats = *self.stats.lock();
         let name = "alertmanager_alerts_received_total";
         page.family(name, "counter", "Alerts that came in, by status.");
-        page.sample(name, "status=\"firing\",version=\"v2\"", figures.firing as f64);
-        page.sample(name, "status=\"resolved\",version=\"v2\"", figures.resolved as f64);
+        page.sample(name, "status=\"firing\",version=\"v2\"", stats.firing as f64);
+        page.sample(name, "status=\"resolved\",version=\"v2\"", stats.resolved as f64);
         let name = "alertmanager_alerts_invalid_total";
         page.family(name, "counter", "Alerts that were refused.");
-        page.sample(name, "version=\"v2\"", figures.invalid as f64);
+        page.sample(name, "version=\"v2\"", stats.invalid as f64);
         let help = "Alerts of the largest sender that were dropped to make room for those of others.";
-        page.counter("tern_alertmanager_dropped_total", help, figures.alerts_dropped);
+        page.counter("tern_alertmanager_dropped_total", help, stats.alerts_dropped);
         let Some(counts) = counts else { return };
         let name = "alertmanager_alerts";
         page.family(name, "gauge", "Alerts that fire, by state.");
@@ -193,30 +193,30 @@ impl ManagerMetrics {
         let integrations = self.integrations.lock();
         for (name, help, count) in INTEGRATION_COUNTERS {
             page.family(name, "counter", help);
-            for (kind, figures) in integrations.iter() {
-                page.sample(name, &format!("integration=\"{kind}\""), count(figures) as f64);
+            for (kind, stats) in integrations.iter() {
+                page.sample(name, &format!("integration=\"{kind}\""), count(stats) as f64);
             }
         }
         let name = "alertmanager_notifications_failed_total";
         page.family(name, "counter", "Notifications that were refused, or given up after their last attempt.");
-        for (kind, figures) in integrations.iter() {
-            for (reason, count) in REASONS.iter().zip(&figures.failed) {
+        for (kind, stats) in integrations.iter() {
+            for (reason, count) in REASONS.iter().zip(&stats.failed) {
                 page.sample(name, &format!("integration=\"{kind}\",reason=\"{reason}\""), *count as f64);
             }
         }
         let name = "alertmanager_notification_latency_seconds";
         page.family(name, "histogram", "How long attempts to notify took.");
-        for (kind, figures) in integrations.iter() {
-            page.histogram_series(name, &format!("integration=\"{kind}\""), &figures.latency);
+        for (kind, stats) in integrations.iter() {
+            page.histogram_series(name, &format!("integration=\"{kind}\""), &stats.latency);
         }
-        let figures = *self.figures.lock();
+        let stats = *self.stats.lock();
         let name = "alertmanager_notifications_suppressed_total";
         page.family(name, "counter", "Alerts that were left out of notifications.");
         for (reason, count) in [
-            ("silence", figures.silenced),
-            ("inhibition", figures.inhibited),
-            ("active_time_interval", figures.inactive),
-            ("mute_time_interval", figures.muted),
+            ("silence", stats.silenced),
+            ("inhibition", stats.inhibited),
+            ("active_time_interval", stats.inactive),
+            ("mute_time_interval", stats.muted),
         ] {
             page.sample(name, &format!("reason=\"{reason}\""), count as f64);
         }

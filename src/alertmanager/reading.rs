@@ -19,10 +19,10 @@ pub async fn read_on_blocking_thread<T: Send + 'static>(
     queue: Option<&str>,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
-    let place = if let Some(queue) = queue { HEAVY_READERS.acquire(queue.to_owned()).await.ok() } else { None };
+    let slot = if let Some(queue) = queue { HEAVY_READERS.acquire(queue.to_owned()).await.ok() } else { None };
     let job = spawn_blocking(move || {
         // Held until the work ends, even if the client has disconnected.
-        let _place = place;
+        let _slot = slot;
         read()
     });
     job.await.map_err(|error| error.to_string())

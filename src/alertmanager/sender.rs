@@ -35,10 +35,10 @@ pub struct Sender {
     destinations: Destinations,
     timeout: Duration,
     /// Shared fairly among receivers, so that one that hangs does not delay the others.
-    places: Arc<FairSemaphore<String>>,
+    slots: Arc<FairSemaphore<String>>,
     memory_kib: Semaphore,
     /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
-    large_places: Semaphore,
+    large_slots: Semaphore,
     /// Large notifications are rendered one at a time, so that they do not starve the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
@@ -57,9 +57,9 @@ impl Sender {
             clients: ReceiverClients::new(destinations),
             destinations,
             timeout: settings.timeout,
-            places: FairSemaphore::new(settings.concurrency, usize::MAX),
+            slots: FairSemaphore::new(settings.concurrency, usize::MAX),
             memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
-            large_places: Semaphore::new(settings.concurrency.div_ceil(2)),
+            large_slots: Semaphore::new(settings.concurrency.div_ceil(2)),
             large_rendering: Semaphore::new(1),
             tokens: Mutex::default(),
         }
@@ -70,10 +70,10 @@ impl Sender {
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
         let large = match kib > SMALL_KIB {
-            true => Some((self.large_places.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
+            true => Some((self.large_slots.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
             false => None,
         };
-        let _place = self.places.acquire(notification.receiver.clone()).await.ok()?;
+        let _slot = self.slots.acquire(notification.receiver.clone()).await.ok()?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
@@ -158,11 +158,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_receiver_that_hangs_leaves_a_place_to_others() {
+    async fn a_receiver_that_hangs_leaves_a_slot_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
-        let place = |receiver: &str| futures::FutureExt::now_or_never(sender.places.acquire(receiver.to_owned()));
-        let _hanging = place("chat").expect("free");
-        assert!(place("chat").is_none() && place("pager").is_some());
+        let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.slots.acquire(receiver.to_owned()));
+        let _hanging = slot("chat").expect("free");
+        assert!(slot("chat").is_none() && slot("pager").is_some());
     }
 }

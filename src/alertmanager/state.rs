@@ -153,7 +153,7 @@ impl ManagerState {
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
         self.history.note_notified(&self.manager, &notifications, now_ms);
-        self.context.metrics.add(self.manager.take_figures());
+        self.context.metrics.add(self.manager.take_increments());
         if !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
             self.observed_ms = now_ms;
             self.history.observe(&self.manager, certain_ms.saturating_sub(self.context.history_ms), now_ms);

@@ -24,7 +24,7 @@ pub struct PasswordChecker {
     /// Random per process, so that cache keys cannot be computed or made to collide from outside (CVE-2022-46146).
     secret: hmac::Key,
     known: Mutex<HashSet<[u8; 32]>>,
-    places: Arc<FairSemaphore<Option<Client>>>,
+    slots: Arc<FairSemaphore<Option<Client>>>,
 }
 
 impl PasswordChecker {
@@ -33,7 +33,7 @@ impl PasswordChecker {
         PasswordChecker {
             secret: hmac::Key::new(hmac::HMAC_SHA256, &secret),
             known: Mutex::default(),
-            places: FairSemaphore::new(concurrency, queue),
+            slots: FairSemaphore::new(concurrency, queue),
         }
     }
 
@@ -46,7 +46,7 @@ impl PasswordChecker {
         if self.known.lock().contains(&tag) {
             return Ok(true);
         }
-        let place = self.places.acquire(client).await?;
+        let slot = self.slots.acquire(client).await?;
         // Another request with the same password may have been checked meanwhile.
         if self.known.lock().contains(&tag) {
             return Ok(true);
@@ -54,7 +54,7 @@ impl PasswordChecker {
         let hash = hash.to_string();
         // The task holds the permit, so a client that disconnects does not free it for another check.
         let checking = spawn_blocking(move || {
-            let _place = place;
+            let _slot = slot;
             fits(&password, &hash)
         });
         let is_right = checking.await.unwrap_or(false);
@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         assert_eq!(checker.known.lock().len(), 1);
         // With no permit left, only the cached password is accepted.
-        let _held = checker.places.acquire(None).await.expect("free");
+        let _held = checker.slots.acquire(None).await.expect("free");
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {
             assert_eq!(checker.check(None, user, &hash, password.into()).await, Err(QueueFull));
@@ -151,7 +151,7 @@ mod tests {
     async fn users_that_do_not_exist_keep_nobody_out() {
         let checker = PasswordChecker::new(1, 0);
         let hash = hash_password("right").expect("hashed");
-        let _held = checker.places.acquire(None).await.expect("free");
+        let _held = checker.slots.acquire(None).await.expect("free");
         assert_eq!(checker.check(None, "nobody", &hash, "x".into()).await, Err(QueueFull));
         assert_eq!(checker.check(Some(Client::numbered(1)), "a", &hash, "right".into()).await, Ok(true));
     }

@@ -148,7 +148,7 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
     let delivery = Delivery {
         budget: Arc::clone(if lane == Lane::Write { &app.lanes.write_budget } else { &app.read_budget }),
         client,
-        places: app.lanes.of(lane).map_or("", Admission::name),
+        slot_pool: app.lanes.of(lane).map_or("", Admission::name),
         encoding: Encoding::negotiate(request.headers()),
         deadline: Instant::now() + lane.delivery_timeout(&app.settings),
     };
@@ -169,7 +169,7 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let (mut parts, body) = request.into_parts();
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
     let is_quick = matches!(lane, Lane::Query | Lane::Metadata) && read_if_quick(app, &mut parts, &body)?;
-    let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_in_place: is_quick && lane == Lane::Query };
+    let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_inline: is_quick && lane == Lane::Query };
     let mut turn = pin!(admission.enter_evicting(&delivery.client, || app.read_budget.give_up_stalled_writer(admission.name())));
     let attempt = async {
         tokio::time::sleep(ATTEMPT_AFTER).await;
@@ -231,14 +231,14 @@ struct Call {
     next: Next,
     delivery: Delivery,
     lane: Lane,
-    is_in_place: bool,
+    is_inline: bool,
 }
 
 impl Call {
     async fn run(self, app: &App, admitted: Admitted) -> Result<Response, Failure> {
-        let Call { mut parts, body, next, delivery, lane, is_in_place } = self;
+        let Call { mut parts, body, next, delivery, lane, is_inline } = self;
         // The query may have left the cache while it was queued.
-        let is_in_place = is_in_place && !has_new_pattern(app, &parts);
+        let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());
         let answer = async move {
@@ -246,7 +246,7 @@ impl Call {
             drop(body);
             deliver(delivery, response, admitted).await
         };
-        if is_in_place {
+        if is_inline {
             return Ok(answer.await);
         }
         let gone = CancellationToken::new();
@@ -272,7 +272,13 @@ mod tests {
             let budget = ReadBudget::new(1 << 20);
             Read {
                 admitted,
-                delivery: Delivery { budget, client, places: "queries", encoding: Encoding::Identity, deadline: Instant::now() + minute },
+                delivery: Delivery {
+                    budget,
+                    client,
+                    slot_pool: "queries",
+                    encoding: Encoding::Identity,
+                    deadline: Instant::now() + minute,
+                },
             }
         }
     }

@@ -124,7 +124,7 @@ impl Router {
         self.metrics.ingest.route.observe_since(start);
         let misses = routed.cache_misses() as u64;
         if misses > 0 && self.cache.is_crowded() {
-            self.cache.make_room(self.living_series(topology));
+            self.cache.make_room(self.live_series(topology));
         }
         self.metrics.ingest.series_cache_misses.add(misses);
         self.metrics.ingest.series_cache_hits.add(routed.columns().series_count() as u64 - misses);
@@ -181,7 +181,7 @@ impl Router {
     }
 
     /// Estimates the number of series in the cluster from the local replicas: series are spread evenly over the shards.
-    fn living_series(&self, topology: Topology) -> usize {
+    fn live_series(&self, topology: Topology) -> usize {
         let replicas: Vec<_> = (0..topology.shards).filter_map(|shard| self.node.replica(shard)).collect();
         let series: u64 = replicas.iter().map(|replica| replica.series_count()).sum();
         match replicas.len() {

@@ -87,7 +87,7 @@ pub struct Writer {
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
     /// The write slots. A client's small and large requests queue separately.
-    places: Arc<FairSemaphore<(Client, Stage)>>,
+    slots: Arc<FairSemaphore<(Client, Stage)>>,
     /// Limits concurrent parse jobs.
     parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests, during a `pause`.
@@ -106,7 +106,7 @@ impl Writer {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
-            places: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
+            slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores, usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
@@ -155,8 +155,8 @@ impl Writer {
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
         let stage = Stage::of(claimed_bytes);
-        let _place = self.place(origins.client(), stage, deadline).await?;
-        let result = self.write_in_place(&origins, body, claimed_bytes, rules, parse, deadline).await;
+        let _slot = self.slot(origins.client(), stage, deadline).await?;
+        let result = self.write_admitted(&origins, body, claimed_bytes, rules, parse, deadline).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
             // The sender retries, and rejections are recorded then.
@@ -182,14 +182,14 @@ impl Writer {
         Err(WriteFailure::Unavailable(reason))
     }
 
-    async fn place(&self, client: &Client, stage: Stage, deadline: Instant) -> Result<Permit<(Client, Stage)>, WriteFailure> {
-        match tokio::time::timeout_at(deadline.into(), self.places.acquire((client.clone(), stage))).await {
-            Ok(Ok(place)) => Ok(place),
+    async fn slot(&self, client: &Client, stage: Stage, deadline: Instant) -> Result<Permit<(Client, Stage)>, WriteFailure> {
+        match tokio::time::timeout_at(deadline.into(), self.slots.acquire((client.clone(), stage))).await {
+            Ok(Ok(slot)) => Ok(slot),
             _ => Err(too_many_writes()),
         }
     }
 
-    async fn write_in_place<P>(
+    async fn write_admitted<P>(
         self: &Arc<Self>,
         origins: &Origins,
         body: Bytes,

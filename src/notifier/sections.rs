@@ -129,10 +129,10 @@ impl Notifier {
         page.gauge("prometheus_notifications_queue_length", "Alerts that wait for the slowest of them.", longest as f64);
         let label =
             |alertmanager: &Alertmanager| format!("alertmanager=\"{}\"", alertmanager.url.replace('\\', "\\\\").replace('"', "\\\""));
-        for (name, help, figure) in COUNTERS {
+        for (name, help, counter_of) in COUNTERS {
             page.family(name, "counter", help);
             for alertmanager in &alertmanagers {
-                page.sample(name, &label(alertmanager), figure(alertmanager).get() as f64);
+                page.sample(name, &label(alertmanager), counter_of(alertmanager).get() as f64);
             }
         }
         let name = "prometheus_notifications_latency_seconds";
@@ -143,9 +143,9 @@ impl Notifier {
     }
 }
 
-type Figure = (&'static str, &'static str, fn(&Alertmanager) -> &Counter);
+type CounterFamily = (&'static str, &'static str, fn(&Alertmanager) -> &Counter);
 
-const COUNTERS: [Figure; 3] = [
+const COUNTERS: [CounterFamily; 3] = [
     ("prometheus_notifications_sent_total", "Alerts sent.", |alertmanager| &alertmanager.sent),
     ("prometheus_notifications_errors_total", "Alerts of requests that failed; they are sent again.", |alertmanager| &alertmanager.errors),
     ("prometheus_notifications_dropped_total", "Alerts that were not sent: too many waited, or they were refused.", |alertmanager| {

@@ -17,7 +17,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Limits the number of concurrent reads and their duration. Slots are shared fairly among clients; see [`FairSemaphore`].
 pub struct Admission {
-    places: Arc<FairSemaphore<Client>>,
+    slots: Arc<FairSemaphore<Client>>,
     timeout: Duration,
     /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
@@ -28,7 +28,7 @@ pub struct Admission {
 /// An admitted read. Its slot is released when the last clone is dropped, so every task that works for the read keeps one.
 #[derive(Clone)]
 pub struct Admitted {
-    place: Arc<Permit<Client>>,
+    slot: Arc<Permit<Client>>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
@@ -36,14 +36,14 @@ pub struct Admitted {
 
 impl Admission {
     pub fn new(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
-        let places = FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR);
-        Admission { places, timeout, name, next_eviction: Mutex::new(Instant::now()) }
+        let slots = FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR);
+        Admission { slots, timeout, name, next_eviction: Mutex::new(Instant::now()) }
     }
 
     /// Slots for short attempts at reads that are queued in an [`Admission`] of this `concurrency`. A client's newest read goes first.
     pub fn for_attempts(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
-        let places = FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR);
-        Admission { places, ..Admission::new(name, concurrency, timeout) }
+        let slots = FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR);
+        Admission { slots, ..Admission::new(name, concurrency, timeout) }
     }
 
     pub fn name(&self) -> &'static str {
@@ -53,8 +53,8 @@ impl Admission {
     /// Waits for a slot, up to the read's timeout. Fails at once if the client's share of the queue is full.
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
-        match tokio::time::timeout(self.timeout, self.places.acquire(client.clone())).await {
-            Ok(Ok(place)) => Ok(Admitted { place: Arc::new(place), began, waited: began.elapsed(), timeout: self.timeout }),
+        match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
+            Ok(Ok(slot)) => Ok(Admitted { slot: Arc::new(slot), began, waited: began.elapsed(), timeout: self.timeout }),
             Ok(Err(_)) => Err(QueryFailure::Unavailable(format!("too many {} are waiting; try again", self.name))),
             Err(_) => Err(QueryFailure::Timeout("query timed out in query queue".to_string())),
         }
@@ -81,7 +81,7 @@ impl Admission {
 impl Admitted {
     /// See [`Permit::queue_id`].
     pub fn queue_id(&self) -> u64 {
-        self.place.queue_id()
+        self.slot.queue_id()
     }
 
     /// The deadline of the read.
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_place_is_free_when_all_who_work_for_the_read_are_done() {
+    async fn a_slot_is_free_when_all_tasks_of_the_read_are_done() {
         let admission = Admission::new("queries", 1, Duration::from_millis(50));
         let first = admission.enter(&Client::Node).await.expect("free");
         let worker = first.clone();

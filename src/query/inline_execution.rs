@@ -14,15 +14,15 @@ use crate::system::inline_pause::InlinePause;
 /// Work that took longer is not run inline next time. This is a few times the cost of two thread switches.
 const QUICK: Duration = Duration::from_millis(1);
 /// How long inline work may block the async worker.
-const IN_PLACE_MAX: Duration = Duration::from_millis(10);
+const INLINE_TIME_MAX: Duration = Duration::from_millis(10);
 /// The size of the hash table of quick work. A colliding entry replaces the old one.
-const PLACES: usize = 4096;
+const SLOTS: usize = 4096;
 
 /// Remembers which work was quick the last time; one per node.
 pub struct InlineExecution {
     hasher: RandomState,
     /// Hashes of names; 0 for none.
-    places: Box<[AtomicU64]>,
+    slots: Box<[AtomicU64]>,
     pause: InlinePause,
 }
 
@@ -30,7 +30,7 @@ impl Default for InlineExecution {
     fn default() -> InlineExecution {
         InlineExecution {
             hasher: RandomState::new(),
-            places: (0..PLACES).map(|_| AtomicU64::new(0)).collect(),
+            slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
             pause: InlinePause::default(),
         }
     }
@@ -51,7 +51,7 @@ impl InlineExecution {
     {
         let begun = Instant::now();
         if may && self.was_quick(hash) && !self.pause.is_on(begun) {
-            let answer = work(deadline.min(begun + IN_PLACE_MAX), true);
+            let answer = work(deadline.min(begun + INLINE_TIME_MAX), true);
             self.learn(hash, answer.is_ok() && begun.elapsed() <= QUICK);
             self.pause.record(begun, Instant::now());
             let is_cut_short = answer.is_err() && Instant::now() < deadline;
@@ -69,19 +69,19 @@ impl InlineExecution {
     }
 
     fn was_quick(&self, hash: u64) -> bool {
-        hash != 0 && self.place(hash).load(Ordering::Relaxed) == hash
+        hash != 0 && self.slot(hash).load(Ordering::Relaxed) == hash
     }
 
     fn learn(&self, hash: u64, is_quick: bool) {
         match is_quick {
-            true => self.place(hash).store(hash, Ordering::Relaxed),
+            true => self.slot(hash).store(hash, Ordering::Relaxed),
             // An entry of other work is left unchanged.
-            false => drop(self.place(hash).compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed)),
+            false => drop(self.slot(hash).compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed)),
         }
     }
 
-    fn place(&self, hash: u64) -> &AtomicU64 {
-        &self.places[hash as usize % PLACES]
+    fn slot(&self, hash: u64) -> &AtomicU64 {
+        &self.slots[hash as usize % SLOTS]
     }
 }
 

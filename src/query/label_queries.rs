@@ -61,7 +61,7 @@ impl Scope {
 impl Runner {
     /// All series in the scope; at most `limit` of them are collected for each selector from each shard.
     pub async fn series(&self, scope: Scope, admitted: &Admitted, limit: usize) -> Result<Found<SeriesList>, QueryFailure> {
-        self.inquire(scope, admitted, ("series", limit), move |inquiry| inquiry.series(limit)).await
+        self.look_up(scope, admitted, ("series", limit), move |lookup| lookup.series(limit)).await
     }
 
     /// Sorted names or values, the first `limit` of them.
@@ -73,22 +73,22 @@ impl Runner {
         limit: usize,
     ) -> Result<Found<Vec<Arc<str>>>, QueryFailure> {
         let asked = ("labels", question.clone(), limit);
-        let answer = move |inquiry: &LabelLookup<'_>| {
-            let mut texts = inquiry.unite(|selector, shard| inquiry.labels_of_shard(selector, shard, &question, limit))?;
+        let answer = move |lookup: &LabelLookup<'_>| {
+            let mut texts = lookup.unite(|selector, shard| lookup.labels_of_shard(selector, shard, &question, limit))?;
             texts.truncate(limit);
             Ok(texts)
         };
-        self.inquire(scope, admitted, asked, answer).await
+        self.look_up(scope, admitted, asked, answer).await
     }
 
     /// How many series there are in the scope. Its selectors must not overlap.
     pub async fn series_count(&self, scope: Scope, admitted: &Admitted) -> Result<Found<u64>, QueryFailure> {
-        self.inquire(scope, admitted, "series count", |inquiry| inquiry.series_count()).await
+        self.look_up(scope, admitted, "series count", |lookup| lookup.series_count()).await
     }
 
     /// Runs `answer` over the shards; it should stop soon after the client disconnects. `asked` and the scope identify the work for
     /// [`crate::query::inline_execution`].
-    pub async fn inquire<T, F>(&self, mut scope: Scope, admitted: &Admitted, asked: impl Hash, answer: F) -> Result<Found<T>, QueryFailure>
+    pub async fn look_up<T, F>(&self, mut scope: Scope, admitted: &Admitted, asked: impl Hash, answer: F) -> Result<Found<T>, QueryFailure>
     where
         T: Send + 'static,
         F: Fn(&LabelLookup<'_>) -> Result<T, SourceError> + Send + 'static,

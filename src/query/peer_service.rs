@@ -53,7 +53,7 @@ pub struct PeerService {
     node: Arc<OnceCell<Arc<Node>>>,
     engine: Arc<Engine>,
     /// Limits concurrent evaluations of query parts, which are CPU-bound. The calling nodes limit how many are queued.
-    places: Arc<FairSemaphore<u64>>,
+    slots: Arc<FairSemaphore<u64>>,
     metrics: Arc<SelfMetrics>,
     series_limits: Arc<SeriesLimits>,
 }
@@ -66,8 +66,8 @@ impl PeerService {
             timeout: settings.timeout,
             ..EngineOptions::default()
         };
-        let (engine, places) = (Arc::new(Engine::new(limits)), FairSemaphore::new(settings.concurrency, usize::MAX));
-        PeerService { node: Arc::new(OnceCell::new()), engine, places, metrics, series_limits }
+        let (engine, slots) = (Arc::new(Engine::new(limits)), FairSemaphore::new(settings.concurrency, usize::MAX));
+        PeerService { node: Arc::new(OnceCell::new()), engine, slots, metrics, series_limits }
     }
 
     /// Called once, when the node has started.
@@ -151,13 +151,13 @@ impl Query for PeerService {
         let conditions = compile(std::mem::take(&mut request.conditions), conditions_from_wire).await?;
         let client = request.selection.as_ref().map_or(0, |selection| selection.client);
         let (Selected { replica, start_ms, deadline, .. }, cancel) = self.open(request.selection.take()).await?;
-        let place = tokio::time::timeout_at(deadline.at.into(), self.places.acquire(client)).await;
-        let place = place.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
-        let place = place.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
+        let slot = tokio::time::timeout_at(deadline.at.into(), self.slots.acquire(client)).await;
+        let slot = slot.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
+        let slot = slot.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
         Ok(stream_blocking(cancel, move |sender| {
-            let _place = place;
+            let _slot = slot;
             send_evaluated(&engine, &source, &subplan, sender)
         }))
     }

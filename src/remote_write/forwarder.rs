@@ -118,23 +118,23 @@ impl Forwarder {
 
     pub fn write_metrics(&self, page: &mut Page) {
         let endpoints = self.endpoints.lock().all.clone();
-        let figures: [Figure; 3] = [
+        let families: [CounterFamily; 3] = [
             ("prometheus_remote_storage_samples_total", "Samples that stores elsewhere have taken.", |endpoint| &endpoint.sent),
             ("prometheus_remote_storage_samples_failed_total", "Samples that they refused.", |endpoint| &endpoint.refused),
             ("prometheus_remote_storage_samples_retried_total", "Samples that were sent again.", |endpoint| &endpoint.retried),
         ];
-        for (name, help, figure) in figures.into_iter().filter(|_| !endpoints.is_empty()) {
+        for (name, help, counter_of) in families.into_iter().filter(|_| !endpoints.is_empty()) {
             page.family(name, "counter", help);
             for endpoint in &endpoints {
                 let label = endpoint.name.replace('\\', "\\\\").replace('"', "\\\"");
-                page.sample(name, &format!("remote_name=\"{label}\""), figure(endpoint).get() as f64);
+                page.sample(name, &format!("remote_name=\"{label}\""), counter_of(endpoint).get() as f64);
             }
         }
     }
 }
 
 /// The name, help and value of a per-endpoint metric.
-type Figure = (&'static str, &'static str, fn(&Endpoint) -> &Counter);
+type CounterFamily = (&'static str, &'static str, fn(&Endpoint) -> &Counter);
 
 fn applied(node: &Node) -> Vec<u64> {
     (0..node.shard_map().shard_count()).map(|shard| node.applied(group_of(shard)).unwrap_or(0)).collect()

@@ -292,7 +292,7 @@ impl Evaluator {
 
     /// Recomputes which series the recording rules wrote in the last evaluated slot, because the stored state omits them. If that fails,
     /// series that have disappeared get no stale markers and end after the lookback delta.
-    pub async fn recall_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
+    pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
         let Some(done_ms) = state.done_ms else { return };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
         let external_labels = self.external_labels();
@@ -304,7 +304,7 @@ impl Evaluator {
             let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
-            rule.recall_series(
+            rule.restore_series(
                 state,
                 result,
                 &Slot { reserve: Some(&reserve), ..Slot::of(group, done_ms, &external_labels, &self.external_url) },

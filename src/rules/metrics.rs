@@ -62,10 +62,10 @@ impl RuleMetrics {
     pub fn write(&self, page: &mut Page) {
         page.histogram("prometheus_rule_evaluation_duration_seconds", "How long single rules took.", &self.evaluation);
         let groups = self.groups.lock().clone();
-        for (name, kind, help, figure) in FIGURES {
+        for (name, kind, help, value_of) in FAMILIES {
             page.family(name, kind, help);
             for (group, metrics) in &groups {
-                page.sample(name, &label(group), figure(metrics));
+                page.sample(name, &label(group), value_of(metrics));
             }
         }
         let name = "prometheus_rule_group_duration_seconds";
@@ -85,9 +85,9 @@ fn label(group: &str) -> String {
     format!("rule_group=\"{escaped}\"")
 }
 
-type GroupFigure = (&'static str, &'static str, &'static str, fn(&GroupMetrics) -> f64);
+type GroupFamily = (&'static str, &'static str, &'static str, fn(&GroupMetrics) -> f64);
 
-const FIGURES: [GroupFigure; 9] = [
+const FAMILIES: [GroupFamily; 9] = [
     ("prometheus_rule_group_rules", "gauge", "Rules of the group.", |group| group.rules.load(Ordering::Relaxed) as f64),
     ("prometheus_rule_group_interval_seconds", "gauge", "Between two evaluations of the group.", |group| {
         group.interval_ms.load(Ordering::Relaxed) as f64 / 1000.0

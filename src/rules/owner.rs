@@ -87,11 +87,11 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
 async fn take_over(evaluator: &Evaluator, catalog: &Arc<Catalog>, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
     let (mut stored, epoch) = read(evaluator, &group.id).await;
     if stored.definition.is_empty() || stored.definition == group.text {
-        evaluator.recall_series(&group.group, &mut stored.state, memory).await;
+        evaluator.restore_series(&group.group, &mut stored.state, memory).await;
     } else {
         match group_of_state(catalog, &group.id, &stored).await {
             Ok(before) => {
-                evaluator.recall_series(&before, &mut stored.state, &mut GroupMemory::new(&evaluator.memory)).await;
+                evaluator.restore_series(&before, &mut stored.state, &mut GroupMemory::new(&evaluator.memory)).await;
                 stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
             }
             Err(error) => {
@@ -300,7 +300,7 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             let mut memory = GroupMemory::new(&evaluator.memory);
-            evaluator.recall_series(&group, &mut stored.state, &mut memory).await;
+            evaluator.restore_series(&group, &mut stored.state, &mut memory).await;
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
             let now_ms = clock::now_ms();
             let alive = names_of_all(&evaluator, &catalog).await;

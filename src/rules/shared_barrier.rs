@@ -19,11 +19,11 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct SharedBarrier {
     /// Locked while a barrier is in progress. Later callers wait, and reuse it if they can.
-    newest: Mutex<Option<Passed>>,
+    newest: Mutex<Option<BarrierResult>>,
 }
 
 /// A failure is shared like a success.
-struct Passed {
+struct BarrierResult {
     began: Instant,
     replicas: Result<Replicas, QueryFailure>,
 }
@@ -37,7 +37,7 @@ impl SharedBarrier {
         }
         let began = Instant::now();
         let replicas = queries.read_barrier(Consistency::Strong, deadline).await.map(|(replicas, _)| replicas);
-        *newest = Some(Passed { began, replicas: replicas.clone() });
+        *newest = Some(BarrierResult { began, replicas: replicas.clone() });
         replicas
     }
 }

@@ -83,25 +83,25 @@ impl ScrapeMetrics {
         let discoveries = self.discoveries.lock();
         let name = "prometheus_sd_updates_total";
         page.family(name, "counter", "Lists of targets that discovery brought and that were new.");
-        discoveries.iter().for_each(|(kind, figures)| page.sample(name, &format!("name=\"{kind}\""), figures.updates as f64));
+        discoveries.iter().for_each(|(kind, stats)| page.sample(name, &format!("name=\"{kind}\""), stats.updates as f64));
         let name = "prometheus_sd_refresh_failures_total";
         page.family(name, "counter", "Attempts to find targets that failed; those known before stay.");
-        discoveries.iter().for_each(|(kind, figures)| page.sample(name, &format!("mechanism=\"{kind}\""), figures.failures as f64));
+        discoveries.iter().for_each(|(kind, stats)| page.sample(name, &format!("mechanism=\"{kind}\""), stats.failures as f64));
     }
 
     fn write_pools(&self, page: &mut Page, pools: &[PoolStats]) {
         page.counter("prometheus_target_scrape_pools_total", "Jobs that were set up.", pools.len() as u64);
         type PoolGauge = (&'static str, &'static str, &'static str, fn(&PoolStats) -> usize);
-        let figures: [PoolGauge; 3] = [
+        let stats: [PoolGauge; 3] = [
             ("prometheus_target_scrape_pool_targets", "scrape_job", "Targets of a job in the whole cluster.", |pool| pool.targets),
             ("prometheus_sd_discovered_targets", "config", "Targets of a job before relabelling.", |pool| pool.discovered),
             ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.own),
         ];
-        for (name, label, help, figure) in figures {
+        for (name, label, help, value_of) in stats {
             page.family(name, "gauge", help);
             for pool in pools {
                 let job = pool.job.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-                page.sample(name, &format!("{label}=\"{job}\""), figure(pool) as f64);
+                page.sample(name, &format!("{label}=\"{job}\""), value_of(pool) as f64);
             }
         }
         page.counter("prometheus_target_scrape_pool_sync_total", "Times that a job's targets were computed.", self.pools_computed.get());
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_have_the_names_that_dashboards_know() {
+    fn metrics_have_the_names_that_dashboards_know() {
         let metrics = ScrapeMetrics::default();
         let failure = Some(Failure::SampleLimit { samples: 3, limit: 2 });
         metrics.scraped(&Report { failure, duplicates: 4, ..Report::default() });

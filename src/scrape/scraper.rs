@@ -277,15 +277,15 @@ impl Scraper {
     pub fn write_metrics(&self, page: &mut Page) {
         let pools = self.pools();
         let own = self.own.lock();
-        let figures = pools.iter().map(|(job, pool)| PoolStats {
+        let stats = pools.iter().map(|(job, pool)| PoolStats {
             job: job.clone(),
             targets: pool.active.len(),
             discovered: pool.discovered_count(),
             own: own.count(job),
         });
-        let figures: Vec<_> = figures.collect();
+        let stats: Vec<_> = stats.collect();
         drop(own);
-        self.context.metrics.write(page, &figures, self.context.outbox.budget().used());
+        self.context.metrics.write(page, &stats, self.context.outbox.budget().used());
     }
 }
 

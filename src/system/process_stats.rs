@@ -1,4 +1,4 @@
-//! What the kernel says about this process. A figure that cannot be read is zero: `/metrics` must not fail for it.
+//! What the kernel says about this process. A value that cannot be read is zero: `/metrics` must not fail for it.
 
 use std::fs;
 use std::path::Path;

@@ -158,7 +158,7 @@ impl Engine {
     pub fn import(self: &Arc<Self>, id: ShardId) -> Result<SnapshotImport> {
         let generation = self.db.next_generation().inspect_err(|error| self.db.damages.report_database(error))?;
         let owner = Owner { shard: id, generation };
-        let arrival = Arrival::register(self, owner);
+        let arrival = ImportGuard::register(self, owner);
         Ok(SnapshotImport { writer: SnapshotWriter::new(self.db.clone(), owner), arrival })
     }
 
@@ -444,23 +444,23 @@ impl Engine {
 /// A shard's content that is being received. Dropping it before `finish` changes nothing.
 pub struct SnapshotImport {
     writer: SnapshotWriter,
-    arrival: Arrival,
+    arrival: ImportGuard,
 }
 
 /// Keeps a content that is being received from being removed as garbage.
-struct Arrival {
+struct ImportGuard {
     engine: Arc<Engine>,
     owner: Owner,
 }
 
-impl Arrival {
+impl ImportGuard {
     fn register(engine: &Arc<Engine>, owner: Owner) -> Self {
         engine.arriving.lock().insert(owner);
         Self { engine: Arc::clone(engine), owner }
     }
 }
 
-impl Drop for Arrival {
+impl Drop for ImportGuard {
     fn drop(&mut self) {
         self.engine.arriving.lock().remove(&self.owner);
     }

@@ -82,9 +82,9 @@ impl Tombstones {
     }
 
     /// What is hidden of one series.
-    pub fn of_series(&self, series: SeriesId) -> Veil {
+    pub fn of_series(&self, series: SeriesId) -> DeletedIntervals {
         let list = self.list.iter().filter(|tombstone| tombstone.series.contains(series));
-        Veil(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect())
+        DeletedIntervals(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect())
     }
 
     /// The greatest bound.
@@ -130,9 +130,9 @@ impl Tombstones {
 
 /// What is hidden of one series: ranges of time with the seal up to which they hide.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Veil(SmallVec<[(i64, i64, u64); 2]>);
+pub(crate) struct DeletedIntervals(SmallVec<[(i64, i64, u64); 2]>);
 
-impl Veil {
+impl DeletedIntervals {
     /// Whether nothing is hidden.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -49,7 +49,7 @@ impl Harm {
 
 /// What becomes of a node whose file was harmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Recovery {
     /// Nothing that counts was in the file.
     Unharmed,
     /// It goes on as the node that it was.
@@ -122,14 +122,14 @@ impl Subject {
     }
 
     /// Harms a file of a node that was killed, and sees the node become whole again.
-    async fn survives(&mut self, victim: u64, harm: Harm, file: &Path, fate: Fate) -> TestResult {
+    async fn survives(&mut self, victim: u64, harm: Harm, file: &Path, recovery: Recovery) -> TestResult {
         harm.inflict(file)?;
         let complaints = self.complaints(victim)?;
         let id = self.id_of(victim, victim % 3 + 1).await?;
         self.write(victim % 3 + 1).await?;
         self.cluster.start_node(victim)?;
-        self.wait_whole(victim, id, fate).await.with_context(|| format!("{harm:?} of {}", file.display()))?;
-        if fate != Fate::Unharmed {
+        self.wait_whole(victim, id, recovery).await.with_context(|| format!("{harm:?} of {}", file.display()))?;
+        if recovery != Recovery::Unharmed {
             let file = file.display().to_string();
             wait::until("a complaint", HEAL_LIMIT, || {
                 let found = self.complaints(victim).map_err(|error| error.to_string());
@@ -138,7 +138,7 @@ impl Subject {
             })
             .await?;
             // Found late, it is mended late.
-            self.wait_whole(victim, id, fate).await?;
+            self.wait_whole(victim, id, recovery).await?;
         }
         // It is needed for a majority, and has what the others have.
         let other = (victim + 1) % 3 + 1;
@@ -157,12 +157,12 @@ impl Subject {
     }
 
     /// Until the node has every group, as the id it should have, with everybody's vote, and is ready.
-    async fn wait_whole(&mut self, number: u64, old: u64, fate: Fate) -> TestResult {
+    async fn wait_whole(&mut self, number: u64, old: u64, recovery: Recovery) -> TestResult {
         let address = json!(self.cluster.node(number)?.http.address());
         let (node, other) = (self.cluster.client(number), self.cluster.client(number % 3 + 1));
         wait::until("the node to be whole", HEAL_LIMIT, || {
             let restarted = restart_if_ended(&mut self.cluster, number);
-            let look = look_whole(&node, &other, &address, old, fate);
+            let look = look_whole(&node, &other, &address, old, recovery);
             async move {
                 restarted.map_err(|error| format!("{error:#}"))?;
                 look.await.map_err(|error| format!("{error:#}"))
@@ -189,12 +189,12 @@ impl Subject {
 }
 
 /// One look at the node at `address`, and at what another one says about it.
-async fn look_whole(node: &Client, other: &Client, address: &Value, old: u64, fate: Fate) -> TestResult {
+async fn look_whole(node: &Client, other: &Client, address: &Value, old: u64, recovery: Recovery) -> TestResult {
     check_ready_and_undamaged(node).await?;
     let status = other.get("/api/v1/status/cluster", &[]).await?.data()?;
     let members = status["members"].as_array().cloned().unwrap_or_default();
     let here = members.iter().filter(|member| member["http"] == *address && member["state"] == "active");
-    let id = here.filter_map(|member| member["id"].as_u64()).max().filter(|id| (*id == old) == (fate != Fate::Replaced));
+    let id = here.filter_map(|member| member["id"].as_u64()).max().filter(|id| (*id == old) == (recovery != Recovery::Replaced));
     let id = id.with_context(|| status["members"].to_string())?;
     let groups = status["groups"].as_array().cloned().unwrap_or_default();
     let votes = |group: &Value| {
@@ -206,13 +206,13 @@ async fn look_whole(node: &Client, other: &Client, address: &Value, old: u64, fa
 }
 
 /// Kills a node, harms the newest file of a kind, and so on, for each case.
-async fn survive_all(cases: &[(&str, &str, Harm, Fate)]) -> TestResult {
+async fn survive_all(cases: &[(&str, &str, Harm, Recovery)]) -> TestResult {
     let mut subject = Subject::start().await?;
-    for (round, (part, end, harm, fate)) in cases.iter().enumerate() {
+    for (round, (part, end, harm, recovery)) in cases.iter().enumerate() {
         let victim = round as u64 % 3 + 1;
         subject.cluster.kill(victim)?;
         let file = subject.newest(victim, part, end)?;
-        subject.survives(victim, *harm, &file, *fate).await?;
+        subject.survives(victim, *harm, &file, *recovery).await?;
         // The next victim has sealed files, too.
         subject.flush().await?;
         subject.write(victim).await?;
@@ -223,27 +223,27 @@ async fn survive_all(cases: &[(&str, &str, Harm, Fate)]) -> TestResult {
 #[tokio::test]
 async fn a_harmed_write_ahead_log_costs_the_node_its_id_and_nobody_a_sample() -> TestResult {
     survive_all(&[
-        ("log", ".log", Harm::Flip(0.5), Fate::Replaced),
-        ("log", ".log", Harm::Flip(1.0), Fate::Replaced),
-        ("log", ".log", Harm::Cut(0.7), Fate::Replaced),
+        ("log", ".log", Harm::Flip(0.5), Recovery::Replaced),
+        ("log", ".log", Harm::Flip(1.0), Recovery::Replaced),
+        ("log", ".log", Harm::Cut(0.7), Recovery::Replaced),
     ])
     .await
 }
 
 #[tokio::test]
 async fn a_harmed_manifest_of_the_log_costs_the_node_its_id_and_nobody_a_sample() -> TestResult {
-    survive_all(&[("log", "MANIFEST", Harm::Flip(0.5), Fate::Replaced), ("log", "CURRENT", Harm::Cut(0.0), Fate::Replaced)]).await
+    survive_all(&[("log", "MANIFEST", Harm::Flip(0.5), Recovery::Replaced), ("log", "CURRENT", Harm::Cut(0.0), Recovery::Replaced)]).await
 }
 
 #[tokio::test]
 async fn files_that_only_tell_about_others_may_be_harmed() -> TestResult {
     survive_all(&[
-        ("log", "high_water.latest", Harm::Flip(0.5), Fate::Unharmed),
-        ("log", "high_water.1", Harm::Cut(0.5), Fate::Unharmed),
-        ("log", "OPTIONS", Harm::Flip(0.3), Fate::Unharmed),
-        ("", "identity", Harm::Flip(0.3), Fate::Unharmed),
-        ("state/rocks", "OPTIONS", Harm::Cut(0.3), Fate::Unharmed),
-        ("state/rocks", "IDENTITY", Harm::Flip(0.3), Fate::Unharmed),
+        ("log", "high_water.latest", Harm::Flip(0.5), Recovery::Unharmed),
+        ("log", "high_water.1", Harm::Cut(0.5), Recovery::Unharmed),
+        ("log", "OPTIONS", Harm::Flip(0.3), Recovery::Unharmed),
+        ("", "identity", Harm::Flip(0.3), Recovery::Unharmed),
+        ("state/rocks", "OPTIONS", Harm::Cut(0.3), Recovery::Unharmed),
+        ("state/rocks", "IDENTITY", Harm::Flip(0.3), Recovery::Unharmed),
     ])
     .await
 }
@@ -251,10 +251,10 @@ async fn files_that_only_tell_about_others_may_be_harmed() -> TestResult {
 #[tokio::test]
 async fn a_harmed_state_is_fetched_from_the_others() -> TestResult {
     survive_all(&[
-        ("state/rocks", "MANIFEST", Harm::Flip(0.5), Fate::Stays),
-        ("state/rocks", "MANIFEST", Harm::Cut(0.7), Fate::Stays),
-        ("state/rocks", "CURRENT", Harm::Flip(0.5), Fate::Stays),
-        ("state/rocks", ".sst", Harm::Cut(0.5), Fate::Stays),
+        ("state/rocks", "MANIFEST", Harm::Flip(0.5), Recovery::Stays),
+        ("state/rocks", "MANIFEST", Harm::Cut(0.7), Recovery::Stays),
+        ("state/rocks", "CURRENT", Harm::Flip(0.5), Recovery::Stays),
+        ("state/rocks", ".sst", Harm::Cut(0.5), Recovery::Stays),
     ])
     .await
 }
@@ -269,7 +269,7 @@ async fn a_flipped_bit_in_any_file_of_the_state_is_found_and_mended() -> TestRes
         let mut files = subject.files(2, "state/rocks", ".sst")?;
         files.sort_by_key(|file| std::cmp::Reverse(file.metadata().map_or(0, |metadata| metadata.len())));
         let file = files.get(rank.min(files.len() - 1)).context("no such file")?.clone();
-        subject.survives(2, Harm::Flip(0.01), &file, Fate::Stays).await?;
+        subject.survives(2, Harm::Flip(0.01), &file, Recovery::Stays).await?;
         subject.flush().await?;
         subject.write(2).await?;
         subject.cluster.kill(2)?;

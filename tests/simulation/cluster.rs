@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use raft::{Bootstrap, MetaAnswer, MetaCommand, NodeError, NodeId, runtime};
 use tokio::time::Instant;
 
-use crate::host::Surroundings;
-use crate::invariants::Sight;
+use crate::host::Environment;
+use crate::invariants::ReplicaView;
 use crate::machine::{Machine, News, RETENTION, Started};
 use crate::network::MachineId;
 use crate::randomness::Chance;
@@ -24,7 +24,7 @@ const RETURN_PATIENCE: Duration = Duration::from_secs(5);
 /// See the module's story.
 pub struct Cluster {
     pub machines: BTreeMap<MachineId, Machine>,
-    pub around: Surroundings,
+    pub environment: Environment,
     pub directory: Directory,
     pub chance: Chance,
     torn: u32,
@@ -56,13 +56,13 @@ pub enum Handling {
 }
 
 impl Cluster {
-    pub fn found(nodes: u64, around: Surroundings, torn: u32, chance: Chance) -> Self {
+    pub fn found(nodes: u64, environment: Environment, torn: u32, chance: Chance) -> Self {
         let founders = Machine::founders(nodes);
         let bootstrap = |id| Bootstrap::Founder { id, peers: founders.clone() };
         let machines = (1..=nodes).map(|id| (id, Machine::new(id, bootstrap(id), torn))).collect();
         let mut cluster = Self {
             machines,
-            around,
+            environment,
             directory: Directory::default(),
             chance,
             torn,
@@ -82,13 +82,13 @@ impl Cluster {
         self.processes += 1;
         self.running.insert(id, self.processes);
         if let Some(machine) = self.machines.get_mut(&id) {
-            machine.start(&self.around, chance);
+            machine.start(&self.environment, chance);
         }
     }
 
     /// The power of a machine goes; it comes back after a while.
     pub fn crash(&mut self, id: MachineId, away: Duration) {
-        tell!(self.around.trace, "machine {id} crashes for {} ms", away.as_millis());
+        tell!(self.environment.trace, "machine {id} crashes for {} ms", away.as_millis());
         self.directory.lock().remove(&id);
         let Some(machine) = self.machines.get_mut(&id) else { return };
         machine.kill();
@@ -121,7 +121,7 @@ impl Cluster {
     /// The disk of a machine is lost.
     pub fn lose(&mut self, id: MachineId, handling: Handling) {
         let Some(&old) = self.node_ids.get(&id) else { return };
-        tell!(self.around.trace, "machine {id} (node {old}) lost its disks: {handling:?}");
+        tell!(self.environment.trace, "machine {id} (node {old}) lost its disks: {handling:?}");
         self.directory.lock().remove(&id);
         self.restart_at.remove(&id);
         let Some(machine) = self.machines.get_mut(&id) else { return };
@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     fn enter(&mut self, id: MachineId, node: NodeId) {
-        tell!(self.around.trace, "machine {id} is up as node {node}");
+        tell!(self.environment.trace, "machine {id} is up as node {node}");
         self.node_ids.insert(id, node);
         if let Some(machine) = self.machines.get(&id)
             && let (Some(process), Some(started)) = (machine.process(), machine.started())
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     fn take_out(&mut self, id: MachineId, error: &NodeError) {
-        tell!(self.around.trace, "machine {id} is down: {error}");
+        tell!(self.environment.trace, "machine {id} is down: {error}");
         self.directory.lock().remove(&id);
         let is_lost = error.to_string().contains("the log lost entries that were synced");
         if matches!(error, NodeError::Wiped { .. }) {
@@ -227,7 +227,7 @@ impl Cluster {
             is_still && state.member(replacement.old).is_some_and(|member| member.is_removed())
         });
         if is_over {
-            tell!(self.around.trace, "node {} is replaced", replacement.old);
+            tell!(self.environment.trace, "node {} is replaced", replacement.old);
             self.replacement = None;
         } else {
             self.order_replacement();
@@ -246,7 +246,7 @@ impl Cluster {
         let reachable: Vec<Reachable> = self.directory.lock().values().cloned().collect();
         let Some(through) = self.chance.pick(&reachable).cloned() else { return };
         let command = MetaCommand::Drain { node: replacement.old, replacement: Some(new) };
-        let (is_ordered, trace) = (Arc::clone(&replacement.is_ordered), self.around.trace.clone());
+        let (is_ordered, trace) = (Arc::clone(&replacement.is_ordered), self.environment.trace.clone());
         runtime::spawn_on(&through.host, async move {
             let answer = through.node.meta_write(&command, Instant::now() + ORDER_PATIENCE).await;
             tell!(trace, "{command:?}: {answer:?}");
@@ -286,12 +286,12 @@ impl Cluster {
     }
 
     /// Everything that runs, as the invariants look at it.
-    pub fn sights(&self) -> Vec<Sight> {
-        let mut sights = Vec::new();
-        let kept_from_ms = self.around.calendar.now_ms() - RETENTION.as_millis() as i64;
+    pub fn replica_views(&self) -> Vec<ReplicaView> {
+        let mut replica_views = Vec::new();
+        let kept_from_ms = self.environment.calendar.now_ms() - RETENTION.as_millis() as i64;
         for (machine, Started { node, log, .. }) in self.up() {
             let process = self.running.get(&machine.id).copied().unwrap_or_default();
-            sights.extend(node.status().groups.into_iter().map(|group| Sight {
+            replica_views.extend(node.status().groups.into_iter().map(|group| ReplicaView {
                 machine: machine.id,
                 process,
                 node: node.id(),
@@ -305,11 +305,11 @@ impl Cluster {
                 kept_from_ms,
             }));
         }
-        sights
+        replica_views
     }
 
     /// Machines that lead a group, as they themselves believe.
     pub fn leaders(&self) -> BTreeSet<MachineId> {
-        self.sights().iter().filter(|sight| sight.is_leader).map(|sight| sight.machine).collect()
+        self.replica_views().iter().filter(|replica_view| replica_view.is_leader).map(|replica_view| replica_view.machine).collect()
     }
 }

@@ -19,7 +19,7 @@ use crate::trace::{Trace, tell};
 
 /// What every machine is started with.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Environment {
     pub network: Network,
     pub calendar: Calendar,
     pub trace: Trace,
@@ -75,8 +75,8 @@ pub struct DiskSpeed {
 }
 
 impl Process {
-    pub fn start(machine: MachineId, disks: Disks, around: &Surroundings, chance: Chance) -> Arc<Self> {
-        let Surroundings { network, calendar, trace, speed, .. } = around.clone();
+    pub fn start(machine: MachineId, disks: Disks, environment: &Environment, chance: Chance) -> Arc<Self> {
+        let Environment { network, calendar, trace, speed, .. } = environment.clone();
         Arc::new(Self {
             machine,
             disks,

@@ -10,7 +10,7 @@ use storage::{Engine, EngineOptions, LogDb, LogOptions, MemoryDisk, Syncs};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::host::{Disks, Process, Surroundings};
+use crate::host::{Disks, Environment, Process};
 use crate::network::MachineId;
 use crate::randomness::Chance;
 use crate::trace::tell;
@@ -79,17 +79,17 @@ impl Machine {
         self.running.as_ref()?.started.as_ref()
     }
 
-    pub fn start(&mut self, around: &Surroundings, chance: Chance) {
-        let process = Process::start(self.id, self.disks.clone(), around, chance);
+    pub fn start(&mut self, environment: &Environment, chance: Chance) {
+        let process = Process::start(self.id, self.disks.clone(), environment, chance);
         let config = NodeConfig {
             bootstrap: self.bootstrap.clone(),
             listen: Self::address(self.id),
             grpc_address: Self::address(self.id).to_string(),
             http_address: format!("http-{}", self.id),
-            settings: around.settings.clone(),
+            settings: environment.settings.clone(),
             tls: None,
         };
-        tell!(around.trace, "machine {} starts", self.id);
+        tell!(environment.trace, "machine {} starts", self.id);
         let starting = runtime::spawn_on(&process.host(), open(config, self.disks.clone()));
         self.running = Some(Running { process, starting: Some(starting), started: None });
     }

@@ -139,11 +139,11 @@ impl Nemesis {
     fn end(&mut self, cluster: &mut Cluster, now: Instant) {
         if self.cut_until.is_some_and(|until| until <= now) {
             self.cut_until = None;
-            tell!(cluster.around.trace, "the network is whole");
-            cluster.around.network.set_cut(Links::new());
+            tell!(cluster.environment.trace, "the network is whole");
+            cluster.environment.network.set_cut(Links::new());
         }
         for id in due(&mut self.paused_until, now) {
-            tell!(cluster.around.trace, "machine {id} goes on");
+            tell!(cluster.environment.trace, "machine {id} goes on");
             if let Some(process) = cluster.machines.get(&id).and_then(Machine::process) {
                 process.resume();
             }
@@ -157,8 +157,8 @@ impl Nemesis {
             cluster.crash(id, self.chance.milliseconds(50, 1_000));
         }
         for id in due(&mut self.wrong_until, now) {
-            tell!(cluster.around.trace, "machine {id} has the right time again");
-            cluster.around.calendar.set_wrong(id, 0);
+            tell!(cluster.environment.trace, "machine {id} has the right time again");
+            cluster.environment.calendar.set_wrong(id, 0);
         }
         for id in due(&mut self.spoilt_until, now) {
             cluster.crash(id, self.chance.milliseconds(50, 1_000));
@@ -174,7 +174,7 @@ impl Nemesis {
         let Some(machine) = cluster.machines.get(&id).filter(|machine| machine.disks.state.is_spoilt()) else { return };
         self.scrub_at.insert(id, Instant::now() + self.chance.milliseconds(500, 4_000));
         let (Some(process), Some(started)) = (machine.process(), machine.started()) else { return };
-        let (engine, trace) = (Arc::clone(&started.engine), cluster.around.trace.clone());
+        let (engine, trace) = (Arc::clone(&started.engine), cluster.environment.trace.clone());
         runtime::spawn_on(&process.host(), async move {
             let scrubbed = engine.scrub(&mut |_| true);
             tell!(trace, "machine {id} reads everything: {scrubbed:?}, damaged: {:?}", engine.damaged_shards().keys());
@@ -219,16 +219,16 @@ impl Nemesis {
             }
         };
         let lasts = self.chance.milliseconds(200, 6_000);
-        tell!(cluster.around.trace, "machine {victim} {shape}: {links:?} cut for {} ms", lasts.as_millis());
+        tell!(cluster.environment.trace, "machine {victim} {shape}: {links:?} cut for {} ms", lasts.as_millis());
         self.cut_until = Some(Instant::now() + lasts);
-        cluster.around.network.set_cut(links);
+        cluster.environment.network.set_cut(links);
     }
 
     fn pause(&mut self, cluster: &Cluster) {
         let Some(id) = self.victim(cluster) else { return };
         let lasts = self.chance.milliseconds(100, 3_000);
         if let Some(process) = cluster.machines.get(&id).and_then(Machine::process) {
-            tell!(cluster.around.trace, "machine {id} stands still for {} ms", lasts.as_millis());
+            tell!(cluster.environment.trace, "machine {id} stands still for {} ms", lasts.as_millis());
             process.pause();
             self.paused_until.insert(id, Instant::now() + lasts);
         }
@@ -238,7 +238,7 @@ impl Nemesis {
         let Some(id) = self.victim(cluster) else { return };
         let (sync_max, work_max) = (self.chance.milliseconds(20, 800), self.chance.milliseconds(20, 800));
         if let Some(process) = cluster.machines.get(&id).and_then(Machine::process) {
-            tell!(cluster.around.trace, "machine {id} has a slow disk: {} ms", sync_max.as_millis());
+            tell!(cluster.environment.trace, "machine {id} has a slow disk: {} ms", sync_max.as_millis());
             process.set_speed(DiskSpeed { sync_max, work_max });
             self.slow_until.insert(id, Instant::now() + self.chance.milliseconds(500, 5_000));
         }
@@ -247,7 +247,7 @@ impl Nemesis {
     fn spoil_syncs(&mut self, cluster: &mut Cluster, syncs: Syncs) {
         let Some(id) = self.victim(cluster) else { return };
         let Some(machine) = cluster.machines.get_mut(&id).filter(|machine| !machine.is_doubtful) else { return };
-        tell!(cluster.around.trace, "machine {id}: syncs are {syncs:?}");
+        tell!(cluster.environment.trace, "machine {id}: syncs are {syncs:?}");
         machine.set_syncs(syncs);
         if syncs == Syncs::Pretended {
             self.lying_until.insert(id, Instant::now() + self.chance.milliseconds(100, 2_000));
@@ -260,8 +260,8 @@ impl Nemesis {
         let up: Vec<(MachineId, u64)> = cluster.up().map(|(machine, started)| (machine.id, started.node.id())).collect();
         let (Some(&(asked, _)), Some(&(_, to))) = (self.chance.pick(&up), self.chance.pick(&up)) else { return };
         let group = self.chance.below(groups) as u64;
-        let link = cluster.around.network.dial_as_operator(&Machine::address(asked).to_string());
-        let trace = cluster.around.trace.clone();
+        let link = cluster.environment.network.dial_as_operator(&Machine::address(asked).to_string());
+        let trace = cluster.environment.trace.clone();
         tokio::spawn(async move {
             let mut admin = AdminClient::new(link);
             let request = admin.transfer_group(wire::TransferGroupRequest { group, to });
@@ -274,7 +274,7 @@ impl Nemesis {
     fn seal(&mut self, cluster: &Cluster) {
         let reachable: Vec<Reachable> = cluster.directory.lock().values().cloned().collect();
         let Some(at) = self.chance.pick(&reachable).cloned() else { return };
-        let trace = cluster.around.trace.clone();
+        let trace = cluster.environment.trace.clone();
         runtime::spawn_on(&at.host, async move {
             let node = Arc::clone(&at.node);
             let sealed = at.node.seal_all().await;
@@ -285,8 +285,8 @@ impl Nemesis {
     /// Several days pass, one after the other, so that the cluster can follow.
     fn begin_holiday(&mut self, cluster: &Cluster) {
         let days = self.chance.between(1, 2 * DELETION_DAY);
-        tell!(cluster.around.trace, "nobody writes for {days} days");
-        cluster.around.calendar.set_quiet(true);
+        tell!(cluster.environment.trace, "nobody writes for {days} days");
+        cluster.environment.calendar.set_quiet(true);
         self.holiday = Some(Holiday { days, days_left: days, next_at: Instant::now() + DAY_LENGTH });
     }
 
@@ -297,7 +297,7 @@ impl Nemesis {
             Some(left) => {
                 let is_long = holiday.days >= 2 * DELETION_DAY - 1;
                 holiday.days_left = left;
-                cluster.around.calendar.leap(LEAP);
+                cluster.environment.calendar.leap(LEAP);
                 if is_long && left == DELETION_DAY {
                     self.delete_everything(cluster);
                 }
@@ -312,7 +312,7 @@ impl Nemesis {
         let Some(through) = self.chance.pick(&reachable).cloned() else { return };
         for shard in 0..through.node.shard_map().shard_count() {
             self.oracle.lock().deletes(shard);
-            let (trace, node) = (cluster.around.trace.clone(), Arc::clone(&through.node));
+            let (trace, node) = (cluster.environment.trace.clone(), Arc::clone(&through.node));
             runtime::spawn_on(&through.host, async move {
                 let mut batch = BatchBuilder::new(ConflictPolicy::LastWriteWins);
                 let matchers = vec![Matcher::equal("__name__", "m")];
@@ -330,8 +330,8 @@ impl Nemesis {
 
     fn end_holiday(&mut self, cluster: &Cluster) {
         if self.holiday.take().is_some() {
-            tell!(cluster.around.trace, "everybody is back");
-            cluster.around.calendar.set_quiet(false);
+            tell!(cluster.environment.trace, "everybody is back");
+            cluster.environment.calendar.set_quiet(false);
         }
     }
 
@@ -339,8 +339,8 @@ impl Nemesis {
         let Some(id) = self.victim(cluster) else { return };
         let days = self.chance.between(1, 400) as i64;
         let by_ms = if self.chance.per_mille(700) { days } else { -days } * 24 * 3_600_000;
-        tell!(cluster.around.trace, "machine {id} has a clock that is wrong by {} days", by_ms / 24 / 3_600_000);
-        cluster.around.calendar.set_wrong(id, by_ms);
+        tell!(cluster.environment.trace, "machine {id} has a clock that is wrong by {} days", by_ms / 24 / 3_600_000);
+        cluster.environment.calendar.set_wrong(id, by_ms);
         self.wrong_until.insert(id, Instant::now() + self.chance.milliseconds(500, 8_000));
     }
 
@@ -348,7 +348,7 @@ impl Nemesis {
     fn spoil(&mut self, cluster: &Cluster) {
         let is_everywhere = self.chance.per_mille(500);
         let victims = if is_everywhere { cluster.running() } else { self.victim(cluster).into_iter().collect() };
-        tell!(cluster.around.trace, "machines {victims:?} cannot read what they have sealed");
+        tell!(cluster.environment.trace, "machines {victims:?} cannot read what they have sealed");
         for id in victims {
             if let Some(machine) = cluster.machines.get(&id) {
                 machine.spoil_image(is_everywhere);

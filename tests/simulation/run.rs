@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::calendar::Calendar;
 use crate::client::{Client, strong_read};
 use crate::cluster::Cluster;
-use crate::host::{DiskSpeed, Surroundings};
+use crate::host::{DiskSpeed, Environment};
 use crate::invariants::{self, Invariant};
 use crate::machine::RETENTION;
 use crate::nemesis::Nemesis;
@@ -63,8 +63,9 @@ impl Run {
     fn new(plan: Plan, chance: &mut Chance, trace: Trace) -> Self {
         let network = Network::new(chance.fork(), Weather::default(), trace.clone());
         let speed = DiskSpeed { sync_max: plan.sync_max, work_max: plan.sync_max };
-        let around = Surroundings { network, calendar: Calendar::begin(), trace: trace.clone(), settings: plan.settings.clone(), speed };
-        let cluster = Cluster::found(plan.nodes, around, plan.torn, chance.fork());
+        let environment =
+            Environment { network, calendar: Calendar::begin(), trace: trace.clone(), settings: plan.settings.clone(), speed };
+        let cluster = Cluster::found(plan.nodes, environment, plan.torn, chance.fork());
         let oracle = Arc::default();
         let nemesis = Nemesis::new(&plan, speed, Arc::clone(&oracle), chance.fork());
         Self { plan, cluster, nemesis, oracle, invariants: invariants::all(), chance: chance.fork(), trace }
@@ -74,14 +75,14 @@ impl Run {
         self.settle("found a cluster", FOUNDING_PATIENCE).await?;
         let until = CancellationToken::new();
         let mut clients = self.start_clients(&until);
-        self.cluster.around.network.set_weather(self.plan.weather.clone());
+        self.cluster.environment.network.set_weather(self.plan.weather.clone());
         let end = Instant::now() + self.plan.unrest;
         while Instant::now() < end || self.nemesis.may_be_deleting() {
             self.step().await?;
             self.nemesis.look(&mut self.cluster);
         }
         tell!(self.trace, "peace");
-        self.cluster.around.network.set_weather(Weather::default());
+        self.cluster.environment.network.set_weather(Weather::default());
         self.nemesis.stop(&mut self.cluster);
         self.settle("make peace", PEACE_PATIENCE).await?;
         until.cancel();
@@ -93,7 +94,7 @@ impl Run {
         let mut clients = JoinSet::new();
         for id in 1..=self.plan.clients {
             let (directory, oracle) = (Arc::clone(&self.cluster.directory), Arc::clone(&self.oracle));
-            let calendar = self.cluster.around.calendar.clone();
+            let calendar = self.cluster.environment.calendar.clone();
             let client = Client::new(id, self.shards(), directory, oracle, calendar, self.chance.fork(), self.trace.clone());
             clients.spawn(client.run(until.clone()));
         }
@@ -108,9 +109,9 @@ impl Run {
     async fn step(&mut self) -> Result<(), String> {
         tokio::time::sleep(LOOK_INTERVAL).await;
         self.cluster.look().await;
-        let sights = self.cluster.sights();
+        let replica_views = self.cluster.replica_views();
         for invariant in &mut self.invariants {
-            invariant.check(&sights).map_err(|reason| format!("{}: {reason}", invariant.name()))?;
+            invariant.check(&replica_views).map_err(|reason| format!("{}: {reason}", invariant.name()))?;
         }
         match self.trace.violation() {
             None => Ok(()),
@@ -151,7 +152,7 @@ impl Run {
 
     /// Samples from here on are within the retention.
     fn kept_from(&self) -> i64 {
-        self.cluster.around.calendar.now_ms() - RETENTION.as_millis() as i64
+        self.cluster.environment.calendar.now_ms() - RETENTION.as_millis() as i64
     }
 
     async fn agree_on(&self, shard: ShardId) -> Result<(), String> {

@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    struct Made {
+    struct CachedVerifier {
         der: CertificateDer<'static>,
         issuer: Issuer<'static, KeyPair>,
     }
@@ -254,18 +254,18 @@ mod tests {
     const NO_SIGNING: Change = |params| params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
 
     /// With `CA:TRUE`, as `openssl req -x509` makes it.
-    fn make(name: &str, issuer: Option<&Made>, change: Change) -> Made {
+    fn make(name: &str, issuer: Option<&CachedVerifier>, change: Change) -> CachedVerifier {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = issuer.map_or_else(|| params.self_signed(&key), |issuer| params.signed_by(&key, &issuer.issuer));
-        Made { der: certificate.unwrap().der().clone(), issuer: Issuer::new(params, key) }
+        CachedVerifier { der: certificate.unwrap().der().clone(), issuer: Issuer::new(params, key) }
     }
 
     /// The error for a chain for the name `app.test`; empty if there is none.
-    fn refusal(trusted: &Made, chain: &[&Made]) -> String {
+    fn refusal(trusted: &CachedVerifier, chain: &[&CachedVerifier]) -> String {
         let others: Vec<_> = chain[1..].iter().map(|made| made.der.clone()).collect();
         let verifier = ServerVerifier::new(vec![make("unrelated", None, AS_IT_IS).der, trusted.der.clone()]);
         verifier.verify(&chain[0].der, &others, &"app.test".try_into().unwrap(), UnixTime::now()).err().unwrap_or_default()

@@ -9,10 +9,10 @@ use super::group::Group;
 use super::hash::{hex, sha256};
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
+use super::notification_log::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
 use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
 use super::silence::Slots;
-use super::state::{Manager, RESOLVED_KEPT_MS, SendQueue, UPKEEP_MS, View};
-use super::told::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
+use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
@@ -44,8 +44,8 @@ impl Manager {
     /// every notification with [`Manager::outcome`].
     pub fn tick(&mut self, now_ms: i64) -> Vec<Notification> {
         self.end_acknowledgements(now_ms);
-        if now_ms >= self.upkeep_ms + UPKEEP_MS || now_ms < self.upkeep_ms {
-            self.upkeep(now_ms);
+        if now_ms >= self.maintenance_ms + MAINTENANCE_MS || now_ms < self.maintenance_ms {
+            self.maintenance(now_ms);
         }
         self.go_on_matching();
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
@@ -58,8 +58,8 @@ impl Manager {
     }
 
     /// Removes alerts that resolved long ago, and records that a leader is active.
-    fn upkeep(&mut self, now_ms: i64) {
-        self.upkeep_ms = now_ms;
+    fn maintenance(&mut self, now_ms: i64) {
+        self.maintenance_ms = now_ms;
         if !self.current.alerts.is_empty() {
             self.changed.insert(Key::Clock);
         }
@@ -85,7 +85,7 @@ impl Manager {
         let in_charge_before = recipients(&config, &group).iter().filter(|recipient| recipient.is_in_charge).count();
         let mut changed = end_waits_for_fallbacks(&mut group, now_ms);
         if is_flush {
-            self.figures.add(suppressed);
+            self.increments.add(suppressed);
             changed |= !group.is_sending() && std::mem::take(&mut group.failed);
             group.flushed_ms = Some(now_ms);
             group.due_ms = group.flush_after(now_ms);
@@ -93,22 +93,22 @@ impl Manager {
         let recipients = recipients(&config, &group);
         for (index, recipient) in recipients.iter().enumerate() {
             let takes_over = recipient.is_in_charge && index >= in_charge_before;
-            let mut told = group.told.remove(&recipient.name).unwrap_or_default();
+            let mut entry = group.log.remove(&recipient.name).unwrap_or_default();
             if takes_over && recipient.send_resolved() {
                 let before = recipients.iter().filter(|other| other.place + 1 == recipient.place);
-                owe_missed_alerts(&mut told, before.filter_map(|other| group.told.get(&other.name)), &visible);
+                owe_missed_alerts(&mut entry, before.filter_map(|other| group.log.get(&other.name)), &visible);
             }
             for fingerprint in &muted_ends {
-                changed |= told.note_muted_end(*fingerprint);
+                changed |= entry.note_muted_end(*fingerprint);
             }
-            let occasion = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
-            match occasion {
-                Some(occasion) if told.intent.is_some() => told.missed_flush |= occasion == FlushTrigger::Flush,
-                Some(occasion) => changed |= self.decide((id, &group), recipient, &mut told, &visible, occasion, now_ms),
+            let trigger = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
+            match trigger {
+                Some(trigger) if entry.intent.is_some() => entry.missed_flush |= trigger == FlushTrigger::Flush,
+                Some(trigger) => changed |= self.decide((id, &group), recipient, &mut entry, &visible, trigger, now_ms),
                 None => {}
             }
-            if recipient.place == 0 || told != NotificationLogEntry::default() {
-                group.told.insert(recipient.name.clone(), told);
+            if recipient.place == 0 || entry != NotificationLogEntry::default() {
+                group.log.insert(recipient.name.clone(), entry);
             }
         }
         if is_flush || are_ends_due {
@@ -139,33 +139,33 @@ impl Manager {
         &self,
         (id, group): (&str, &Group),
         to: &Recipient,
-        told: &mut NotificationLogEntry,
+        entry: &mut NotificationLogEntry,
         visible: &UnmutedAlerts,
         why: FlushTrigger,
         now_ms: i64,
     ) -> bool {
-        let Some(PendingNotification { reason, alerts, is_apart }) = to.news(told, visible, self.timing(group), why, now_ms) else {
+        let Some(PendingNotification { reason, alerts, is_apart }) = to.news(entry, visible, self.timing(group), why, now_ms) else {
             // A recipient that is up to date needs no fallback.
-            return why == FlushTrigger::Flush && told.failure.take().is_some();
+            return why == FlushTrigger::Flush && entry.failure.take().is_some();
         };
         let (firing, resolved) = (Fingerprints(alerts.firing), Fingerprints(alerts.resolved));
         if !to.send_resolved() && firing.0.is_empty() {
-            told.succeed(firing, resolved, false, now_ms);
-            told.failure = None;
+            entry.succeed(firing, resolved, false, now_ms);
+            entry.failure = None;
             return true;
         }
         if reason == Reason::FirstNotification {
-            told.memory.clear();
+            entry.memory.clear();
         }
-        told.intent = Some(Intent {
-            key: idempotency_key((id, &to.name), (group.phase_ms, told.count), &firing, &resolved),
+        entry.intent = Some(Intent {
+            key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
             reason,
             firing,
             resolved,
             is_apart,
             attempts: 0,
             next_attempt_ms: now_ms,
-            deadline_ms: now_ms + group.patience_ms(),
+            deadline_ms: now_ms + group.retry_timeout_ms(),
             in_flight: false,
         });
         true
@@ -181,15 +181,15 @@ impl Manager {
             let record = self.current.alerts.get(&fingerprint);
             // An alert that resolved after the last flush has not been handled yet.
             let is_seen = record.is_none_or(|record| record.alert.is_resolved(flushed_ms) && record.changed_ms <= flushed_ms);
-            let is_awaited = || group.told.iter().any(|(name, told)| wants_ends.contains(name) && told.awaits_end(fingerprint));
+            let is_awaited = || group.log.iter().any(|(name, entry)| wants_ends.contains(name) && entry.awaits_end(fingerprint));
             // No resolution can be sent for an alert that was evicted for lack of room.
             if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
             }
             group.members.remove(&fingerprint);
             group.former.remove(&fingerprint);
-            for told in group.told.values_mut() {
-                if told.forget(fingerprint) {
+            for entry in group.log.values_mut() {
+                if entry.forget(fingerprint) {
                     self.changed.insert(Key::Group(id.to_owned()));
                 }
             }
@@ -208,8 +208,8 @@ impl Manager {
     fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
         let mut due = Vec::new();
         for (id, group) in &self.groups {
-            for (name, told) in &group.told {
-                let intent = told.intent.as_ref().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
+            for (name, entry) in &group.log {
+                let intent = entry.intent.as_ref().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
                 let Some(intent) = intent else { continue };
                 let records = intent.firing.0.iter().chain(&intent.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
@@ -220,7 +220,7 @@ impl Manager {
         due.sort();
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
         for (_, id, queue) in due {
-            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.told.get_mut(&queue.integration)?.intent.as_mut()) else {
+            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.intent.as_mut()) else {
                 continue;
             };
             let bytes = held.entry(queue.clone()).or_default();
@@ -253,8 +253,8 @@ impl Manager {
 
     fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {
         let group = self.groups.get(id)?;
-        let told = group.told.get(name)?;
-        let intent = told.intent.as_ref()?;
+        let entry = group.log.get(name)?;
+        let intent = entry.intent.as_ref()?;
         let Recipient { receiver, integration, fallback_reason, .. } = recipient(self.config(), group, name)?;
         let settings = &integration.settings;
         let resolved = if settings.send_resolved() { &intent.resolved.0 } else { &BTreeSet::new() };
@@ -281,7 +281,7 @@ impl Manager {
             left_out,
             attempt: intent.attempts,
             deadline_ms: intent.deadline_ms,
-            memory: told.memory.clone(),
+            memory: entry.memory.clone(),
             fallback_reason,
             text_fault: None,
             world: TemplateContext {
@@ -299,14 +299,14 @@ impl Manager {
         let resolved_at_once = self.groups.get(&id.group).is_some_and(|group| self.timing(group).resolved_at_once);
         let Some(group) = self.groups.get_mut(&id.group) else { return true };
         let Some(recipient) = recipient(&config, group, &id.integration) else { return true };
-        let Some(told) = group.told.get_mut(&id.integration) else { return true };
-        let Some(intent) = told.intent.as_mut().filter(|intent| intent.key == id.key) else { return true };
+        let Some(entry) = group.log.get_mut(&id.integration) else { return true };
+        let Some(intent) = entry.intent.as_mut().filter(|intent| intent.key == id.key) else { return true };
         self.changed.insert(Key::Group(id.group.clone()));
         let (has_fallback, is_done) = (recipient.receiver.fallback_receiver.is_some(), matches!(outcome, Outcome::Done { .. }));
         match outcome {
             Outcome::Done { memory } => {
-                told.arrive(recipient.send_resolved(), now_ms);
-                told.memory.extend(memory);
+                entry.arrive(recipient.send_resolved(), now_ms);
+                entry.memory.extend(memory);
             }
             Outcome::Retry { cause, after_ms } => {
                 let pause_ms = pause_ms(&intent.key, intent.attempts).max(after_ms.unwrap_or(0));
@@ -314,21 +314,21 @@ impl Manager {
                 intent.in_flight = false;
                 let goes_on = intent.next_attempt_ms < intent.deadline_ms;
                 if has_fallback {
-                    told.fail(&cause, now_ms.saturating_add(recipient.receiver.fallback_after_ms));
+                    entry.fail(&cause, now_ms.saturating_add(recipient.receiver.fallback_after_ms));
                 }
                 if goes_on {
                     return false;
                 }
-                told.give_up(true);
+                entry.give_up(true);
             }
             Outcome::Refused { cause } => {
                 if has_fallback {
-                    told.fail(&cause, now_ms);
+                    entry.fail(&cause, now_ms);
                 }
-                told.give_up(false);
+                entry.give_up(false);
             }
         }
-        let missed_flush = std::mem::take(&mut told.missed_flush);
+        let missed_flush = std::mem::take(&mut entry.missed_flush);
         group.failed |= !is_done;
         // Alerts may have resolved while this notification was in flight.
         if resolved_at_once && is_done {
@@ -345,9 +345,9 @@ impl Manager {
     fn flush_one(&mut self, id: &str, recipient: &Recipient, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let visible = self.view(&group, &self.current.silences.active(now_ms), now_ms).visible;
-        if let Some(mut told) = group.told.remove(&recipient.name) {
-            self.decide((id, &group), recipient, &mut told, &visible, FlushTrigger::Flush, now_ms);
-            group.told.insert(recipient.name.clone(), told);
+        if let Some(mut entry) = group.log.remove(&recipient.name) {
+            self.decide((id, &group), recipient, &mut entry, &visible, FlushTrigger::Flush, now_ms);
+            group.log.insert(recipient.name.clone(), entry);
         }
         self.groups.insert(id.to_owned(), group);
     }
@@ -355,16 +355,20 @@ impl Manager {
 
 /// Activates the fallback receivers that are due. Returns whether there were any.
 fn end_waits_for_fallbacks(group: &mut Group, now_ms: i64) -> bool {
-    let failures = group.told.values_mut().filter_map(|told| told.failure.as_mut());
+    let failures = group.log.values_mut().filter_map(|entry| entry.failure.as_mut());
     failures.filter_map(|failure| failure.fallback_ms.take_if(|due_ms| *due_ms <= now_ms)).count() > 0
 }
 
 /// Alerts that fired and resolved while the receiver `before` was failing are sent to its fallback receiver as resolved.
-fn owe_missed_alerts<'a>(told: &mut NotificationLogEntry, before: impl Iterator<Item = &'a NotificationLogEntry>, visible: &UnmutedAlerts) {
-    for failing in before.filter(|told| told.failure.is_some()) {
+fn owe_missed_alerts<'a>(
+    entry: &mut NotificationLogEntry,
+    before: impl Iterator<Item = &'a NotificationLogEntry>,
+    visible: &UnmutedAlerts,
+) {
+    for failing in before.filter(|entry| entry.failure.is_some()) {
         let offered = failing.intent.iter().flat_map(|intent| &intent.firing.0).chain(&failing.owed.0);
-        let missed = offered.filter(|alert| visible.resolved.contains(alert) && !told.resolved.0.contains(alert));
-        told.owed.0.extend(missed);
+        let missed = offered.filter(|alert| visible.resolved.contains(alert) && !entry.resolved.0.contains(alert));
+        entry.owed.0.extend(missed);
     }
 }
 

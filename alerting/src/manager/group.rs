@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::hash::{hex, sha256};
 use super::labels::{LabelSet, label_set_text};
+use super::notification_log::NotificationLogEntry;
 use super::routing::Node;
-use super::told::NotificationLogEntry;
 
 /// With `resolved_at_once`, a resolved alert waits this long for others: one evaluation may resolve thousands of alerts, which arrive in
 /// batches.
@@ -30,7 +30,8 @@ pub struct Group {
     #[serde(default)]
     pub failed: bool,
     /// The notification log, by integration name, such as `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
-    pub told: BTreeMap<String, NotificationLogEntry>,
+    #[serde(rename = "told")]
+    pub log: BTreeMap<String, NotificationLogEntry>,
     /// Used only in documents: the sequence number in the group's log and, for an update, the number of the whole document that it follows.
     #[serde(default)]
     pub sequence: u64,
@@ -80,7 +81,7 @@ impl Group {
             group_interval_ms: node.group_interval_ms,
             flushed_ms: None,
             failed: false,
-            told: BTreeMap::new(),
+            log: BTreeMap::new(),
             sequence: 0,
             sequence_first: 0,
             members: BTreeSet::new(),
@@ -94,8 +95,8 @@ impl Group {
 
     /// A copy of the fields that are stored.
     pub fn stored_part(&self) -> Group {
-        let (route, labels, told) = (self.route.clone(), self.labels.clone(), self.told.clone());
-        Group { route, labels, told, members: BTreeSet::new(), former: BTreeSet::new(), ..*self }
+        let (route, labels, log) = (self.route.clone(), self.labels.clone(), self.log.clone());
+        Group { route, labels, log, members: BTreeSet::new(), former: BTreeSet::new(), ..*self }
     }
 
     /// The first flush after a time.
@@ -123,7 +124,7 @@ impl Group {
 
     /// When the group is next due: for a flush, for resolved alerts, or for a fallback receiver.
     pub fn next_ms(&self) -> i64 {
-        self.told.values().filter_map(NotificationLogEntry::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
+        self.log.values().filter_map(NotificationLogEntry::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
     }
 
     /// The newest flush at or before a time.
@@ -132,7 +133,7 @@ impl Group {
     }
 
     /// How long the notifications of a flush are retried.
-    pub fn patience_ms(&self) -> i64 {
+    pub fn retry_timeout_ms(&self) -> i64 {
         self.group_interval_ms.max(10_000)
     }
 
@@ -143,7 +144,7 @@ impl Group {
 
     /// Whether some integration was last notified that the alert is firing.
     pub fn awaits_end(&self, fingerprint: u64) -> bool {
-        self.told.values().any(|told| told.awaits_end(fingerprint))
+        self.log.values().any(|entry| entry.awaits_end(fingerprint))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -151,7 +152,7 @@ impl Group {
     }
 
     pub fn is_sending(&self) -> bool {
-        self.told.values().any(|told| told.intent.is_some())
+        self.log.values().any(|entry| entry.intent.is_some())
     }
 }
 
@@ -169,7 +170,7 @@ mod tests {
 
     fn group(phase_ms: i64, group_interval_ms: i64) -> Group {
         let route = RouteName { key: "{}".to_owned(), receiver: "a".to_owned(), ordinal: 0 };
-        let (labels, told, members, former) = (LabelSet::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let (labels, log, members, former) = (LabelSet::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (flushed_ms, failed, due_ms, node) = (Some(phase_ms), false, 0, None);
         Group {
             route,
@@ -178,7 +179,7 @@ mod tests {
             group_interval_ms,
             flushed_ms,
             failed,
-            told,
+            log,
             sequence: 0,
             sequence_first: 0,
             members,

@@ -69,7 +69,7 @@ impl Manager {
         {
             self.steps += text_bytes as u64 * STEPS_PER_TEXT_BYTE;
             if let Err(error) = self.take_one(batch.sender, posted, now_ms) {
-                self.figures.invalid += 1;
+                self.increments.invalid += 1;
                 batch.refused += 1;
                 batch.errors.extend((batch.refused <= ERRORS_MAX).then_some(error));
             }
@@ -78,7 +78,7 @@ impl Manager {
 
     fn take_one(&mut self, sender: Sender, posted: PostedAlert, now_ms: i64) -> Result<(), String> {
         let alert = Alert::receive(posted, self.config().global.resolve_timeout.0, now_ms)?;
-        *(if alert.is_resolved(now_ms) { &mut self.figures.resolved } else { &mut self.figures.firing }) += 1;
+        *(if alert.is_resolved(now_ms) { &mut self.increments.resolved } else { &mut self.increments.firing }) += 1;
         let (fingerprint, bytes) = (fingerprint(&alert.labels), alert.bytes());
         self.steps += bytes as u64 * STEPS_PER_BYTE;
         match self.current.alerts.get(&fingerprint).cloned() {
@@ -133,7 +133,7 @@ impl Manager {
 
     fn admit(&mut self, fingerprint: u64, record: &AlertRecord, now_ms: i64) -> Result<(), String> {
         for victim in self.alert_room.admit(fingerprint, record.claim(), now_ms).map_err(|_| NO_ROOM)? {
-            self.figures.alerts_dropped += 1;
+            self.increments.alerts_dropped += 1;
             self.drop_alert(victim);
         }
         Ok(())

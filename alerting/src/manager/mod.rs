@@ -50,7 +50,7 @@ pub mod routing;
 pub mod alert;
 pub mod silence;
 pub mod inhibition;
-pub mod told;
+pub mod notification_log;
 pub mod group;
 pub mod notification;
 pub mod documents;

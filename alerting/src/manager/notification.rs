@@ -10,8 +10,8 @@ use super::config::integration::Settings;
 use super::group::AlertGroupId;
 use super::hash::{hex, sha256};
 use super::labels::{LabelSet, notification_order, value};
+use super::notification_log::Reason;
 use super::routing::{NOTIFY_LABEL, shown};
-use super::told::Reason;
 
 /// Limit on the total [`Alert::bytes`] of one notification: about 60 000 typical alerts.
 const ALERTS_BYTES_MAX: usize = 32 << 20;

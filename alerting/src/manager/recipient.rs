@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::config::integration::Integration;
 use super::config::{Config, Receiver};
 use super::group::Group;
-use super::told::{NotificationLogEntry, Reason, UnmutedAlerts};
+use super::notification_log::{NotificationLogEntry, Reason, UnmutedAlerts};
 
 /// One integration that a group may notify.
 pub struct Recipient<'a> {
@@ -55,7 +55,7 @@ pub fn recipients<'a>(config: &'a Config, group: &Group) -> Vec<Recipient<'a>> {
         let is_in_charge = place == 0 || reason.is_some();
         for integration in &receiver.integrations {
             let name = if place == 0 { integration.name() } else { format!("{}/{}", receiver.name, integration.name()) };
-            let failure = group.told.get(&name).and_then(|told| told.failure.as_ref());
+            let failure = group.log.get(&name).and_then(|entry| entry.failure.as_ref());
             if let Some(failure) = failure.filter(|failure| is_in_charge && failure.fallback_ms.is_none() && fallback_reason.is_none()) {
                 fallback_reason = Some(format!("{} of receiver {} was not notified: {}", integration.name(), receiver.name, failure.cause));
             }
@@ -78,20 +78,20 @@ impl Recipient<'_> {
     /// The notification that it needs now, if any, given its notification log.
     pub fn news(
         &self,
-        told: &NotificationLogEntry,
+        entry: &NotificationLogEntry,
         visible: &UnmutedAlerts,
         timing: Timing,
-        occasion: FlushTrigger,
+        trigger: FlushTrigger,
         now_ms: i64,
     ) -> Option<PendingNotification> {
-        let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| told.awaits_end(*alert)).collect() };
+        let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| entry.awaits_end(*alert)).collect() };
         let together = |alerts: &UnmutedAlerts, repeat_interval_ms: i64| {
-            let reason = told.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
+            let reason = entry.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
             Some(PendingNotification { reason, alerts: alerts.clone(), is_apart: false })
         };
         // At a service with incidents, a notification of only resolved alerts would close the incident of alerts that still fire.
         if timing.resolved_at_once && self.send_resolved() && !self.integration.settings.has_incident() {
-            let firing = (self.is_in_charge && occasion == FlushTrigger::Flush)
+            let firing = (self.is_in_charge && trigger == FlushTrigger::Flush)
                 .then(|| UnmutedAlerts { firing: visible.firing.clone(), ..UnmutedAlerts::default() });
             return firing.and_then(|firing| together(&firing, timing.repeat_interval_ms)).or_else(|| {
                 let reason = if visible.firing.is_empty() { Reason::AllResolved } else { Reason::SomeResolved };
@@ -99,7 +99,7 @@ impl Recipient<'_> {
                 (!alerts.resolved.is_empty()).then_some(PendingNotification { reason, alerts, is_apart: true })
             });
         }
-        let is_due = |alerts: &UnmutedAlerts| occasion == FlushTrigger::Flush || alerts.firing.is_empty();
+        let is_due = |alerts: &UnmutedAlerts| trigger == FlushTrigger::Flush || alerts.firing.is_empty();
         if self.is_in_charge {
             return is_due(visible).then(|| together(visible, timing.repeat_interval_ms))?;
         }

@@ -8,19 +8,19 @@ use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, alert_change, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
+use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::room::Quota;
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, Slots};
 use super::snapshot::{Setup, Snapshot};
-use super::told::{NotificationLogEntry, UnmutedAlerts};
 
 /// The room for all alerts, in bytes: about 130 000 typical ones. The store holds other data too.
 const ALERTS_BYTES_MAX: usize = 96 << 20;
 /// How long a resolved alert is kept, in milliseconds. Prometheus resends a resolved alert for 15 minutes, which must not count as new.
 pub(super) const RESOLVED_KEPT_MS: i64 = 20 * 60_000;
 /// The interval of garbage collection and of updates to the `clock` document, in milliseconds.
-pub(super) const UPKEEP_MS: i64 = 30_000;
+pub(super) const MAINTENANCE_MS: i64 = 30_000;
 /// At most this many overdue groups are flushed in the same instant.
 const OVERDUE_AT_ONCE: usize = 100;
 
@@ -42,8 +42,8 @@ pub struct Manager {
     pub(super) changed: BTreeSet<Key>,
     group_logs: BTreeMap<AlertGroupId, GroupLog>,
     repairs: Vec<Change>,
-    pub(super) upkeep_ms: i64,
-    pub(super) figures: CounterIncrements,
+    pub(super) maintenance_ms: i64,
+    pub(super) increments: CounterIncrements,
 }
 
 impl Manager {
@@ -61,8 +61,8 @@ impl Manager {
             changed: BTreeSet::new(),
             group_logs: BTreeMap::new(),
             repairs: Vec::new(),
-            upkeep_ms: now_ms,
-            figures: CounterIncrements::default(),
+            maintenance_ms: now_ms,
+            increments: CounterIncrements::default(),
         }
     }
 
@@ -73,15 +73,15 @@ impl Manager {
     pub fn load<'a>(setup: Setup, documents: impl IntoIterator<Item = (&'a str, &'a [u8])>, now_ms: i64) -> Result<Self, DocumentError> {
         let loaded = load(documents)?;
         let mut manager = Manager::new(setup, now_ms);
-        let away_ms = loaded.clock_ms.map_or(0, |clock_ms| now_ms - clock_ms - UPKEEP_MS).max(0);
+        let away_ms = loaded.clock_ms.map_or(0, |clock_ms| now_ms - clock_ms - MAINTENANCE_MS).max(0);
         loaded.silences.into_iter().for_each(|silence| Arc::make_mut(&mut manager.current.silences).put(silence));
         (manager.groups, manager.group_logs, manager.repairs) = (loaded.groups, loaded.group_logs, loaded.repairs);
         for group in manager.groups.values_mut() {
             group.due_ms = i64::MAX;
-            let patience_ms = group.patience_ms();
-            for intent in group.told.values_mut().filter_map(|told| told.intent.as_mut()) {
+            let retry_timeout_ms = group.retry_timeout_ms();
+            for intent in group.log.values_mut().filter_map(|entry| entry.intent.as_mut()) {
                 intent.next_attempt_ms = now_ms;
-                intent.deadline_ms = intent.deadline_ms.max(now_ms + patience_ms);
+                intent.deadline_ms = intent.deadline_ms.max(now_ms + retry_timeout_ms);
             }
         }
         for (fingerprint, mut record) in loaded.alerts {
@@ -93,7 +93,7 @@ impl Manager {
             }
             manager.current.alerts.insert(fingerprint, Arc::new(record));
         }
-        // Recorded at once: if the next leader took over before the first upkeep, it would count our term as time without a leader.
+        // Recorded at once: if the next leader took over before the first maintenance, it would count our term as time without a leader.
         if !manager.current.alerts.is_empty() {
             manager.changed.insert(Key::Clock);
         }
@@ -144,21 +144,21 @@ impl Manager {
     /// When an integration will next be notified about a group if nothing changes; `None` if never.
     pub fn next_notification(&self, id: &NotificationId) -> Option<i64> {
         let group = self.groups.get(&id.group)?;
-        let told = group.told.get(&id.integration)?;
-        if let Some(intent) = &told.intent {
+        let entry = group.log.get(&id.integration)?;
+        if let Some(intent) = &entry.intent {
             return Some(intent.next_attempt_ms);
         }
         if group.failed {
             return Some(group.due_ms);
         }
-        let is_repeated = !told.firing.0.is_empty() && recipient(self.config(), group, &id.integration)?.is_in_charge;
-        let repeat_ms = told.at_ms.filter(|_| is_repeated)?.checked_add(self.timing(group).repeat_interval_ms)?;
+        let is_repeated = !entry.firing.0.is_empty() && recipient(self.config(), group, &id.integration)?.is_in_charge;
+        let repeat_ms = entry.at_ms.filter(|_| is_repeated)?.checked_add(self.timing(group).repeat_interval_ms)?;
         Some(group.flush_after(repeat_ms))
     }
 
     /// What happened since the last call, for metrics.
-    pub fn take_figures(&mut self) -> CounterIncrements {
-        std::mem::take(&mut self.figures)
+    pub fn take_increments(&mut self) -> CounterIncrements {
+        std::mem::take(&mut self.increments)
     }
 
     /// Takes the documents that have changed since the last call, to be written to the store.
@@ -177,7 +177,7 @@ impl Manager {
                     changes.push(Change { key: format!("silence/{id}"), value });
                 }
                 Key::Group(id) => write_group(&mut self.group_logs, &id, self.groups.get(&id), &mut changes),
-                Key::Clock => changes.push(Change { key: "clock".to_owned(), value: serde_json::to_vec(&self.upkeep_ms).ok() }),
+                Key::Clock => changes.push(Change { key: "clock".to_owned(), value: serde_json::to_vec(&self.maintenance_ms).ok() }),
             }
         }
         changes
@@ -188,10 +188,10 @@ impl Manager {
         if !self.unmatched.is_empty() {
             return i64::MIN;
         }
-        let attempts = self.groups.values().flat_map(|group| group.told.values()).filter_map(|told| told.intent.as_ref());
+        let attempts = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.intent.as_ref());
         let attempts = attempts.filter(|intent| !intent.in_flight).map(|intent| intent.next_attempt_ms);
         let flushes = self.groups.values().map(Group::next_ms);
-        attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.upkeep_ms + UPKEEP_MS)
+        attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.maintenance_ms + MAINTENANCE_MS)
     }
 
     /// Puts every alert into the groups of the current routes.
@@ -209,8 +209,8 @@ impl Manager {
             group.follow_clock_back(node.map(|node| node.group_wait_ms), now_ms);
             // These integrations no longer exist, so no outcome will be reported.
             let known = recipients(&self.current.setup.config, group);
-            for (_, told) in group.told.iter_mut().filter(|(name, _)| !known.iter().any(|recipient| recipient.name == **name)) {
-                (told.intent, told.failure) = (None, None);
+            for (_, entry) in group.log.iter_mut().filter(|(name, _)| !known.iter().any(|recipient| recipient.name == **name)) {
+                (entry.intent, entry.failure) = (None, None);
             }
             group.ends_due_ms = None;
         }
@@ -292,8 +292,8 @@ impl Manager {
     fn retire_groups(&mut self) {
         let mut removed = Vec::new();
         for (id, group) in &mut self.groups {
-            let told: BTreeSet<u64> = group.told.values().flat_map(|told| told.firing.0.union(&told.owed.0)).copied().collect();
-            for fingerprint in told.difference(&group.members) {
+            let notified: BTreeSet<u64> = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0)).copied().collect();
+            for fingerprint in notified.difference(&group.members) {
                 if self.current.alerts.get(fingerprint).is_some_and(|record| !record.left.contains(id)) {
                     group.former.insert(*fingerprint);
                 }
@@ -335,8 +335,8 @@ impl Manager {
         view.resolved.retain(|fingerprint| !is_later(fingerprint));
         let nothing = NotificationLogEntry::default();
         recipients(self.config(), group).iter().any(|recipient| {
-            let told = group.told.get(&recipient.name).unwrap_or(&nothing);
-            told.intent.is_none() && recipient.news(told, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
+            let entry = group.log.get(&recipient.name).unwrap_or(&nothing);
+            entry.intent.is_none() && recipient.news(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
         })
     }
 

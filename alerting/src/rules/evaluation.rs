@@ -48,7 +48,7 @@ impl Rule {
 
     /// Recovers the series, so that the next evaluation can mark vanished ones stale. `slot` is the last completed slot, and `result` is
     /// the query's result at that slot.
-    pub fn recall_series(&self, state: &mut RuleState, result: Result<Value, String>, slot: &Slot<'_>) {
+    pub fn restore_series(&self, state: &mut RuleState, result: Result<Value, String>, slot: &Slot<'_>) {
         let step = result.and_then(vector).and_then(|vector| recording::step(self, &RuleState::default(), vector, slot));
         state.series = step.ok().and_then(|step| step.state.series);
     }

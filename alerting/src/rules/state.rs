@@ -78,7 +78,7 @@ pub struct RuleState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
     /// The series that a recording rule wrote at its last success, sorted. They can be many, so the log does
-    /// not hold them; see [`Rule::recall_series`](super::Rule::recall_series).
+    /// not hold them; see [`Rule::restore_series`](super::Rule::restore_series).
     #[serde(skip)]
     pub series: Option<Vec<Labels>>,
     /// The last evaluation.

@@ -92,7 +92,7 @@ fn groups_go_with_the_alerts_that_are_dropped() {
     for sender in ["a", "b"] {
         post(&mut world, Sender::client(sender), (0..900).map(|number| large(sender, number)));
     }
-    assert!(world.manager.take_figures().alerts_dropped > 300);
+    assert!(world.manager.take_increments().alerts_dropped > 300);
     let groups = world.manager.changes().iter().filter(|change| change.key.starts_with("group/") && change.value.is_some()).count();
     assert_eq!(groups, world.manager.alerts().count());
 }

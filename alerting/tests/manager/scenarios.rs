@@ -15,7 +15,7 @@ fn scenarios() -> Vec<Scenario> {
 
 /// What happens to the leader.
 #[derive(Clone, Copy, PartialEq)]
-enum Fate {
+enum LeaderFailure {
     Lives,
     /// Another one takes over after every moment at which something happened.
     RestartsAlways,
@@ -26,14 +26,14 @@ enum Fate {
 struct Run {
     world: World,
     ids: Ids,
-    fate: Fate,
+    leader_failure: LeaderFailure,
     moments: usize,
 }
 
 impl Run {
     fn moment_has_passed(&mut self) {
         self.moments += 1;
-        if self.fate == Fate::RestartsAlways || self.fate == Fate::DiesAfter(self.moments) {
+        if self.leader_failure == LeaderFailure::RestartsAlways || self.leader_failure == LeaderFailure::DiesAfter(self.moments) {
             self.world.fail_over();
         }
     }
@@ -44,7 +44,7 @@ impl Run {
             self.world.now_ms = self.world.next_ms();
             self.world.happen();
             // Answers that come at once belong to the moment, unless the leader dies in it.
-            if !matches!(self.fate, Fate::DiesAfter(_)) || self.world.received.len() == silent {
+            if !matches!(self.leader_failure, LeaderFailure::DiesAfter(_)) || self.world.received.len() == silent {
                 while self.world.next_ms() == self.world.now_ms {
                     self.world.happen();
                 }
@@ -78,10 +78,10 @@ impl Run {
 }
 
 /// Plays a scenario and returns what was received, and at how many moments something happened.
-fn play(scenario: &Scenario, fate: Fate) -> (Vec<Received>, usize) {
+fn play(scenario: &Scenario, leader_failure: LeaderFailure) -> (Vec<Received>, usize) {
     let mut world = World::new(scenario.yaml["config"].as_str().unwrap());
     world.troubles.extend(scenario.troubles(START_MS));
-    let mut run = Run { world, ids: Ids::default(), fate, moments: 0 };
+    let mut run = Run { world, ids: Ids::default(), leader_failure, moments: 0 };
     for step in scenario.steps() {
         run.run_until(START_MS + millis(&step["at"]) - 1);
         run.world.now_ms += 1;
@@ -99,7 +99,7 @@ fn check(scenario: &Scenario, received: &[Received], case: &str) {
 #[test]
 fn scenarios_go_as_written() {
     for scenario in scenarios() {
-        let (received, _) = play(&scenario, Fate::Lives);
+        let (received, _) = play(&scenario, LeaderFailure::Lives);
         check(&scenario, &received, scenario.name());
     }
 }
@@ -107,7 +107,7 @@ fn scenarios_go_as_written() {
 #[test]
 fn leaders_that_change_after_every_step_tell_the_same() {
     for scenario in scenarios() {
-        let (received, _) = play(&scenario, Fate::RestartsAlways);
+        let (received, _) = play(&scenario, LeaderFailure::RestartsAlways);
         check(&scenario, &received, &format!("{} with a new leader after every step", scenario.name()));
     }
 }
@@ -115,9 +115,9 @@ fn leaders_that_change_after_every_step_tell_the_same() {
 #[test]
 fn a_leader_that_dies_while_sending_costs_one_duplicate_with_the_same_key() {
     for scenario in scenarios() {
-        let (_, moments) = play(&scenario, Fate::Lives);
+        let (_, moments) = play(&scenario, LeaderFailure::Lives);
         for moment in 1..=moments + 2 {
-            let (received, _) = play(&scenario, Fate::DiesAfter(moment));
+            let (received, _) = play(&scenario, LeaderFailure::DiesAfter(moment));
             let case = format!("{} with a death after moment {moment}", scenario.name());
             let (mut known, mut duplicates) = (BTreeMap::new(), BTreeMap::new());
             let mut once = Vec::new();

@@ -62,7 +62,7 @@ fn pass_on(world: &mut World) {
     let slot = Slot::of(group, done_ms, &world.external_labels, "");
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
         if rule.has_forgotten_series(state) {
-            rule.recall_series(state, world.database.query(&rule.expr, slot.query_time_ms()), &slot);
+            rule.restore_series(state, world.database.query(&rule.expr, slot.query_time_ms()), &slot);
         }
     }
 }

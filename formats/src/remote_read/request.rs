@@ -75,7 +75,7 @@ pub fn decode(body: &[u8]) -> Result<ReadRequest, RequestError> {
     let mut queries = Vec::new();
     let mut accepted = Vec::new();
     let mut request = Cursor::new(body);
-    let mut taken = Taken::default();
+    let mut taken = MatcherTotals::default();
     while !request.is_empty() {
         match request.tag()? {
             field if field == tag(1, LENGTH) => queries.push(query(request.message()?, &mut taken)?),
@@ -111,12 +111,12 @@ fn negotiate(accepted: Vec<u64>) -> Result<AnswerKind, RequestError> {
 
 /// The totals of the matchers of all queries.
 #[derive(Default)]
-struct Taken {
+struct MatcherTotals {
     matchers: usize,
     pattern_bytes: usize,
 }
 
-impl Taken {
+impl MatcherTotals {
     fn add(&mut self, matcher: &Matcher) -> Result<(), RequestError> {
         self.matchers += 1;
         self.pattern_bytes += matcher.regex().map_or(0, |pattern| pattern.cost_bytes());
@@ -128,7 +128,7 @@ impl Taken {
     }
 }
 
-fn query(mut message: Cursor, taken: &mut Taken) -> Result<ReadQuery, RequestError> {
+fn query(mut message: Cursor, taken: &mut MatcherTotals) -> Result<ReadQuery, RequestError> {
     let mut query = ReadQuery::default();
     while !message.is_empty() {
         match message.tag()? {

@@ -24,7 +24,7 @@ pub enum Target {
 /// What to do to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Deed {
+pub enum FaultAction {
     FlipBit,
     Truncate,
 }
@@ -49,14 +49,14 @@ impl Target {
 }
 
 /// Damages a file at a position chosen by `dice`, and describes the damage.
-pub fn inflict(deed: Deed, file: &Path, dice: u64) -> anyhow::Result<String> {
+pub fn inflict(deed: FaultAction, file: &Path, dice: u64) -> anyhow::Result<String> {
     let bytes = file.metadata().with_context(|| format!("look at {}", file.display()))?.len();
     ensure!(bytes > 64, "{} is too short to be damaged", file.display());
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let at = dice % bytes;
     let mut handle = OpenOptions::new().read(true).write(true).open(file).with_context(|| format!("open {}", file.display()))?;
     match deed {
-        Deed::FlipBit => {
+        FaultAction::FlipBit => {
             let mut byte = [0];
             handle.seek(SeekFrom::Start(at))?;
             handle.read_exact(&mut byte)?;
@@ -64,12 +64,12 @@ pub fn inflict(deed: Deed, file: &Path, dice: u64) -> anyhow::Result<String> {
             handle.seek(SeekFrom::Start(at))?;
             handle.write_all(&byte)?;
         }
-        Deed::Truncate => handle.set_len(at)?,
+        FaultAction::Truncate => handle.set_len(at)?,
     }
     handle.sync_all()?;
     Ok(match deed {
-        Deed::FlipBit => format!("flipped a bit of byte {at} of {bytes} in {name}"),
-        Deed::Truncate => format!("cut {name} from {bytes} to {at} bytes"),
+        FaultAction::FlipBit => format!("flipped a bit of byte {at} of {bytes} in {name}"),
+        FaultAction::Truncate => format!("cut {name} from {bytes} to {at} bytes"),
     })
 }
 
@@ -86,12 +86,12 @@ mod tests {
         std::fs::write(folder.join("2.sst"), [7_u8; 50]).unwrap();
         assert!(Target::Log.find(directory.path()).is_none());
         let file = Target::StateTable.find(directory.path()).unwrap();
-        inflict(Deed::FlipBit, &file, 3 << 32 | 42).unwrap();
+        inflict(FaultAction::FlipBit, &file, 3 << 32 | 42).unwrap();
         let bytes = std::fs::read(&file).unwrap();
         let flipped: u32 = bytes.iter().map(|byte| (byte ^ 7).count_ones()).sum();
         assert_eq!((bytes.len(), flipped), (100, 1));
-        inflict(Deed::Truncate, &file, 80).unwrap();
+        inflict(FaultAction::Truncate, &file, 80).unwrap();
         assert_eq!(std::fs::read(&file).unwrap().len(), 80);
-        assert!(inflict(Deed::Truncate, &folder.join("2.sst"), 1).is_err());
+        assert!(inflict(FaultAction::Truncate, &folder.join("2.sst"), 1).is_err());
     }
 }

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use super::member;
 use super::process::{is_alive, start, wait_ready};
 use super::world::{Broken, Claim, Effect, World, pick};
-use crate::disk::damage::{Deed, Target, inflict};
+use crate::disk::damage::{FaultAction, Target, inflict};
 use crate::disk::image::Image;
 use crate::disk::power;
 use crate::process::{Process, Signal};
@@ -197,7 +197,7 @@ async fn restore_power(image: &Image) -> anyhow::Result<()> {
 }
 
 /// One file of one stopped node is damaged. The node must detect it, and either repair it or refuse to start and be replaced.
-pub async fn damage(world: &World, deed: Deed, dice: &mut StdRng) -> anyhow::Result<Effect> {
+pub async fn damage(world: &World, deed: FaultAction, dice: &mut StdRng) -> anyhow::Result<Effect> {
     let Ok(_copies) = world.copies.try_acquire() else { return Ok(Effect::Skipped("copies are missing already".to_owned())) };
     if let Err(skipped) = member::refuse_second_loss(world).await {
         return Ok(skipped);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::disk::damage::Deed;
+use crate::disk::damage::FaultAction;
 use crate::history::Harm;
 use crate::network::shape::Shape;
 
@@ -38,7 +38,7 @@ pub enum Kind {
     FsyncError,
     PowerOne,
     PowerAll,
-    Damage(Deed),
+    Damage(FaultAction),
     Replace,
     GrowShrink,
 }
@@ -103,8 +103,8 @@ const TABLE: &[(Kind, &str, Lane, Need)] = &[
     (Kind::FsyncError, "fsync-error", Lane::Node, Need::Nothing),
     (Kind::PowerOne, "power-one", Lane::Node, Need::Images),
     (Kind::PowerAll, "power-all", Lane::Node, Need::Images),
-    (Kind::Damage(Deed::FlipBit), "flip-bit", Lane::Node, Need::Nothing),
-    (Kind::Damage(Deed::Truncate), "truncate", Lane::Node, Need::Nothing),
+    (Kind::Damage(FaultAction::FlipBit), "flip-bit", Lane::Node, Need::Nothing),
+    (Kind::Damage(FaultAction::Truncate), "truncate", Lane::Node, Need::Nothing),
     (Kind::Replace, "replace-member", Lane::Node, Need::Nothing),
     (Kind::GrowShrink, "grow-shrink", Lane::Node, Need::Three),
 ];

@@ -37,14 +37,14 @@ pub struct Stroke {
     pub nemesis: String,
     pub begin_ns: u64,
     pub end_ns: u64,
-    pub effect: Fate,
+    pub effect: FaultOutcome,
     pub note: String,
 }
 
 /// The outcome of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Fate {
+pub enum FaultOutcome {
     /// It took effect.
     Seen,
     /// It had nothing to do, and does not count.
@@ -174,8 +174,8 @@ impl Draw {
         kind
     }
 
-    fn learn(&mut self, kind: Kind, fate: Fate) {
-        if matches!(fate, Fate::Seen | Fate::Broken) {
+    fn learn(&mut self, kind: Kind, fate: FaultOutcome) {
+        if matches!(fate, FaultOutcome::Seen | FaultOutcome::Broken) {
             self.idle.clear();
             self.tries.insert(kind, TRIES_MAX);
             return;
@@ -197,16 +197,18 @@ pub async fn strike(world: &World, kind: Kind, dice: &mut StdRng, hold: Duration
     let (begin_ns, began) = (world.field.now_ns(), Instant::now());
     let result = bring_about(world, kind, dice, hold).await;
     let (effect, note) = match result {
-        Ok(Effect::Seen(note)) => (Fate::Seen, note),
+        Ok(Effect::Seen(note)) => (FaultOutcome::Seen, note),
         // Too little of it is left to be seen.
-        Ok(Effect::Unproven(note)) if world.is_quiet() && began.elapsed() < CUT_SHORT => (Fate::Skipped, format!("{note}, cut short")),
-        Ok(Effect::Unproven(note)) => (Fate::Unproven, note),
-        Ok(Effect::Skipped(note)) => (Fate::Skipped, note),
-        Err(error) if error.is::<Broken>() => (Fate::Broken, format!("{error:#}")),
-        Err(error) => (Fate::Failed, format!("{error:#}")),
+        Ok(Effect::Unproven(note)) if world.is_quiet() && began.elapsed() < CUT_SHORT => {
+            (FaultOutcome::Skipped, format!("{note}, cut short"))
+        }
+        Ok(Effect::Unproven(note)) => (FaultOutcome::Unproven, note),
+        Ok(Effect::Skipped(note)) => (FaultOutcome::Skipped, note),
+        Err(error) if error.is::<Broken>() => (FaultOutcome::Broken, format!("{error:#}")),
+        Err(error) => (FaultOutcome::Failed, format!("{error:#}")),
     };
     // A clock was wrong, even if its offset could not be measured.
-    if let Some(harm) = kind.harm().filter(|harm| effect != Fate::Skipped || *harm == Harm::Clocks) {
+    if let Some(harm) = kind.harm().filter(|harm| effect != FaultOutcome::Skipped || *harm == Harm::Clocks) {
         world.field.record(0, 0, begin_ns, Action::Fault { harm });
     }
     println!("{:7.1} s  {kind} {effect:?} in {:.1} s: {note}", begin_ns as f64 / 1e9, began.elapsed().as_secs_f64());
@@ -216,11 +218,12 @@ pub async fn strike(world: &World, kind: Kind, dice: &mut StdRng, hold: Duration
 /// The doubts that the faults of a run leave. A fault without a visible effect is not counted; a kind that never had an effect may never
 /// work, and a fault that failed may have left something behind.
 pub fn doubts(strokes: &[Stroke]) -> Vec<String> {
-    let seen: BTreeSet<&str> = strokes.iter().filter(|stroke| stroke.effect == Fate::Seen).map(|stroke| stroke.nemesis.as_str()).collect();
+    let seen: BTreeSet<&str> =
+        strokes.iter().filter(|stroke| stroke.effect == FaultOutcome::Seen).map(|stroke| stroke.nemesis.as_str()).collect();
     let is_doubtful = |stroke: &&Stroke| match stroke.effect {
-        Fate::Unproven => !seen.contains(stroke.nemesis.as_str()),
-        Fate::Failed => true,
-        Fate::Seen | Fate::Skipped | Fate::Broken => false,
+        FaultOutcome::Unproven => !seen.contains(stroke.nemesis.as_str()),
+        FaultOutcome::Failed => true,
+        FaultOutcome::Seen | FaultOutcome::Skipped | FaultOutcome::Broken => false,
     };
     let mut doubts: Vec<String> =
         strokes.iter().filter(is_doubtful).map(|stroke| format!("{} {:?}: {}", stroke.nemesis, stroke.effect, stroke.note)).collect();
@@ -291,10 +294,10 @@ mod tests {
         let mut dice = StdRng::seed_from_u64(1);
         let mut draw = Draw::new(vec![Kind::Loss, Kind::Jitter, Kind::SlowLink]);
         let idle = draw.next(&mut dice);
-        draw.learn(idle, Fate::Skipped);
+        draw.learn(idle, FaultOutcome::Skipped);
         let others = [draw.next(&mut dice), draw.next(&mut dice)];
         assert!(!others.contains(&idle));
-        draw.learn(others[0], Fate::Seen);
+        draw.learn(others[0], FaultOutcome::Seen);
         assert_eq!(draw.next(&mut dice), idle, "the only one that has not been seen");
     }
 
@@ -303,16 +306,19 @@ mod tests {
         let mut draw = Draw::new(vec![Kind::Loss, Kind::Loss]);
         for _ in 0..9 {
             assert_eq!(draw.next(&mut StdRng::seed_from_u64(1)), Kind::Loss);
-            draw.learn(Kind::Loss, Fate::Skipped);
+            draw.learn(Kind::Loss, FaultOutcome::Skipped);
         }
     }
 
     #[test]
     fn a_kind_without_any_effect_leaves_a_doubt_and_a_single_miss_does_not() {
         let stroke = |nemesis: &str, effect| Stroke { nemesis: nemesis.into(), begin_ns: 0, end_ns: 0, effect, note: String::new() };
-        assert!(doubts(&[stroke("loss", Fate::Unproven), stroke("loss", Fate::Seen), stroke("seal", Fate::Skipped)]).is_empty());
-        assert_eq!(doubts(&[stroke("loss", Fate::Unproven), stroke("seal", Fate::Seen)]).len(), 1);
-        assert_eq!(doubts(&[stroke("seal", Fate::Seen), stroke("seal", Fate::Failed)]).len(), 1);
-        assert_eq!(doubts(&[stroke("seal", Fate::Skipped)]), ["no fault took effect"]);
+        assert!(
+            doubts(&[stroke("loss", FaultOutcome::Unproven), stroke("loss", FaultOutcome::Seen), stroke("seal", FaultOutcome::Skipped)])
+                .is_empty()
+        );
+        assert_eq!(doubts(&[stroke("loss", FaultOutcome::Unproven), stroke("seal", FaultOutcome::Seen)]).len(), 1);
+        assert_eq!(doubts(&[stroke("seal", FaultOutcome::Seen), stroke("seal", FaultOutcome::Failed)]).len(), 1);
+        assert_eq!(doubts(&[stroke("seal", FaultOutcome::Skipped)]), ["no fault took effect"]);
     }
 }

@@ -146,12 +146,12 @@ fn interrupted_rounds(stroke: &Stroke) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nemesis::swarm::Fate;
+    use crate::nemesis::swarm::FaultOutcome;
 
     #[test]
     fn orderly_faults_interrupt_no_round() {
         let stroke =
-            |name: &str| Stroke { nemesis: name.into(), begin_ns: 0, end_ns: TAKEOVER_NS, effect: Fate::Seen, note: String::new() };
+            |name: &str| Stroke { nemesis: name.into(), begin_ns: 0, end_ns: TAKEOVER_NS, effect: FaultOutcome::Seen, note: String::new() };
         let names = ["rolling-restart", "seal", "clock-jump", "kill-all", "pause-leader", "receiver-partition"];
         assert_eq!(names.map(|name| interrupted_rounds(&stroke(name))), [0, 0, 0, 1, 1, 2]);
     }

@@ -24,7 +24,7 @@ use tonic::Status;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::founding;
-use crate::identity::{self, Notice};
+use crate::identity::{self, StartBlocker};
 use crate::log::log_writer::LogWriter;
 use crate::transport::peers::{Lane, PeerChannel, is_left_behind};
 use crate::types::NodeId;
@@ -151,10 +151,10 @@ impl Greeter {
     fn stop_if_left_behind(&self, status: &Status) {
         let folder = self.context.common.writer.db().directory().and_then(Path::parent);
         let Some(folder) = folder.filter(|_| is_left_behind(status) && self.context.left_behind.borrow().is_none()) else { return };
-        if let Err(error) = Notice::LeftBehind.write(folder, status.message()) {
+        if let Err(error) = StartBlocker::LeftBehind.write(folder, status.message()) {
             tracing::error!(%error, "note that this node was left behind");
         }
-        self.context.left_behind.send_replace(Some(Notice::LeftBehind.explain(folder, status.message())));
+        self.context.left_behind.send_replace(Some(StartBlocker::LeftBehind.explain(folder, status.message())));
     }
 
     fn warn_of_lasting_fault(&mut self, node: NodeId, answer: &Result<wire::HelloAnswer, Status>) {

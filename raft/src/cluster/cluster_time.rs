@@ -19,10 +19,10 @@ const TOLERANCE_MS: i64 = 500;
 /// Older readings are ignored: the clock may have been set since.
 const HEARD_AGE_MAX: Duration = Duration::from_millis(10 * STEP_MS as u64);
 /// A message can be delayed (when this process was paused, say) but is never early, so the latest time of the last few is used.
-const TOLD_MAX: usize = 4;
+const RECEIVED_MAX: usize = 4;
 
 /// A node that has heard no time for so long since its start goes by its own clock.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The readings of the cluster's time that this node has received since it started.
 pub struct ClusterTime {
@@ -35,7 +35,7 @@ struct Heard {
     /// The time last committed to the meta group. A node that was down may receive it up to one step late.
     written: Option<Reading>,
     /// The times received from the meta leader, oldest first.
-    told: VecDeque<Reading>,
+    received: VecDeque<Reading>,
     /// Since when this node has been ready without interruption.
     ready_since: Option<Instant>,
 }
@@ -64,18 +64,18 @@ impl ClusterTime {
     /// Whether this node may serve: it knows the cluster's time, or has waited for it long enough.
     pub fn is_settled(&self) -> bool {
         let heard = self.heard.lock();
-        heard.written.is_some() || !heard.told.is_empty() || self.begun.elapsed() > PATIENCE
+        heard.written.is_some() || !heard.received.is_empty() || self.begun.elapsed() > WAIT_MAX
     }
 
     /// Whether [`ClusterTime::now_ms`] is exact; the committed time alone may be one step old.
     pub fn is_exact(&self) -> bool {
-        !self.heard.lock().told.is_empty() || self.begun.elapsed() > PATIENCE
+        !self.heard.lock().received.is_empty() || self.begun.elapsed() > WAIT_MAX
     }
 
     /// Whether samples may be stored by [`ClusterTime::now_ms`]: the meta leader has told the time, or the cluster works and has none to
     /// tell (one voter whose learner is down, say).
     pub fn is_confirmed(&self) -> bool {
-        self.told_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > PATIENCE)
+        self.told_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > WAIT_MAX)
     }
 
     /// Records a change of this node's readiness.
@@ -112,7 +112,7 @@ impl ClusterTime {
 
     /// The majority's present time according to the meta leader; `None` without a recent message from it.
     pub fn told_ms(&self) -> Option<i64> {
-        self.heard.lock().told.iter().filter_map(|reading| reading.now_ms()).max()
+        self.heard.lock().received.iter().filter_map(|reading| reading.now_ms()).max()
     }
 
     /// Lower and upper bound of the majority's present time.
@@ -132,9 +132,9 @@ impl ClusterTime {
     /// Records the majority's present time as sent by the meta leader, in milliseconds since 1970.
     pub fn be_told(&self, clock_ms: i64) {
         let mut heard = self.heard.lock();
-        heard.told.push_back(Reading { clock_ms, at: Instant::now() });
-        if heard.told.len() > TOLD_MAX {
-            heard.told.pop_front();
+        heard.received.push_back(Reading { clock_ms, at: Instant::now() });
+        if heard.received.len() > RECEIVED_MAX {
+            heard.received.pop_front();
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(15)).await;
         time.be_told(clock_ms + 500);
         assert_eq!(time.told_ms(), Some(clock_ms + 15_000), "the process stood still, and found an old message");
-        for _ in 0..TOLD_MAX {
+        for _ in 0..RECEIVED_MAX {
             time.be_told(clock_ms);
         }
         assert_eq!(time.told_ms(), Some(clock_ms), "the clocks were really set back");
@@ -206,14 +206,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waiting_confirms_the_time_only_in_a_cluster_that_works() {
         let time = ClusterTime::begin();
-        tokio::time::advance(2 * PATIENCE).await;
+        tokio::time::advance(2 * WAIT_MAX).await;
         assert!(!time.is_confirmed(), "alone since the start");
         time.be_told(1_700_000_000_000);
         assert!(time.is_confirmed());
         tokio::time::advance(2 * HEARD_AGE_MAX).await;
         time.set_ready(true);
         assert!(!time.is_confirmed(), "just back from a long partition");
-        tokio::time::advance(2 * PATIENCE).await;
+        tokio::time::advance(2 * WAIT_MAX).await;
         assert!(time.is_confirmed());
         time.set_ready(false);
         assert!(!time.is_confirmed());

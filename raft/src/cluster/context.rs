@@ -78,8 +78,8 @@ impl NodeContext {
     }
 
     /// A leader that has not been heard from for this long no longer counts as the leader.
-    pub fn leader_patience(&self) -> Duration {
-        self.common.settings.leader_patience()
+    pub fn leader_timeout(&self) -> Duration {
+        self.common.settings.leader_timeout()
     }
 
     pub fn is_ready(&self) -> bool {

@@ -40,13 +40,13 @@ pub struct Controller {
     /// The ids of the founding members, while the cluster is not bootstrapped yet.
     pub founders: BTreeSet<NodeId>,
     pub founders_written: Option<wire::Founders>,
-    pub sights: BTreeMap<NodeId, Sight>,
+    pub liveness_by_node: BTreeMap<NodeId, Liveness>,
     /// When leaderships were last checked for balance.
     pub balanced_at: Instant,
 }
 
 /// When a node answered.
-pub struct Sight {
+pub struct Liveness {
     answering_since: Option<Instant>,
     last_answer: Instant,
 }
@@ -57,7 +57,7 @@ impl Controller {
             self.file_directories().await;
             match self.context.groups.get(META_GROUP) {
                 Some(meta) if meta.leads() => self.lead().await,
-                _ => self.sights.clear(),
+                _ => self.liveness_by_node.clear(),
             }
         }
     }
@@ -87,8 +87,8 @@ impl Controller {
         self.write_time(&state, &statuses).await;
         let observed = self.observe(&state, &statuses);
         let actions = self.plan(&state, &observed);
-        let deeds = actions.into_iter().map(|action| self.carry_out(action, &observed));
-        futures::future::join_all(deeds).await;
+        let running = actions.into_iter().map(|action| self.carry_out(action, &observed));
+        futures::future::join_all(running).await;
     }
 
     async fn found_cluster(&self) {
@@ -127,17 +127,17 @@ impl Controller {
         let now = Instant::now();
         let mut observed = Observed::default();
         for &node in state.members.keys() {
-            let sight = self.sights.entry(node).or_insert(Sight { answering_since: None, last_answer: now });
+            let liveness = self.liveness_by_node.entry(node).or_insert(Liveness { answering_since: None, last_answer: now });
             if statuses.contains_key(&node) {
-                sight.last_answer = now;
-                sight.answering_since.get_or_insert(now);
+                liveness.last_answer = now;
+                liveness.answering_since.get_or_insert(now);
             } else {
-                sight.answering_since = None;
+                liveness.answering_since = None;
             }
             // A node with a full disk answers, but must not be given replicas or leaderships.
             let health = match statuses.get(&node).is_some_and(|status| status.disk_full) {
                 true => Health::Suspect,
-                false => sight.health(now, self.context.common.settings.replace_after),
+                false => liveness.health(now, self.context.common.settings.replace_after),
             };
             observed.health.insert(node, health);
         }
@@ -212,7 +212,7 @@ pub async fn change_group(
     Ok(client.change_group(request).await?.into_inner())
 }
 
-impl Sight {
+impl Liveness {
     fn health(&self, now: Instant, replace_after: Option<Duration>) -> Health {
         let silence = now - self.last_answer;
         match self.answering_since {

@@ -40,7 +40,7 @@ const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A data directory that asks a cluster for a node id.
-pub struct Applicant<'a> {
+pub struct JoiningNode<'a> {
     pub grpc: &'a str,
     pub http: &'a str,
     pub directory_id: u64,
@@ -50,16 +50,16 @@ pub struct Applicant<'a> {
 
 /// Asks the cluster for a node id, one node after the other, until one answers or refuses.
 pub async fn join(
-    applicant: &Applicant<'_>,
+    joining: &JoiningNode<'_>,
     members: &BTreeMap<NodeId, String>,
     tls: Option<&Arc<NodeTls>>,
     connect_timeout: Duration,
 ) -> Result<wire::JoinAnswer, NodeError> {
     let request = wire::JoinRequest {
-        grpc_address: applicant.grpc.to_owned(),
-        http_address: applicant.http.to_owned(),
-        directory_id: applicant.directory_id,
-        replaces: applicant.replaces.clone(),
+        grpc_address: joining.grpc.to_owned(),
+        http_address: joining.http.to_owned(),
+        directory_id: joining.directory_id,
+        replaces: joining.replaces.clone(),
         format_version: FORMAT_VERSION,
     };
     loop {

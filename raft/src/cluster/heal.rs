@@ -37,7 +37,7 @@ use crate::transport::transfer::{self, Head};
 use crate::types::{GroupId, Marker, NodeId, shard_of};
 
 /// How long a donor may take when it has to seal first.
-const SEAL_PATIENCE: Duration = Duration::from_secs(120);
+const SEAL_TIMEOUT: Duration = Duration::from_secs(120);
 const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -245,7 +245,7 @@ pub async fn image_of(context: &NodeContext, group: &Group, at_least: u64) -> Re
     }
     let begun = tokio::time::Instant::now();
     // Retried: the entry may not be applied yet, and Raft ignores the request while it builds another snapshot.
-    while group.durable.index() < Some(at_least) && begun.elapsed() < SEAL_PATIENCE {
+    while group.durable.index() < Some(at_least) && begun.elapsed() < SEAL_TIMEOUT {
         if group.applied() >= Some(at_least) {
             group.raft.trigger().snapshot().await.map_err(|e| e.to_string())?;
         }

@@ -19,7 +19,7 @@ pub async fn change(context: &NodeContext, request: wire::ChangeGroupRequest) ->
         return refusal(None, format!("this node does not hold group {}", request.group));
     };
     let leader = group.view().leader;
-    match carry_out(&group, request, context.leader_patience()).await {
+    match carry_out(&group, request, context.leader_timeout()).await {
         Ok(()) => wire::ChangeGroupAnswer { done: true, leader, problem: String::new() },
         Err(problem) => refusal(leader, problem),
     }
@@ -29,7 +29,7 @@ fn refusal(leader: Option<NodeId>, problem: String) -> wire::ChangeGroupAnswer {
     wire::ChangeGroupAnswer { done: false, leader, problem }
 }
 
-async fn carry_out(group: &Group, request: wire::ChangeGroupRequest, leader_patience: Duration) -> Result<(), String> {
+async fn carry_out(group: &Group, request: wire::ChangeGroupRequest, leader_timeout: Duration) -> Result<(), String> {
     let raft = &group.raft;
     let nodes: BTreeSet<NodeId> = request.nodes.iter().copied().collect();
     match request.change() {
@@ -38,23 +38,23 @@ async fn carry_out(group: &Group, request: wire::ChangeGroupRequest, leader_pati
         Change::SetVoters => raft.change_membership(nodes, false).await.map(drop).map_err(text),
         Change::RemoveLearners => raft.change_membership(ChangeMembers::RemoveNodes(nodes), false).await.map(drop).map_err(text),
         Change::TransferLeader => {
-            check_heir(&status::group_status(group, leader_patience), request.node_id)?;
+            check_transferee(&status::group_status(group, leader_timeout), request.node_id)?;
             raft.trigger().transfer_leader(request.node_id).await.map_err(text)
         }
     }
 }
 
 /// openraft does not check the target of a leadership transfer, and waits for ever for one that cannot take over.
-fn check_heir(group: &wire::GroupStatus, heir: NodeId) -> Result<(), String> {
+fn check_transferee(group: &wire::GroupStatus, transferee: NodeId) -> Result<(), String> {
     if group.role != "leader" {
         return Err("this node does not lead the group".into());
     }
-    if group.leader == Some(heir) || !group.voters.contains(&heir) {
-        return Err(format!("node {heir} is not another voter of the group"));
+    if group.leader == Some(transferee) || !group.voters.contains(&transferee) {
+        return Err(format!("node {transferee} is not another voter of the group"));
     }
-    match group.lags.iter().find(|lag| lag.node_id == heir) {
+    match group.lags.iter().find(|lag| lag.node_id == transferee) {
         Some(lag) if lag.entries <= CATCH_UP_ENTRIES_MAX => Ok(()),
-        _ => Err(format!("node {heir} has not caught up")),
+        _ => Err(format!("node {transferee} has not caught up")),
     }
 }
 

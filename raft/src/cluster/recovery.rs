@@ -4,7 +4,7 @@
 //! [`Recovery::plan`] changes nothing. It asks the members that still run, and chooses the newest replica of each group: the local one with its
 //! whole log, committed or not, or what another survivor has applied. [`Recovery::carry_out`] then:
 //!
-//! 1. Writes [`Notice::Recovering`] with the id of the new cluster. The node does not start while it is there.
+//! 1. Writes [`StartBlocker::Recovering`] with the id of the new cluster. The node does not start while it is there.
 //! 2. Seals or fetches each shard, and replaces its log by an empty one whose only voter is this node. A shard without a replica begins empty.
 //! 3. Does the same for the meta group, whose state gets the new cluster id and has all other members removed.
 //! 4. Writes the new identity and removes the notice.
@@ -37,7 +37,7 @@ use crate::cluster::heal::{self, Received};
 use crate::convert::log_id_from_proto;
 use crate::error::NodeError;
 use crate::groups::group::check_image;
-use crate::identity::{self, Card, Notice};
+use crate::identity::{self, IdentityFile, StartBlocker};
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::LogWriter;
 use crate::meta::MetaState;
@@ -142,9 +142,10 @@ impl Recovery {
     pub fn is_needed(&self) -> Result<bool, NodeError> {
         let alive: BTreeSet<NodeId> = self.running().map(|(node, _)| node).chain([self.node]).collect();
         let has_majority = |voters: &BTreeSet<NodeId>| voters.intersection(&alive).count() > voters.len() / 2;
-        let has_notice = |notice: Notice| notice.read(&self.folder).map(|text| text.is_some()).map_err(failed("read the data directory"));
+        let has_notice =
+            |notice: StartBlocker| notice.read(&self.folder).map(|text| text.is_some()).map_err(failed("read the data directory"));
         let all_have_majority = self.state.placements().all(|(_, placement)| has_majority(&placement.replicas));
-        Ok(!all_have_majority || has_notice(Notice::Recovering)? || has_notice(Notice::LeftBehind)?)
+        Ok(!all_have_majority || has_notice(StartBlocker::Recovering)? || has_notice(StartBlocker::LeftBehind)?)
     }
 
     /// A running member and a group of which it should have a replica but reports none, as while it opens its shards.
@@ -171,9 +172,9 @@ impl Recovery {
     ///
     /// After an error the node does not start until the recovery has been repeated.
     pub async fn carry_out(self, (grpc, http): (&str, &str), mut done: impl FnMut(ShardId, Option<i64>)) -> Result<String, NodeError> {
-        let begun = Notice::Recovering.read(&self.folder).map_err(failed("read the data directory"))?;
+        let begun = StartBlocker::Recovering.read(&self.folder).map_err(failed("read the data directory"))?;
         let cluster_id = begun.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-        Notice::Recovering.write(&self.folder, &cluster_id).map_err(failed("begin the recovery"))?;
+        StartBlocker::Recovering.write(&self.folder, &cluster_id).map_err(failed("begin the recovery"))?;
         for (&shard, &origin) in &self.shards {
             let (content, last) = match origin {
                 Origin::Local => (Some(self.seal(shard).await.map_err(failed("apply the log of a shard"))?), None),
@@ -200,11 +201,11 @@ impl Recovery {
     }
 
     async fn ask_others(&mut self) {
-        let living = self.state.members.values().filter(|member| !member.is_removed());
-        let living: Addresses = living.map(|member| (member.id, member.grpc.clone())).collect();
-        self.others.retain(|node, _| living.contains_key(node));
-        let unasked: Vec<NodeId> = living.keys().copied().filter(|node| *node != self.node && !self.others.contains_key(node)).collect();
-        self.peers.learn_missing(living);
+        let live = self.state.members.values().filter(|member| !member.is_removed());
+        let live: Addresses = live.map(|member| (member.id, member.grpc.clone())).collect();
+        self.others.retain(|node, _| live.contains_key(node));
+        let unasked: Vec<NodeId> = live.keys().copied().filter(|node| *node != self.node && !self.others.contains_key(node)).collect();
+        self.peers.learn_missing(live);
         let replies = futures::future::join_all(unasked.iter().map(|&node| self.ask(node))).await;
         for (node, reply) in unasked.into_iter().zip(replies) {
             self.others.insert(node, (self.peers.address(node).unwrap_or_default(), reply));
@@ -322,15 +323,16 @@ impl Recovery {
         let identity = wire::Identity { cluster_id: cluster_id.to_owned(), ..identity::load(self.writer.db())?.unwrap_or_default() };
         identity::save(&self.writer, &identity).await?;
         let wire::Identity { cluster_id, node_id, directory_id, configured_node_id, .. } = identity;
-        Card { cluster_id, node_id, directory_id, configured_node_id, nodes: [(node_id, grpc.to_owned())].into() }.write(&self.folder)?;
-        Notice::LeftBehind.remove(&self.folder)?;
-        Notice::Recovering.remove(&self.folder)
+        IdentityFile { cluster_id, node_id, directory_id, configured_node_id, nodes: [(node_id, grpc.to_owned())].into() }
+            .write(&self.folder)?;
+        StartBlocker::LeftBehind.remove(&self.folder)?;
+        StartBlocker::Recovering.remove(&self.folder)
     }
 }
 
 /// Errors with `Refused` when the node of this data directory must not start: it is half recovered, or was left behind by a recovery.
 pub fn check_start(folder: &Path) -> Result<(), NodeError> {
-    for notice in [Notice::Recovering, Notice::LeftBehind] {
+    for notice in [StartBlocker::Recovering, StartBlocker::LeftBehind] {
         if let Some(text) = notice.read(folder).map_err(failed("read the data directory"))? {
             return Err(NodeError::Refused(notice.explain(folder, &text)));
         }

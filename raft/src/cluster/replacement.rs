@@ -20,10 +20,10 @@ use proto::raft::admin_client::AdminClient;
 use storage::{LogDb, LogOptions};
 use tls::NodeTls;
 
-use crate::cluster::founding::{Applicant, join};
+use crate::cluster::founding::{JoiningNode, join};
 use crate::cluster::status;
 use crate::error::NodeError;
-use crate::identity::{self, Card};
+use crate::identity::{self, IdentityFile};
 use crate::log::log_writer::LogWriter;
 use crate::rate_limited_log::RateLimitedLog;
 use crate::transport::dial;
@@ -46,10 +46,10 @@ pub fn is_pending(folder: &Path) -> std::io::Result<bool> {
 
 /// Why the node in this folder cannot continue, if its log opens but is not the one that it had. A read error is returned as an error.
 pub fn lost_identity(folder: &Path, log: &LogDb) -> std::io::Result<Option<String>> {
-    let Some(card) = Card::read(folder)? else { return Ok(None) };
+    let Some(identity) = IdentityFile::read(folder)? else { return Ok(None) };
     Ok(match identity::load(log)? {
         Some(_) => None,
-        None => Some(format!("it does not know that it belongs to node {}", card.node_id)),
+        None => Some(format!("it does not know that it belongs to node {}", identity.node_id)),
     })
 }
 
@@ -61,21 +61,22 @@ pub async fn replace(
     connect_timeout: Duration,
     reason: &str,
 ) -> Result<(), NodeError> {
-    let card = card_of(folder, reason)?;
+    let identity = read_identity(folder, reason)?;
     let token = token(folder)?;
-    if card.directory_id == token {
+    if identity.directory_id == token {
         // Only the last step was left.
         return std::fs::remove_file(folder.join(TOKEN_FILE)).map_err(|e| NodeError::storage("end a replacement", e));
     }
-    tracing::error!(node = card.node_id, reason, "the log is damaged; this node asks the others to go on under a new id");
-    let others = card.nodes.iter().filter(|(node, _)| **node != card.node_id);
+    tracing::error!(node = identity.node_id, reason, "the log is damaged; this node asks the others to go on under a new id");
+    let others = identity.nodes.iter().filter(|(node, _)| **node != identity.node_id);
     let others = others.map(|(&node, grpc)| (node, grpc.clone())).collect();
-    let replaces = wire::Replaced { node_id: card.node_id, directory_id: card.directory_id, cluster_id: card.cluster_id.clone() };
-    let applicant = Applicant { grpc, http, directory_id: token, replaces: Some(replaces) };
-    let answer = join(&applicant, &others, tls, connect_timeout).await?;
-    set_aside(folder, card.node_id).map_err(|e| NodeError::storage("put the damaged files aside", e))?;
-    begin(folder, &card, token, &answer).await?;
-    tracing::warn!(old = card.node_id, new = answer.node_id, "this node goes on under a new id; the damaged files are kept beside");
+    let replaces =
+        wire::Replaced { node_id: identity.node_id, directory_id: identity.directory_id, cluster_id: identity.cluster_id.clone() };
+    let joining = JoiningNode { grpc, http, directory_id: token, replaces: Some(replaces) };
+    let answer = join(&joining, &others, tls, connect_timeout).await?;
+    set_aside(folder, identity.node_id).map_err(|e| NodeError::storage("put the damaged files aside", e))?;
+    begin(folder, &identity, token, &answer).await?;
+    tracing::warn!(old = identity.node_id, new = answer.node_id, "this node goes on under a new id; the damaged files are kept beside");
     Ok(())
 }
 
@@ -88,21 +89,21 @@ pub async fn set_state_aside(
     connect_timeout: Duration,
     reason: &str,
 ) -> Result<(), NodeError> {
-    let card = card_of(folder, reason)?;
+    let identity = read_identity(folder, reason)?;
     tracing::error!(reason, "the state is damaged; its shards are fetched from other nodes");
     let needed = purged_groups(log).map_err(|e| NodeError::storage("read the log", e))?;
-    let complaints = RateLimitedLog::default();
+    let warnings = RateLimitedLog::default();
     loop {
-        let missing = without_donor(&card, &needed, tls, connect_timeout).await;
+        let missing = without_donor(&identity, &needed, tls, connect_timeout).await;
         if missing.is_empty() {
             break;
         }
-        if complaints.is_due() {
+        if warnings.is_due() {
             tracing::error!(groups = ?missing, reason, "the state is damaged, and no other node that answers has these groups whole; nothing is touched");
         }
         tokio::time::sleep(DONOR_INTERVAL).await;
     }
-    let aside = aside(folder, card.node_id).map_err(|e| NodeError::storage("put the damaged files aside", e))?;
+    let aside = aside(folder, identity.node_id).map_err(|e| NodeError::storage("put the damaged files aside", e))?;
     move_into(&aside, folder, STATE).map_err(|e| NodeError::storage("put the damaged files aside", e))
 }
 
@@ -115,39 +116,40 @@ fn purged_groups(log: &LogDb) -> Result<BTreeMap<GroupId, u64>, storage::Storage
 
 /// The groups for which no other node has an undamaged replica that reaches to the beginning of this node's log.
 async fn without_donor(
-    card: &Card,
+    identity: &IdentityFile,
     needed: &BTreeMap<GroupId, u64>,
     tls: Option<&Arc<NodeTls>>,
     connect_timeout: Duration,
 ) -> BTreeSet<GroupId> {
-    let others = card.nodes.iter().filter(|(node, _)| **node != card.node_id);
+    let others = identity.nodes.iter().filter(|(node, _)| **node != identity.node_id);
     let asks = others.map(|(&node, address)| async move {
         let link = dial::link(address, node, tls, connect_timeout).ok()?;
         let answer = tokio::time::timeout(DONOR_TIMEOUT, AdminClient::new(link).status(wire::StatusRequest::default())).await;
         Some(answer.ok()?.ok()?.into_inner())
     });
     let answers: Vec<wire::NodeStatus> = futures::future::join_all(asks).await.into_iter().flatten().collect();
-    let has = |status: &wire::NodeStatus, group, purged| status.cluster_id == card.cluster_id && status::has_whole(status, group, purged);
+    let has =
+        |status: &wire::NodeStatus, group, purged| status.cluster_id == identity.cluster_id && status::has_whole(status, group, purged);
     let is_missing = |(&group, &purged): (&GroupId, &u64)| !answers.iter().any(|status| has(status, group, purged));
     needed.iter().filter(|entry| is_missing(*entry)).map(|(&group, _)| group).collect()
 }
 
 /// This node's identity and the addresses of the other nodes.
-fn card_of(folder: &Path, reason: &str) -> Result<Card, NodeError> {
+fn read_identity(folder: &Path, reason: &str) -> Result<IdentityFile, NodeError> {
     let place = folder.display();
-    let card = Card::read(folder).map_err(|e| NodeError::storage("read the file identity", e))?;
-    let Some(card) = card else {
+    let identity = IdentityFile::read(folder).map_err(|e| NodeError::storage("read the file identity", e))?;
+    let Some(identity) = identity else {
         return Err(NodeError::Refused(format!(
             "{place} is damaged ({reason}), and its file `identity` does not tell which node it was; nothing was changed. Restore it, or \
              start an empty folder with --join and have it replace this node"
         )));
     };
-    if card.is_alone() {
+    if identity.is_alone() {
         return Err(NodeError::Refused(format!(
             "{place} is damaged ({reason}), and no other node has its data; nothing was changed. Restore a backup of the folder"
         )));
     }
-    Ok(card)
+    Ok(identity)
 }
 
 fn token(folder: &Path) -> Result<u64, NodeError> {
@@ -197,13 +199,13 @@ fn move_into(aside: &Path, folder: &Path, name: &str) -> std::io::Result<()> {
     storage::sync_directory_of(&from)
 }
 
-async fn begin(folder: &Path, card: &Card, token: u64, answer: &wire::JoinAnswer) -> Result<(), NodeError> {
+async fn begin(folder: &Path, old: &IdentityFile, token: u64, answer: &wire::JoinAnswer) -> Result<(), NodeError> {
     let failed = |e: std::io::Error| NodeError::storage("begin a new log", e);
     let db = LogDb::open(&folder.join(LOG), LogOptions::default()).map_err(|e| NodeError::storage("begin a new log", e))?;
     let writer = LogWriter::start(Arc::new(db), 1 << 20, LogWriter::abort_on_fatal()).map_err(failed)?;
     let nodes = answer.nodes.iter().map(|node| (node.node_id, node.grpc_address.clone())).collect();
     identity::save_addresses(&writer, &nodes).await.map_err(failed)?;
-    let configured = if card.configured_node_id == 0 { card.node_id } else { card.configured_node_id };
+    let configured = if old.configured_node_id == 0 { old.node_id } else { old.configured_node_id };
     let identity = wire::Identity {
         node_id: answer.node_id,
         directory_id: token,
@@ -214,9 +216,14 @@ async fn begin(folder: &Path, card: &Card, token: u64, answer: &wire::JoinAnswer
     identity::save(&writer, &identity).await.map_err(failed)?;
     drop(writer);
     let mut nodes = nodes;
-    nodes.remove(&card.node_id);
-    let card =
-        Card { cluster_id: answer.cluster_id.clone(), node_id: answer.node_id, directory_id: token, configured_node_id: configured, nodes };
-    card.write(folder).map_err(failed)?;
+    nodes.remove(&old.node_id);
+    let file = IdentityFile {
+        cluster_id: answer.cluster_id.clone(),
+        node_id: answer.node_id,
+        directory_id: token,
+        configured_node_id: configured,
+        nodes,
+    };
+    file.write(folder).map_err(failed)?;
     std::fs::remove_file(folder.join(TOKEN_FILE)).and_then(|()| storage::sync_directory_of(&folder.join(TOKEN_FILE))).map_err(failed)
 }

@@ -17,7 +17,7 @@ use crate::cluster::heal;
 use crate::cluster::heal::Fault;
 use crate::error::NodeError;
 use crate::groups::group::{Common, Group, StopReason, Stopped};
-use crate::identity::{self, Card};
+use crate::identity::{self, IdentityFile};
 use crate::log::log_store::LogStore;
 use crate::meta::{MetaCommand, MetaState, Placement};
 use crate::rate_limited_log::RateLimitedLog;
@@ -25,9 +25,9 @@ use crate::runtime;
 use crate::types::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of};
 
 /// A new group is started by its first replica; the others wait this long for it before they do the same.
-const INITIALIZE_PATIENCE: Duration = Duration::from_secs(3);
+const INITIALIZE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A group without a leader for this long makes the node unready.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A group that keeps stopping is reopened at most this often.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node waits for the meta group to answer when it announces itself.
@@ -40,7 +40,7 @@ pub struct Announcement {
 }
 
 /// Follows the meta group's state until the node closes.
-pub struct Keeper {
+pub struct ReplicaManager {
     pub context: Arc<NodeContext>,
     pub announcement: Announcement,
     pub stopped: mpsc::UnboundedReceiver<Stopped>,
@@ -48,12 +48,12 @@ pub struct Keeper {
     pub has_directories: bool,
     /// When a group without a vote or a log was first seen.
     pub pristine_since: HashMap<GroupId, Instant>,
-    pub complaints: RateLimitedLog,
+    pub warnings: RateLimitedLog,
     /// Whether the leftovers of shards that this node gave up before its restart have been removed.
     pub is_tidied: bool,
 }
 
-impl Keeper {
+impl ReplicaManager {
     /// Opens the groups that this node held when it stopped. Runs before anything else.
     pub async fn open_known(context: &NodeContext) -> Result<(), NodeError> {
         let wanted = context.state().groups_of(context.local());
@@ -140,7 +140,7 @@ impl Keeper {
             if missing.is_empty() {
                 return end_with_damage(engine, &reason);
             }
-            if self.complaints.is_due() {
+            if self.warnings.is_due() {
                 tracing::error!(groups = ?missing, reason, "the state database is damaged, and no other node has these groups whole; it is kept");
             }
         }
@@ -167,12 +167,12 @@ impl Keeper {
     /// founders' directory ids are replicated. A ready node stays ready during an election, since any other node has to wait for it too.
     fn judge_readiness(&self, wanted: &BTreeSet<GroupId>) {
         let was_ready = self.context.is_ready();
-        let patience = match was_ready {
-            true => ELECTION_PATIENCE,
-            false => self.context.leader_patience(),
+        let timeout = match was_ready {
+            true => NO_LEADER_TIMEOUT,
+            false => self.context.leader_timeout(),
         };
         let is_founded = !self.has_directories || founding::are_directories_filed(&self.context.state());
-        let ready = is_founded && self.context.time.is_settled() && wanted.iter().all(|&group| self.is_served(group, patience));
+        let ready = is_founded && self.context.time.is_settled() && wanted.iter().all(|&group| self.is_served(group, timeout));
         if ready != was_ready && !self.context.closing.is_cancelled() {
             self.context.ready.store(ready, Ordering::Release);
             self.context.time.set_ready(ready);
@@ -191,7 +191,7 @@ impl Keeper {
         peers.set_former_clusters(&state.former_cluster_ids);
         // Only of new members: `crate::cluster::addresses` follows those that move.
         peers.learn_missing(state.members.values().filter(|member| !member.is_removed()).map(|member| (member.id, member.grpc.clone())));
-        self.keep_card(state);
+        self.save_identity(state);
     }
 
     /// So that after the next start the first call already names the cluster.
@@ -203,26 +203,26 @@ impl Keeper {
     }
 
     /// Saves the node's identity and its peers' addresses outside the log, for when the log is damaged.
-    fn keep_card(&self, state: &MetaState) {
+    fn save_identity(&self, state: &MetaState) {
         let db = self.context.common.writer.db();
         let Some(folder) = db.directory().and_then(Path::parent) else { return };
-        let living = state.members.values().filter(|member| !member.is_removed());
+        let live = state.members.values().filter(|member| !member.is_removed());
         let peers = &self.context.common.peers;
-        let nodes: BTreeMap<NodeId, String> = living.filter_map(|member| Some((member.id, peers.address(member.id)?))).collect();
+        let nodes: BTreeMap<NodeId, String> = live.filter_map(|member| Some((member.id, peers.address(member.id)?))).collect();
         let written = identity::load(db).and_then(|identity| {
             let identity = identity.unwrap_or_default();
-            let card = Card {
+            let file = IdentityFile {
                 cluster_id: state.cluster_id.clone(),
                 node_id: identity.node_id,
                 directory_id: identity.directory_id,
                 configured_node_id: identity.configured_node_id,
                 nodes,
             };
-            card.write(folder)
+            file.write(folder)
         });
         let Err(error) = written else { return };
         // The old file stays, and the next round tries again.
-        if self.complaints.is_due() {
+        if self.warnings.is_due() {
             tracing::error!(%error, "the file identity, by which this node is known when its log is damaged, could not be brought up to date");
         }
     }
@@ -235,7 +235,7 @@ impl Keeper {
             return Ok(());
         }
         let since = *self.pristine_since.entry(group).or_insert_with(Instant::now);
-        if first_replica(placement, group) != Some(self.context.local()) && since.elapsed() < INITIALIZE_PATIENCE {
+        if first_replica(placement, group) != Some(self.context.local()) && since.elapsed() < INITIALIZE_TIMEOUT {
             return Ok(());
         }
         let Some(open) = self.context.groups.get(group) else { return Ok(()) };
@@ -244,12 +244,12 @@ impl Keeper {
 
     /// Whether the local meta state is at least as new as the one that this node acted on before it restarted.
     fn meta_is_current(&self) -> bool {
-        self.is_served(META_GROUP, self.context.leader_patience())
+        self.is_served(META_GROUP, self.context.leader_timeout())
     }
 
     /// The group has a leader, and this replica has applied all that its log held when it was opened.
-    fn is_served(&self, group: GroupId, leader_patience: Duration) -> bool {
-        let served = |group: Arc<Group>| group.is_recovered() && group.leader_within(leader_patience).is_some();
+    fn is_served(&self, group: GroupId, leader_timeout: Duration) -> bool {
+        let served = |group: Arc<Group>| group.is_recovered() && group.leader_within(leader_timeout).is_some();
         self.context.groups.get(group).is_some_and(served)
     }
 

@@ -42,7 +42,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         cluster_id: state.cluster_id.clone(),
         ready: context.is_ready(),
         work: Some(context.probes.work_status(|work| *work)),
-        groups: context.groups.all().iter().map(|group| group_status(group, context.leader_patience())).collect(),
+        groups: context.groups.all().iter().map(|group| group_status(group, context.leader_timeout())).collect(),
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
         clock_ms: Some(runtime::clock_ms()),
@@ -59,8 +59,8 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
     }
 }
 
-/// The status of one group. It names a leader only if that was heard from within `leader_patience`.
-pub fn group_status(group: &Group, leader_patience: Duration) -> wire::GroupStatus {
+/// The status of one group. It names a leader only if that was heard from within `leader_timeout`.
+pub fn group_status(group: &Group, leader_timeout: Duration) -> wire::GroupStatus {
     // Cloned at once: Raft is blocked while the value is borrowed.
     let metrics = group.raft.metrics().borrow_watched().clone();
     let last_index = metrics.last_log_index.unwrap_or(0);
@@ -73,7 +73,7 @@ pub fn group_status(group: &Group, leader_patience: Duration) -> wire::GroupStat
     let joint = membership.get_joint_config().len() > 1;
     wire::GroupStatus {
         group: group.id,
-        leader: group.leader_within(leader_patience),
+        leader: group.leader_within(leader_timeout),
         term: metrics.current_term,
         role: role_name(metrics.state).to_owned(),
         last_index,
@@ -178,7 +178,7 @@ pub fn has_whole(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
 
 /// The voter that should take over a leadership, and the number of entries that it lacks. Of the `candidates` that have nearly caught up, a
 /// ready one with disk space comes first: a node that still replays its logs runs no alert manager.
-pub fn heir(group: &wire::GroupStatus, candidates: &BTreeMap<NodeId, wire::NodeStatus>) -> Option<(NodeId, u64)> {
+pub fn transferee(group: &wire::GroupStatus, candidates: &BTreeMap<NodeId, wire::NodeStatus>) -> Option<(NodeId, u64)> {
     let voters = group.lags.iter().filter(|lag| group.voters.contains(&lag.node_id));
     let ranks = voters.filter_map(|lag| {
         let status = candidates.get(&lag.node_id)?;
@@ -202,13 +202,13 @@ mod tests {
     fn a_leadership_goes_to_a_node_that_answers_and_is_ready() {
         let lags = [(2, 0), (3, 1), (4, 2), (5, CATCH_UP_ENTRIES_MAX + 1)].map(|(node_id, entries)| wire::MemberLag { node_id, entries });
         let group = wire::GroupStatus { voters: vec![1, 2, 3, 4, 5], lags: lags.to_vec(), ..Default::default() };
-        let heir_among = |nodes: &[(NodeId, bool)]| {
+        let transferee_among = |nodes: &[(NodeId, bool)]| {
             let candidates = nodes.iter().map(|&(node, ready)| (node, wire::NodeStatus { ready, ..Default::default() })).collect();
-            heir(&group, &candidates).map(|(node, _)| node)
+            transferee(&group, &candidates).map(|(node, _)| node)
         };
-        assert_eq!(heir_among(&[(3, true), (4, true)]), Some(3), "node 2 does not answer");
-        assert_eq!(heir_among(&[(2, false), (4, true)]), Some(4));
-        assert_eq!(heir_among(&[(2, false), (5, true)]), Some(2), "node 5 would have to catch up first");
-        assert_eq!(heir_among(&[(6, true)]), None);
+        assert_eq!(transferee_among(&[(3, true), (4, true)]), Some(3), "node 2 does not answer");
+        assert_eq!(transferee_among(&[(2, false), (4, true)]), Some(4));
+        assert_eq!(transferee_among(&[(2, false), (5, true)]), Some(2), "node 5 would have to catch up first");
+        assert_eq!(transferee_among(&[(6, true)]), None);
     }
 }

@@ -195,10 +195,10 @@ impl Group {
     /// The leader, if there was a sign of it within this time: a request from it or, if this node leads, an answer from a majority.
     /// ([`Self::view`] is not enough: a partitioned replica keeps the last leader it knew, because pre-vote keeps it from starting an
     /// election that it cannot win.)
-    pub fn leader_within(&self, patience: Duration) -> Option<NodeId> {
+    pub fn leader_within(&self, timeout: Duration) -> Option<NodeId> {
         let leader = self.view().leader?;
         let age = if leader == self.node { self.quorum_age()? } else { self.heard.lock().elapsed() };
-        (age <= patience).then_some(leader)
+        (age <= timeout).then_some(leader)
     }
 
     /// The time since the last sign of any leader. The previous leader counts too, so that an election is not taken for a lost quorum.

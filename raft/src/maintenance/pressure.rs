@@ -25,19 +25,19 @@ pub async fn run(context: Arc<NodeContext>) {
         }
         let led: Vec<Arc<Group>> = context.groups.all().into_iter().filter(|group| group.leads()).collect();
         if !led.is_empty() {
-            let mut roomy = status::of_others(&context).await;
-            roomy.retain(|_, status| !status.disk_full);
-            futures::future::join_all(led.iter().map(|group| hand_over(&context, group, &roomy))).await;
+            let mut with_space = status::of_others(&context).await;
+            with_space.retain(|_, status| !status.disk_full);
+            futures::future::join_all(led.iter().map(|group| hand_over(&context, group, &with_space))).await;
         }
     }
 }
 
 /// Transfers the leadership to one of the nodes with free space; does nothing if none has nearly caught up.
-async fn hand_over(context: &NodeContext, group: &Group, roomy: &BTreeMap<NodeId, NodeStatus>) {
-    let heir = status::heir(&status::group_status(group, context.leader_patience()), roomy);
-    let Some((heir, _)) = heir.filter(|(_, lag)| *lag <= CATCH_UP_ENTRIES_MAX) else { return };
-    tracing::warn!(group = group.id, heir, "the disk is nearly full; another node shall lead");
-    if let Err(error) = group.raft.trigger().transfer_leader(heir).await {
+async fn hand_over(context: &NodeContext, group: &Group, with_space: &BTreeMap<NodeId, NodeStatus>) {
+    let transferee = status::transferee(&status::group_status(group, context.leader_timeout()), with_space);
+    let Some((transferee, _)) = transferee.filter(|(_, lag)| *lag <= CATCH_UP_ENTRIES_MAX) else { return };
+    tracing::warn!(group = group.id, transferee, "the disk is nearly full; transferring leadership");
+    if let Err(error) = group.raft.trigger().transfer_leader(transferee).await {
         tracing::debug!(group = group.id, %error, "hand over");
         return;
     }

@@ -23,7 +23,7 @@ use crate::space::Space;
 use crate::types::{GroupId, META_GROUP, NodeId, shard_of};
 
 /// How long to wait for a seal. One that takes longer continues, and is checked again later.
-const SEAL_PATIENCE: Duration = Duration::from_secs(300);
+const SEAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// At most this much log is kept for consumers such as `remote_write`.
 const READERS_BYTES_MAX: u64 = 2 << 30;
 const SEAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -194,7 +194,7 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
         let wait = group.raft.wait(Some(SEAL_RETRY_INTERVAL));
         match wait.metrics(|metrics| metrics.snapshot.map(|id| id.index()) >= target, "sealed").await {
             Ok(metrics) => break metrics.snapshot,
-            Err(WaitError::Timeout(..)) if begun.elapsed() < SEAL_PATIENCE => {}
+            Err(WaitError::Timeout(..)) if begun.elapsed() < SEAL_TIMEOUT => {}
             Err(error) => return Err(failed(format!("seal: {error}"))),
         }
     };

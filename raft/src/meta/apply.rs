@@ -105,7 +105,7 @@ impl MetaState {
     }
 
     fn announce(&mut self, node: NodeId, grpc: String, http: String, format: u32) -> Outcome {
-        let member = self.living_member(node)?;
+        let member = self.live_member(node)?;
         if member.grpc == grpc && member.http == http && member.format == format {
             return Err(MetaAnswer::Done);
         }
@@ -113,7 +113,7 @@ impl MetaState {
         Ok(MetaAnswer::Done)
     }
 
-    fn living_member(&mut self, node: NodeId) -> Result<&mut Member, MetaAnswer> {
+    fn live_member(&mut self, node: NodeId) -> Result<&mut Member, MetaAnswer> {
         match self.members.get_mut(&node) {
             Some(member) if !member.is_removed() => Ok(member),
             Some(_) => refuse(format!("node {node} was removed")),
@@ -124,13 +124,13 @@ impl MetaState {
     fn drain(&mut self, node: NodeId, replacement: Option<NodeId>) -> Outcome {
         if let Some(replacement) = replacement {
             ensure(replacement != node, || format!("node {node} cannot replace itself"))?;
-            let state = self.living_member(replacement)?.state;
+            let state = self.live_member(replacement)?.state;
             ensure(state != MemberState::Draining, || format!("node {replacement} is itself to leave"))?;
         }
         let mut others = self.active_nodes();
         others.remove(&node);
         ensure(!others.is_empty(), || format!("node {node} is the last active node"))?;
-        let member = self.living_member(node)?;
+        let member = self.live_member(node)?;
         if member.state == MemberState::Draining && member.replacement == replacement {
             return Err(MetaAnswer::Done);
         }
@@ -141,7 +141,7 @@ impl MetaState {
 
     fn remove(&mut self, node: NodeId) -> Outcome {
         let holds = self.groups_of(node);
-        let member = self.living_member(node)?;
+        let member = self.live_member(node)?;
         ensure(member.state == MemberState::Draining, || format!("node {node} must be drained first"))?;
         ensure(holds.is_empty(), || format!("node {node} still holds groups {holds:?}"))?;
         member.state = MemberState::Removed;

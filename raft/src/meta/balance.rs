@@ -29,33 +29,33 @@ pub fn next_transfer(state: &MetaState, observed: &Observed) -> Option<Transfer>
     if !calm {
         return None;
     }
-    let takers: BTreeSet<NodeId> = state.active_nodes().into_iter().filter(|&node| observed.is_live(node)).collect();
-    let led: Vec<Led> = shards
+    let candidates: BTreeSet<NodeId> = state.active_nodes().into_iter().filter(|&node| observed.is_live(node)).collect();
+    let led: Vec<LedGroup> = shards
         .iter()
         .filter_map(|&(group, placement)| {
             let (leader, view) = observed.led(group)?;
             let fixed = placement.moving.is_some() || view.leader_age_ms < LEADER_AGE_MS_MIN;
-            let heirs = if fixed { BTreeSet::new() } else { heirs(view, leader, &takers) };
-            Some(Led { group, leader, heirs })
+            let transferees = if fixed { BTreeSet::new() } else { transferees(view, leader, &candidates) };
+            Some(LedGroup { group, leader, transferees })
         })
         .collect();
-    leave_draining(state, &led, &takers).or_else(|| even_out(&led, &takers))
+    leave_draining(state, &led, &candidates).or_else(|| even_out(&led, &candidates))
 }
 
 /// A group, its leader, and the nodes that could take over now.
-struct Led {
+struct LedGroup {
     group: GroupId,
     leader: NodeId,
-    heirs: BTreeSet<NodeId>,
+    transferees: BTreeSet<NodeId>,
 }
 
-fn heirs(view: &ObservedGroup, leader: NodeId, takers: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let able = |node: &NodeId| *node != leader && takers.contains(node) && view.has_caught_up(*node);
+fn transferees(view: &ObservedGroup, leader: NodeId, candidates: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let able = |node: &NodeId| *node != leader && candidates.contains(node) && view.has_caught_up(*node);
     view.voters.iter().copied().filter(able).collect()
 }
 
-fn loads(led: &[Led], takers: &BTreeSet<NodeId>) -> BTreeMap<NodeId, usize> {
-    let mut loads: BTreeMap<NodeId, usize> = takers.iter().map(|&node| (node, 0)).collect();
+fn loads(led: &[LedGroup], candidates: &BTreeSet<NodeId>) -> BTreeMap<NodeId, usize> {
+    let mut loads: BTreeMap<NodeId, usize> = candidates.iter().map(|&node| (node, 0)).collect();
     for group in led {
         if let Some(load) = loads.get_mut(&group.leader) {
             *load += 1;
@@ -65,10 +65,10 @@ fn loads(led: &[Led], takers: &BTreeSet<NodeId>) -> BTreeMap<NodeId, usize> {
 }
 
 /// A draining node gives up its leaderships as soon as others can take them.
-fn leave_draining(state: &MetaState, led: &[Led], takers: &BTreeSet<NodeId>) -> Option<Transfer> {
-    let loads = loads(led, takers);
-    let stuck = led.iter().find(|group| !is_active(state, group.leader) && !group.heirs.is_empty())?;
-    let to = *stuck.heirs.iter().min_by_key(|&node| (loads[node], *node))?;
+fn leave_draining(state: &MetaState, led: &[LedGroup], candidates: &BTreeSet<NodeId>) -> Option<Transfer> {
+    let loads = loads(led, candidates);
+    let stuck = led.iter().find(|group| !is_active(state, group.leader) && !group.transferees.is_empty())?;
+    let to = *stuck.transferees.iter().min_by_key(|&node| (loads[node], *node))?;
     Some(Transfer { group: stuck.group, from: stuck.leader, to })
 }
 
@@ -78,8 +78,8 @@ fn is_active(state: &MetaState, node: NodeId) -> bool {
 
 /// From the node that leads most, along the shortest chain of hand-overs, to a node that leads at least two fewer. The
 /// last link of the chain goes first: it makes room, and the next round sees a shorter chain.
-fn even_out(led: &[Led], takers: &BTreeSet<NodeId>) -> Option<Transfer> {
-    let loads = loads(led, takers);
+fn even_out(led: &[LedGroup], candidates: &BTreeSet<NodeId>) -> Option<Transfer> {
+    let loads = loads(led, candidates);
     let mut sources: Vec<_> = loads.iter().map(|(&node, &load)| (load, node)).collect();
     sources.sort_by_key(|&(load, node)| (std::cmp::Reverse(load), node));
     sources
@@ -89,12 +89,12 @@ fn even_out(led: &[Led], takers: &BTreeSet<NodeId>) -> Option<Transfer> {
 }
 
 /// Breadth-first over "leads a group that the other could take"; answers the link that arrives at the goal.
-fn chain_to(source: NodeId, led: &[Led], is_goal: impl Fn(NodeId) -> bool) -> Option<Transfer> {
+fn chain_to(source: NodeId, led: &[LedGroup], is_goal: impl Fn(NodeId) -> bool) -> Option<Transfer> {
     let mut seen = BTreeSet::from([source]);
     let mut queue = VecDeque::from([source]);
     while let Some(from) = queue.pop_front() {
         for group in led.iter().filter(|group| group.leader == from) {
-            for &to in &group.heirs {
+            for &to in &group.transferees {
                 if is_goal(to) {
                     return Some(Transfer { group: group.group, from, to });
                 }

@@ -119,7 +119,7 @@ fn approach(observed: &Observed, group: GroupId, wanted: &Wanted, view: &Observe
         return Some(Vec::new());
     }
     let leaving = view.leader.filter(|leader| !wanted.replicas.contains(leader));
-    match leaving.zip(heir(observed, wanted.replicas, view)) {
+    match leaving.zip(transferee(observed, wanted.replicas, view)) {
         Some((from, to)) => Some(vec![Action::TransferLeader(Transfer { group, from, to })]),
         None => Some(change()),
     }
@@ -132,7 +132,7 @@ struct Wanted<'a> {
 }
 
 /// Among the voters that stay, one that answers and has caught up; none if no voter stays.
-fn heir(observed: &Observed, replicas: &BTreeSet<NodeId>, view: &ObservedGroup) -> Option<NodeId> {
+fn transferee(observed: &Observed, replicas: &BTreeSet<NodeId>, view: &ObservedGroup) -> Option<NodeId> {
     let able = |node: &&NodeId| observed.is_live(**node) && view.has_caught_up(**node);
     replicas.intersection(&view.voters).find(able).copied()
 }

@@ -18,8 +18,8 @@ pub struct ShardMap {
 impl ShardMap {
     pub fn of(state: &MetaState) -> Self {
         let routes = state.shards.values().map(|placement| placement.replicas.iter().copied().collect());
-        let living = state.members.values().filter(|member| !member.is_removed());
-        Self { revision: state.revision, shards: routes.collect(), members: living.map(|member| (member.id, member.clone())).collect() }
+        let live = state.members.values().filter(|member| !member.is_removed());
+        Self { revision: state.revision, shards: routes.collect(), members: live.map(|member| (member.id, member.clone())).collect() }
     }
 
     pub fn shard_count(&self) -> u32 {

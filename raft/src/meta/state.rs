@@ -103,8 +103,8 @@ impl MetaState {
 
     /// The newest format version that all members read. Nothing newer may be proposed or sent: see [`storage::format_version`].
     pub fn format_version(&self) -> u32 {
-        let living = self.members.values().filter(|member| !member.is_removed());
-        living.map(|member| member.format).min().unwrap_or(0)
+        let live = self.members.values().filter(|member| !member.is_removed());
+        live.map(|member| member.format).min().unwrap_or(0)
     }
 
     /// Makes this the state of a new cluster in which `survivor`, at these addresses, is the only member and holds every group.

@@ -66,10 +66,10 @@ impl Target<'_> {
     /// relies on as many voters as before.
     fn awaits_replacement(&self, leaving: NodeId) -> bool {
         let placement = &self.state.meta;
-        let wished = self.state.member(leaving).and_then(|member| member.replacement).filter(|_| placement.replicas.contains(&leaving));
+        let preferred = self.state.member(leaving).and_then(|member| member.replacement).filter(|_| placement.replicas.contains(&leaving));
         let is_coming = |node| !placement.replicas.contains(&node) && self.may_come(node) && !self.observed.is_live(node);
         let able = |node: NodeId| self.observed.is_live(node) && !self.is_draining(node);
-        wished.is_some_and(is_coming) && !placement.learners.iter().copied().chain(self.arriving_at_meta()).any(able)
+        preferred.is_some_and(is_coming) && !placement.learners.iter().copied().chain(self.arriving_at_meta()).any(able)
     }
 
     fn arriving_at_meta(&self) -> impl Iterator<Item = NodeId> {
@@ -144,10 +144,10 @@ impl Target<'_> {
     }
 
     fn substitute(&self, leaving: NodeId, taken: &Nodes) -> Substitute {
-        let wished = self.state.member(leaving).and_then(|member| member.replacement);
-        if let Some(wished) = wished.filter(|node| !taken.contains(node) && self.may_come(*node)) {
-            let ready = self.loads.contains_key(&wished) && self.observed.is_live(wished);
-            return if ready { Substitute::Found(wished) } else { Substitute::Wait };
+        let preferred = self.state.member(leaving).and_then(|member| member.replacement);
+        if let Some(preferred) = preferred.filter(|node| !taken.contains(node) && self.may_come(*node)) {
+            let ready = self.loads.contains_key(&preferred) && self.observed.is_live(preferred);
+            return if ready { Substitute::Found(preferred) } else { Substitute::Wait };
         }
         match self.least_loaded(taken, 1).first() {
             Some(&node) => Substitute::Found(node),
@@ -179,8 +179,8 @@ impl Target<'_> {
 
     /// Whether a majority of all nodes answers.
     fn most_answer(&self) -> bool {
-        let living: Nodes = self.state.members.values().filter(|member| !member.is_removed()).map(|member| member.id).collect();
-        self.observed.has_quorum(&living)
+        let live: Nodes = self.state.members.values().filter(|member| !member.is_removed()).map(|member| member.id).collect();
+        self.observed.has_quorum(&live)
     }
 
     /// Drops replicas beyond the replication factor: first on nodes that are down, then on those with the most replicas.

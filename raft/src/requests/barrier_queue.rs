@@ -38,7 +38,7 @@ pub struct BarrierRound {
 }
 
 /// What a caller has to do besides waiting.
-pub enum Ticket {
+pub enum RoundRole {
     /// Another task runs the round.
     Wait(oneshot::Receiver<EntryAt>),
     /// Serve [`BarrierQueues::next_round`] in a task of its own, then wait.
@@ -62,11 +62,11 @@ impl WaitingReader {
 
 impl BarrierQueues {
     /// Joins the next round.
-    pub fn enter(&self, group: GroupId, deadline: Instant) -> Ticket {
+    pub fn enter(&self, group: GroupId, deadline: Instant) -> RoundRole {
         let (index, receiver) = oneshot::channel();
         match self.round.lock().add([Waiter { group, deadline, index }]) {
-            true => Ticket::Lead(receiver),
-            false => Ticket::Wait(receiver),
+            true => RoundRole::Lead(receiver),
+            false => RoundRole::Wait(receiver),
         }
     }
 
@@ -129,11 +129,11 @@ mod tests {
     fn one_serves_and_who_comes_later_waits_for_the_next_round() {
         let barriers = BarrierQueues::default();
         let deadline = Instant::now() + Duration::from_secs(1);
-        let Ticket::Lead(mut first) = barriers.enter(3, deadline) else { panic!("the first leads") };
-        let Ticket::Wait(mut second) = barriers.enter(4, deadline) else { panic!("the second waits") };
+        let RoundRole::Lead(mut first) = barriers.enter(3, deadline) else { panic!("the first leads") };
+        let RoundRole::Wait(mut second) = barriers.enter(4, deadline) else { panic!("the second waits") };
         let mut round = barriers.next_round().expect("two callers");
         assert_eq!(round.groups(), BTreeSet::from([3, 4]));
-        let Ticket::Wait(mut late) = barriers.enter(3, deadline) else { panic!("the round is served") };
+        let RoundRole::Wait(mut late) = barriers.enter(3, deadline) else { panic!("the round is served") };
         round.confirm(3, EntryAt { term: 1, index: 17 });
         assert_eq!(first.try_recv(), Ok(EntryAt { term: 1, index: 17 }));
         assert!(late.try_recv().is_err(), "it asked after the round had begun");
@@ -150,6 +150,6 @@ mod tests {
         barriers.next_round().expect("the late one").confirm(3, EntryAt { term: 1, index: 18 });
         assert_eq!(late.try_recv(), Ok(EntryAt { term: 1, index: 18 }));
         assert!(barriers.next_round().is_none());
-        assert!(matches!(barriers.enter(3, deadline), Ticket::Lead(_)), "the work has ended, so the next one leads again");
+        assert!(matches!(barriers.enter(3, deadline), RoundRole::Lead(_)), "the work has ended, so the next one leads again");
     }
 }

@@ -29,11 +29,11 @@ use crate::transport::peers::{Lane, Peers};
 use crate::types::{EntryAt, GroupId, LeaderId, NodeId};
 
 /// A healthy peer answers much sooner, even under load. Callers that still wait then are served group by group.
-const ROUND_PATIENCE: Duration = Duration::from_millis(50);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(50);
 /// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many, further ones are separate calls.
 const UNANSWERED_MAX: usize = 64;
 /// How long a search for the leader of a group without a local replica waits for a majority of its members.
-const SEARCH_PATIENCE: Duration = Duration::from_millis(500);
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One node's view of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,8 +66,8 @@ pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRou
     let ask = |peer| Either::Right(ask_views(&common.peers, peer, asked.clone()));
     let mut answers: FuturesUnordered<_> = peers.into_iter().map(ask).chain([Either::Left(own)]).collect();
     let mut views = Views::new();
-    let patience = tokio::time::sleep(ROUND_PATIENCE);
-    tokio::pin!(patience);
+    let timeout = tokio::time::sleep(ROUND_TIMEOUT);
+    tokio::pin!(timeout);
     while !round.is_empty() {
         tokio::select! {
             Some((node, answer)) = answers.next() => {
@@ -76,7 +76,7 @@ pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRou
                 }
                 confirm_all(&views, &mut round);
             }
-            () = &mut patience => break,
+            () = &mut timeout => break,
             else => break,
         }
     }
@@ -97,7 +97,7 @@ pub async fn find_leader(peers: &Arc<Peers>, members: BTreeSet<NodeId>, group: G
         }
         None
     };
-    tokio::time::timeout(SEARCH_PATIENCE, search).await.ok().flatten()
+    tokio::time::timeout(SEARCH_TIMEOUT, search).await.ok().flatten()
 }
 
 fn confirm_all(views: &Views, round: &mut BarrierRound) {

@@ -118,17 +118,17 @@ impl Leaders {
     /// Returns when there has been no sign of a leader for [`crate::Settings::quorum_wait`]. That time may have begun before the call: if
     /// every caller waited for all of it, those queued behind them would wait many times as long.
     pub async fn quorum_missing(&self, group: GroupId) {
-        let patience = self.common.settings.quorum_wait;
-        tokio::time::sleep(patience / QUORUM_CHECKS * QUORUM_CHECKS_SKIPPED).await;
+        let timeout = self.common.settings.quorum_wait;
+        tokio::time::sleep(timeout / QUORUM_CHECKS * QUORUM_CHECKS_SKIPPED).await;
         loop {
             let silence = match self.open_groups.get(group) {
                 Some(local) => local.silence(),
                 None => self.remote_silence(group).await,
             };
-            if silence > patience {
+            if silence > timeout {
                 return;
             }
-            tokio::time::sleep(patience / QUORUM_CHECKS).await;
+            tokio::time::sleep(timeout / QUORUM_CHECKS).await;
         }
     }
 

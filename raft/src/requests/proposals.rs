@@ -183,8 +183,8 @@ impl Proposals {
     }
 
     fn too_late(&self, group: GroupId) -> WriteError {
-        let patience = self.common.settings.leader_patience();
-        match self.open_groups.get(group).map(|local| local.leader_within(patience)) {
+        let timeout = self.common.settings.leader_timeout();
+        match self.open_groups.get(group).map(|local| local.leader_within(timeout)) {
             Some(None) => self.no_quorum(group),
             _ if !self.is_known(group) => WriteError::Unknown { what: name_of(group) },
             Some(Some(_)) | None => WriteError::Timeout { what: name_of(group) },

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::ReadError;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
-use crate::requests::barrier_queue::{BarrierQueues, Ticket};
+use crate::requests::barrier_queue::{BarrierQueues, RoundRole};
 use crate::requests::confirmation;
 use crate::requests::leaders::Leaders;
 use crate::runtime;
@@ -55,8 +55,8 @@ impl ReadBarriers {
         }
         let deadline = deadline.min(Instant::now() + self.common.settings.barrier_timeout);
         let index = match self.queues.enter(group, deadline) {
-            Ticket::Wait(index) => index,
-            Ticket::Lead(index) => {
+            RoundRole::Wait(index) => index,
+            RoundRole::Lead(index) => {
                 runtime::spawn(Arc::clone(self).run_rounds());
                 index
             }

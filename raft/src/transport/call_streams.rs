@@ -88,12 +88,12 @@ impl<Q, A> CallStream<Q, A> {
 }
 
 /// Removes a call that nobody waits for any more.
-struct Forget<'a, Q, A> {
+struct CallGuard<'a, Q, A> {
     stream: &'a CallStream<Q, A>,
     id: u64,
 }
 
-impl<Q, A> Drop for Forget<'_, Q, A> {
+impl<Q, A> Drop for CallGuard<'_, Q, A> {
     fn drop(&mut self) {
         self.stream.waiting.lock().remove(&self.id);
     }
@@ -106,7 +106,7 @@ impl<Q, A: Numbered> CallStream<Q, A> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().insert(id, answer);
-        let _forget = Forget { stream: self, id };
+        let _forget = CallGuard { stream: self, id };
         self.unanswered.fetch_add(1, Ordering::Relaxed);
         // Checked after the insertion: a stream that breaks is first marked as ended, and then its waiters are cleared.
         if self.requests.send(request(id)).is_err() || self.end.get().is_some() {

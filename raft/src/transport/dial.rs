@@ -40,20 +40,20 @@ pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_tim
         .keep_alive_while_idle(true);
     let Some(tls) = tls else { return Ok(Link::over(endpoint.connect_lazy())) };
     let tls = Arc::clone(tls);
-    let complaints = Arc::new(RateLimitedLog::default());
+    let warnings = Arc::new(RateLimitedLog::default());
     let connector = service_fn(move |uri: Uri| {
-        let (tls, complaints) = (Arc::clone(&tls), Arc::clone(&complaints));
-        async move { secure(&uri, node, &tls, &complaints).await.map(TokioIo::new) }
+        let (tls, warnings) = (Arc::clone(&tls), Arc::clone(&warnings));
+        async move { secure(&uri, node, &tls, &warnings).await.map(TokioIo::new) }
     });
     Ok(Link::over(endpoint.connect_with_connector_lazy(connector)))
 }
 
-async fn secure(uri: &Uri, node: NodeId, tls: &NodeTls, complaints: &RateLimitedLog) -> io::Result<TlsStream> {
+async fn secure(uri: &Uri, node: NodeId, tls: &NodeTls, warnings: &RateLimitedLog) -> io::Result<TlsStream> {
     let address = uri.authority().map_or("", |authority| authority.as_str());
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     tls.connect(stream, node).await.inspect_err(|error| {
-        if complaints.is_due() {
+        if warnings.is_due() {
             tracing::warn!(node, address, %error, "a peer does not prove that it is the node that was dialled");
         }
     })

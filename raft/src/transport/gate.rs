@@ -28,12 +28,12 @@ const ADMIN: &str = "/tern.raft.v1.Admin/";
 #[derive(Clone)]
 pub struct GateLayer {
     stamp: StampCheck,
-    complaints: Arc<RateLimitedLog>,
+    warnings: Arc<RateLimitedLog>,
 }
 
 impl GateLayer {
     pub fn new(stamp: StampCheck) -> Self {
-        Self { stamp, complaints: Arc::default() }
+        Self { stamp, warnings: Arc::default() }
     }
 }
 
@@ -81,7 +81,7 @@ impl GateLayer {
             self.stamp.check(request.headers(), proven.as_deref())
         };
         passed.inspect_err(|status| {
-            if self.complaints.is_due() {
+            if self.warnings.is_due() {
                 tracing::warn!(path, reason = status.message(), "refused a call of another node");
             }
         })

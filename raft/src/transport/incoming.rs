@@ -89,17 +89,17 @@ pub fn connections(
     connections_max: usize,
     closing: CancellationToken,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let complaints = Arc::new(RateLimitedLog::default());
+    let warnings = Arc::new(RateLimitedLog::default());
     let places = Arc::new(Semaphore::new(connections_max));
     let mut handshakes = Handshakes::default();
     let opened = TcpListenerStream::new(listener).map(move |stream| {
         let peer = stream.as_ref().ok().filter(|_| tls.is_some()).and_then(|stream| stream.peer_addr().ok());
         let end = peer.map(|peer| handshakes.begin(peer.ip())).unwrap_or_default();
-        let (tls, closing, complaints, places) = (tls.clone(), closing.clone(), Arc::clone(&complaints), Arc::clone(&places));
+        let (tls, closing, warnings, places) = (tls.clone(), closing.clone(), Arc::clone(&warnings), Arc::clone(&places));
         async move {
             // A client without a certificate takes no slot, or strangers could lock the other nodes out.
             let _over = end.drop_guard_ref();
-            let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &complaints)).await;
+            let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &warnings)).await;
             let (stream, certificate) = opened.ok_or(io::ErrorKind::ConnectionAborted)??;
             let place = places.try_acquire_owned().map_err(|_| io::Error::other("too many connections of other nodes"))?;
             Ok(Connection { _place: place, stream, certificate, closing: Box::pin(closing.cancelled_owned()) })
@@ -109,7 +109,7 @@ pub fn connections(
     opened.buffer_unordered(2 * HANDSHAKES_MAX)
 }
 
-async fn open(stream: TcpStream, tls: Option<&NodeTls>, complaints: &RateLimitedLog) -> io::Result<(Transport, PeerCertificate)> {
+async fn open(stream: TcpStream, tls: Option<&NodeTls>, warnings: &RateLimitedLog) -> io::Result<(Transport, PeerCertificate)> {
     stream.set_nodelay(true)?;
     let Some(tls) = tls else { return Ok((Transport::Plain(stream), PeerCertificate(None))) };
     let peer = stream.peer_addr()?;
@@ -117,7 +117,7 @@ async fn open(stream: TcpStream, tls: Option<&NodeTls>, complaints: &RateLimited
     match accepted.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut))) {
         Ok((stream, nodes)) => Ok((Transport::Secure(Box::new(stream)), PeerCertificate(Some(Arc::new(nodes))))),
         Err(error) => {
-            if complaints.is_due() {
+            if warnings.is_due() {
                 tracing::warn!(%peer, %error, "refused a connection that does not prove that it comes from a node");
             }
             Err(error)

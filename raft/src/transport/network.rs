@@ -198,7 +198,7 @@ where
     /// The next answer; an error ends the stream.
     async fn next(&mut self) -> Option<AppendResult> {
         while !self.ended {
-            let patience = self.waiting_since + self.idle_timeout;
+            let deadline = self.waiting_since + self.idle_timeout;
             tokio::select! {
                 answer = self.answers.message() => return self.take(answer),
                 sent = send_next(self.group, &mut self.input, self.requests.as_ref()), if self.requests.is_some() => {
@@ -207,7 +207,7 @@ where
                         None => self.requests = None,
                     }
                 }
-                () = tokio::time::sleep_until(patience), if self.unanswered > 0 => {
+                () = tokio::time::sleep_until(deadline), if self.unanswered > 0 => {
                     self.ended = true;
                     let reason = "append stream without answers";
                     return Some(Err(RPCError::Unreachable(Unreachable::from_string(reason))));

@@ -40,16 +40,16 @@ pub struct SnapshotsUnderWay {
 }
 
 /// Registers one snapshot until it is dropped.
-pub struct UnderWay {
+pub struct TransferGuard {
     snapshots: Arc<SnapshotsUnderWay>,
     last_entry: u64,
 }
 
 impl SnapshotsUnderWay {
-    pub fn begin(self: &Arc<Self>, snapshot: &Snapshot) -> UnderWay {
+    pub fn begin(self: &Arc<Self>, snapshot: &Snapshot) -> TransferGuard {
         let last_entry = snapshot.meta.last_log_id.map_or(0, |id| id.index());
         self.last_entries.lock().push(last_entry);
-        UnderWay { snapshots: Arc::clone(self), last_entry }
+        TransferGuard { snapshots: Arc::clone(self), last_entry }
     }
 
     /// The log must not be purged further than this.
@@ -58,7 +58,7 @@ impl SnapshotsUnderWay {
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
         let mut last_entries = self.snapshots.last_entries.lock();
         if let Some(at) = last_entries.iter().position(|last_entry| *last_entry == self.last_entry) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use alerting::manager::labels::LabelSet;
-use alerting::manager::told::Fingerprints;
+use alerting::manager::notification_log::Fingerprints;
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::keys::HISTORY;

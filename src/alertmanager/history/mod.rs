@@ -12,8 +12,8 @@ use alerting::manager::Manager;
 use alerting::manager::alert::Alert;
 use alerting::manager::labels::pairs_bytes;
 use alerting::manager::notification::Notification;
+use alerting::manager::notification_log::Fingerprints;
 use alerting::manager::routing::shown;
-use alerting::manager::told::Fingerprints;
 use raft::meta::kv::KvChange;
 
 pub use self::episodes::{Episode, HistoryQuery, episodes};

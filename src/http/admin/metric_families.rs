@@ -3,17 +3,17 @@
 
 use serde_json::{Value, json};
 
-use crate::self_metrics::{Family, Figure, Figures};
+use crate::self_metrics::{Family, Metric, MetricValue};
 
 pub fn family_json(family: &Family) -> Value {
-    let metrics: Vec<Value> = family.series.iter().map(|figures| metric_json(family.kind, figures)).collect();
+    let metrics: Vec<Value> = family.series.iter().map(|metric| metric_json(family.kind, metric)).collect();
     json!({"name": family.name, "help": family.help, "type": family.kind.to_uppercase(), "metric": metrics})
 }
 
-fn metric_json(kind: &str, figures: &Figures) -> Value {
-    let mut metric = match &figures.value {
-        Figure::Number(value) => json!({kind: {"value": number_json(*value)}}),
-        Figure::Histogram { buckets, sum } => {
+fn metric_json(kind: &str, metric: &Metric) -> Value {
+    let mut json = match &metric.value {
+        MetricValue::Number(value) => json!({kind: {"value": number_json(*value)}}),
+        MetricValue::Histogram { buckets, sum } => {
             let count = buckets.last().map_or(0, |(_, cumulative)| *cumulative);
             let finite = buckets.iter().filter(|(bound, _)| bound.is_finite());
             let buckets: Vec<Value> =
@@ -21,11 +21,11 @@ fn metric_json(kind: &str, figures: &Figures) -> Value {
             json!({"histogram": {"sampleCount": count.to_string(), "sampleSum": number_json(*sum), "bucket": buckets}})
         }
     };
-    let labels: Vec<Value> = label_pairs(&figures.labels).map(|(name, value)| json!({"name": name, "value": value})).collect();
+    let labels: Vec<Value> = label_pairs(&metric.labels).map(|(name, value)| json!({"name": name, "value": value})).collect();
     if !labels.is_empty() {
-        metric["label"] = labels.into();
+        json["label"] = labels.into();
     }
-    metric
+    json
 }
 
 fn number_json(value: f64) -> Value {
@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn numbers_and_labels_are_written() {
-        let figures = |labels: &str, value| Figures { labels: labels.to_string(), value: Figure::Number(value) };
-        let series = vec![figures("", 1.5), figures(r#"a="x",b="y\"\\z""#, f64::INFINITY)];
+        let metric = |labels: &str, value| Metric { labels: labels.to_string(), value: MetricValue::Number(value) };
+        let series = vec![metric("", 1.5), metric(r#"a="x",b="y\"\\z""#, f64::INFINITY)];
         let family = Family { name: "f_total".to_string(), kind: "counter", help: "Help.", series };
         let expected = json!({"name": "f_total", "help": "Help.", "type": "COUNTER", "metric": [
             {"counter": {"value": 1.5}},
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn histograms_have_their_finite_buckets() {
-        let value = Figure::Histogram { buckets: vec![(0.5, 1), (f64::INFINITY, 3)], sum: 7.25 };
-        let series = vec![Figures { labels: String::new(), value }];
+        let value = MetricValue::Histogram { buckets: vec![(0.5, 1), (f64::INFINITY, 3)], sum: 7.25 };
+        let series = vec![Metric { labels: String::new(), value }];
         let family = Family { name: "h".to_string(), kind: "histogram", help: "Help.", series };
         let histogram = json!({"sampleCount": "3", "sampleSum": 7.25, "bucket": [{"cumulativeCount": "1", "upperBound": 0.5}]});
         assert_eq!(family_json(&family)["metric"], json!([{"histogram": histogram}]));

@@ -11,7 +11,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::Failure;
-use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 
 /// A sender is reported as losing samples for this long after its last rejected sample.
 const ONGOING_MS: i64 = 5 * 60_000;
@@ -21,7 +21,7 @@ const ENTRY_VALUES: usize = 60;
 pub async fn list(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let (entries, silent) = app.writer.refusals().of_cluster(&app.node).await;
     let now_ms = clock::now_ms();
-    envelope::success(read, Remarks::default(), entries.len() * ENTRY_VALUES, move |out| {
+    envelope::success(read, ResponseAnnotations::default(), entries.len() * ENTRY_VALUES, move |out| {
         let shown = entries.iter().map(|entry| {
             json!({
                 "protocol": entry.protocol,

@@ -89,9 +89,9 @@ async fn collect(app: &App) -> Page {
 }
 
 /// A metric family with one sample per group.
-type GroupFigure = (&'static str, &'static str, fn(&wire::GroupStatus) -> f64);
+type GroupFamily = (&'static str, &'static str, fn(&wire::GroupStatus) -> f64);
 
-const GROUP_FIGURES: [GroupFigure; 7] = [
+const GROUP_FAMILIES: [GroupFamily; 7] = [
     ("tern_raft_term", "Term of the group.", |group| group.term as f64),
     ("tern_raft_has_leader", "1 when this node knows a leader of the group.", |group| f64::from(u8::from(group.leader.is_some()))),
     ("tern_raft_is_leader", "1 when this node leads the group.", |group| f64::from(u8::from(group.role == "leader"))),
@@ -111,18 +111,18 @@ fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
         "Groups whose replicas differed within the last hour.",
         status.mismatches.len() as f64,
     );
-    for (name, help, figure) in GROUP_FIGURES {
+    for (name, help, value_of) in GROUP_FAMILIES {
         page.family(name, "gauge", help);
         for group in &status.groups {
-            page.sample(name, &format!("group=\"{}\"", group.group), figure(group));
+            page.sample(name, &format!("group=\"{}\"", group.group), value_of(group));
         }
     }
 }
 
 /// A metric family with one sample per replica.
-type ShardFigure = (&'static str, &'static str, fn(&ShardStats) -> u64);
+type ShardFamily = (&'static str, &'static str, fn(&ShardStats) -> u64);
 
-const SHARD_FIGURES: [ShardFigure; 8] = [
+const SHARD_FAMILIES: [ShardFamily; 8] = [
     ("tern_storage_series", "Series of the replica.", |shard| shard.series),
     ("tern_storage_head_samples", "Samples in memory, not sealed yet.", |shard| shard.head_samples),
     ("tern_storage_head_bytes", "Memory of samples not sealed yet.", |shard| shard.head_bytes),
@@ -142,10 +142,10 @@ fn write_storage(page: &mut Page, stats: &EngineStats) {
     );
     page.gauge("tern_storage_series_bytes", "Series records on disk.", stats.series_bytes as f64);
     page.gauge("tern_storage_recent_bytes", "Memory of recently sealed chunks.", stats.recent_bytes as f64);
-    for (name, help, figure) in SHARD_FIGURES {
+    for (name, help, value_of) in SHARD_FAMILIES {
         page.family(name, "gauge", help);
         for (shard, shard_stats) in &stats.shards {
-            page.sample(name, &format!("shard=\"{shard}\""), figure(shard_stats) as f64);
+            page.sample(name, &format!("shard=\"{shard}\""), value_of(shard_stats) as f64);
         }
     }
 }

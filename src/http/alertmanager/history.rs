@@ -16,7 +16,7 @@ use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, success, write_array};
+use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_array};
 
 const LIMIT: usize = 1000;
 
@@ -31,7 +31,7 @@ pub async fn history(State(app): State<Arc<App>>, read: Read, params: Params) ->
     };
     let episodes = app.alertmanager.history(query).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
     let episodes = episodes.map_err(|error| Failure::parameter("filter", error))?;
-    success(read, Remarks::default(), episodes.len(), move |out| {
+    success(read, ResponseAnnotations::default(), episodes.len(), move |out| {
         out.write_all(b"{\"episodes\":")?;
         write_array(out, episodes.iter().map(episode_json))?;
         out.write_all(b"}")

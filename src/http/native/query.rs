@@ -106,8 +106,8 @@ async fn run(
         client: None,
     };
     let answer = app.queries.run(query, read.admitted.clone()).await.map_err(Failure::from)?;
-    let remarks = prometheus_query::remarks(&answer.warnings, &answer.output.annotations, &text, false);
-    Ok((answer, remarks.warnings))
+    let annotations = prometheus_query::annotations(&answer.warnings, &answer.output.annotations, &text, false);
+    Ok((answer, annotations.warnings))
 }
 
 fn one_number(headers: &HeaderMap, value: f64, time_ms: i64, warnings: &[String]) -> Response {

@@ -32,10 +32,10 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(20);
 
 /// `GET /ui/changes`: an event for each change, until the node stops. 204 if there are too many listeners.
 pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<Client>) -> Response {
-    let Ok(place) = LISTENERS.acquire(client).await else { return StatusCode::NO_CONTENT.into_response() };
+    let Ok(slot) = LISTENERS.acquire(client).await else { return StatusCode::NO_CONTENT.into_response() };
     let meta = app.node.watch_meta();
     let seen = newest(&meta);
-    let listener = Listener { seen, meta, _place: place };
+    let listener = Listener { seen, meta, _slot: slot };
     let events = stream::unfold(listener, |mut listener| async move {
         let event = listener.next().await;
         Some((event, listener))
@@ -53,7 +53,7 @@ struct Listener {
     meta: watch::Receiver<Arc<MetaState>>,
     /// The highest version among the watched keys, and their number.
     seen: (u64, usize),
-    _place: Permit<Client>,
+    _slot: Permit<Client>,
 }
 
 impl Listener {
@@ -91,9 +91,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_page_hears_of_silences_and_not_of_what_always_changes() {
         let (sender, meta) = watch::channel(Arc::<MetaState>::default());
-        let place = LISTENERS.acquire(Client::Node).await.expect("open");
+        let slot = LISTENERS.acquire(Client::Node).await.expect("open");
         let seen = newest(&meta);
-        let mut listener = Listener { seen, meta, _place: place };
+        let mut listener = Listener { seen, meta, _slot: slot };
         assert_eq!(listener.next().await, SILENCE);
         let with = |key: &str| {
             let entries = serde_json::json!({key: {"version": 7, "value": "="}});

@@ -14,7 +14,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::freshness;
 use crate::http::request;
 use crate::query::movement::compare::{Direction, Movement, Window};
@@ -34,8 +34,8 @@ pub async fn moved(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, 
     let found = app.queries.movements(matchers, window, consistency, read.admitted.clone()).await?;
     let (compared, moved) = (found.answer.compared, found.answer.moved);
     let groups = found.answer.ranking.into_strongest(limit);
-    let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
-    let written = envelope::success(read, remarks, groups.len() * VALUES_PER_GROUP, move |out| {
+    let annotations = ResponseAnnotations { warnings: found.warnings, infos: Vec::new() };
+    let written = envelope::success(read, annotations, groups.len() * VALUES_PER_GROUP, move |out| {
         write!(out, "{{\"compared\":{compared},\"moved\":{moved},\"groups\":")?;
         envelope::write_array(out, groups.iter().map(group_json))?;
         out.write_all(b"}")

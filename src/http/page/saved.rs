@@ -13,7 +13,7 @@ use crate::http::App;
 use crate::http::admin::kv;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
-use crate::http::prometheus::envelope::{Remarks, success, write_array};
+use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_array};
 use crate::http::transport::body::Received;
 
 const KINDS: [&str; 2] = ["query", "dashboard"];
@@ -30,7 +30,7 @@ pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<Stri
     let folder = key(&kind, "")?;
     kv::catch_up(&app).await?;
     let kv = Arc::clone(&app.node.meta().kv);
-    success(read, Remarks::default(), 0, move |out| {
+    success(read, ResponseAnnotations::default(), 0, move |out| {
         let documents = kv.list(&folder).filter_map(|(key, entry)| {
             let name = decoded(key.strip_prefix(&folder)?)?;
             Some(json!({"key": name, "version": entry.version, "value": std::str::from_utf8(&entry.value).ok()?}))

@@ -11,34 +11,34 @@ use crate::http::failure::Failure;
 use crate::http::transport::answer;
 
 /// Warnings or infos beyond this number are only counted.
-const REMARKS_MAX: usize = 10;
+const ANNOTATIONS_MAX: usize = 10;
 
 /// Up to this many values are serialized inline, which is faster than switching to another thread.
-pub const VALUES_IN_PLACE: usize = 2048;
+pub const INLINE_VALUES_MAX: usize = 2048;
 
 /// The warnings and infos of a response.
 #[derive(Clone, Debug, Default)]
-pub struct Remarks {
+pub struct ResponseAnnotations {
     pub warnings: Vec<String>,
     pub infos: Vec<String>,
 }
 
 /// Responds with the `data` that `write_data` writes. It runs on a blocking thread unless the number of `values` (numbers or strings) is
 /// small.
-pub async fn success<W>(read: Read, remarks: Remarks, values: usize, write_data: W) -> Result<Response, Failure>
+pub async fn success<W>(read: Read, annotations: ResponseAnnotations, values: usize, write_data: W) -> Result<Response, Failure>
 where
     W: Fn(&mut dyn Write) -> io::Result<()> + Send + 'static,
 {
     let write = move |out: &mut dyn Write| {
         out.write_all(b"{\"status\":\"success\",\"data\":")?;
         write_data(out)?;
-        write_remarks(out, "warnings", "warning", &remarks.warnings)?;
-        write_remarks(out, "infos", "info", &remarks.infos)?;
+        write_annotations(out, "warnings", "warning", &annotations.warnings)?;
+        write_annotations(out, "infos", "info", &annotations.infos)?;
         out.write_all(b"}")
     };
     let Read { admitted, delivery } = read;
     let mut body = SmallBody(Vec::new());
-    if values <= VALUES_IN_PLACE && write(&mut body).is_ok() {
+    if values <= INLINE_VALUES_MAX && write(&mut body).is_ok() {
         return Ok(head().map(|_| body.0.into()));
     }
     let written = answer::respond(delivery, head(), move |out| {
@@ -85,18 +85,18 @@ fn head() -> Response {
     [(header::CONTENT_TYPE, "application/json")].into_response()
 }
 
-fn write_remarks(out: &mut dyn Write, field: &str, kind: &str, remarks: &[String]) -> io::Result<()> {
-    if remarks.is_empty() {
+fn write_annotations(out: &mut dyn Write, field: &str, kind: &str, annotations: &[String]) -> io::Result<()> {
+    if annotations.is_empty() {
         return Ok(());
     }
     write!(out, ",\"{field}\":[")?;
-    for (at, remark) in remarks.iter().take(REMARKS_MAX).enumerate() {
+    for (at, remark) in annotations.iter().take(ANNOTATIONS_MAX).enumerate() {
         if at > 0 {
             out.write_all(b",")?;
         }
         serde_json::to_writer(&mut *out, remark)?;
     }
-    if let Some(more) = remarks.len().checked_sub(REMARKS_MAX).filter(|&more| more > 0) {
+    if let Some(more) = annotations.len().checked_sub(ANNOTATIONS_MAX).filter(|&more| more > 0) {
         write!(out, ",\"{more} more {kind} annotations omitted\"")?;
     }
     out.write_all(b"]")
@@ -109,10 +109,10 @@ mod tests {
     use http_body_util::BodyExt;
 
     #[tokio::test]
-    async fn remarks_beyond_ten_are_counted() {
-        let remarks = Remarks { warnings: (0..12).map(|at| format!("w{at}")).collect(), infos: vec![] };
-        for values in [0, VALUES_IN_PLACE + 1] {
-            let response = success(Read::of_test().await, remarks.clone(), values, |out| out.write_all(b"[]")).await.expect("written");
+    async fn annotations_beyond_ten_are_counted() {
+        let annotations = ResponseAnnotations { warnings: (0..12).map(|at| format!("w{at}")).collect(), infos: vec![] };
+        for values in [0, INLINE_VALUES_MAX + 1] {
+            let response = success(Read::of_test().await, annotations.clone(), values, |out| out.write_all(b"[]")).await.expect("written");
             assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
             let body = response.into_body().collect().await.expect("whole").to_bytes();
             let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");

@@ -19,7 +19,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::json_writer::JsonWriter;
 use crate::http::request;
 use crate::query::exemplars::{ExemplarScope, MetadataByMetric, SeriesExemplars};
@@ -50,10 +50,10 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
         return Ok(envelope::small(&json!([])));
     }
     let found = app.queries.exemplars(ExemplarScope { selectors, start_ms, end_ms, consistency }, &read.admitted).await?;
-    let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
+    let annotations = ResponseAnnotations { warnings: found.warnings, infos: Vec::new() };
     let series = found.answer;
     let values = series.iter().map(|(labels, exemplars)| labels.len() + exemplars.len() * 4).sum();
-    envelope::success(read, remarks, values, move |out| {
+    envelope::success(read, annotations, values, move |out| {
         let mut json = JsonWriter::new(out);
         json.list(&series, write_series)?;
         json.finish()
@@ -105,8 +105,8 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     found.retain(|name, _| metric.is_none_or(|metric| metric == name));
     let metrics = usize::try_from(most).unwrap_or(usize::MAX);
     let entries = usize::try_from(most_of_metric).ok().filter(|&most| most > 0).unwrap_or(usize::MAX);
-    let remarks = Remarks { warnings, infos: Vec::new() };
-    envelope::success(read, remarks, found.len() * 4, move |out| {
+    let annotations = ResponseAnnotations { warnings, infos: Vec::new() };
+    envelope::success(read, annotations, found.len() * 4, move |out| {
         out.write_all(b"{")?;
         for (at, (metric, list)) in found.iter().take(metrics).enumerate() {
             write!(out, "{}{}:", if at == 0 { "" } else { "," }, json!(metric))?;

@@ -14,7 +14,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::json_writer::{JsonWriter, push_pair};
 use crate::http::request;
 use crate::query::label_queries::{Found, LabelQuery, Scope, SeriesList};
@@ -63,7 +63,7 @@ async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, ques
     let consistency = request::consistency(app, params, headers)?;
     let scope = Scope { selectors, start_ms, end_ms, consistency };
     let Found { answer: mut texts, warnings } = app.queries.labels(scope, &read.admitted, question, one_more(limit)).await?;
-    let remarks = remarks(warnings, texts.len(), limit);
+    let annotations = annotations(warnings, texts.len(), limit);
     texts.truncate(limit.unwrap_or(usize::MAX));
     let values = texts.len();
     let write = move |out: &mut dyn Write| {
@@ -71,7 +71,7 @@ async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, ques
         json.list(&texts, |json, text| json.text(text))?;
         json.finish()
     };
-    envelope::success(read, remarks, values, write).await
+    envelope::success(read, annotations, values, write).await
 }
 
 /// `GET`, `POST /api/v1/series`
@@ -91,10 +91,10 @@ pub async fn series(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
         most => Some(limit.unwrap_or(most).min(most)),
     };
     let Found { answer: mut series, warnings } = app.queries.series(scope, &read.admitted, one_more(most)).await?;
-    let remarks = remarks(warnings, series.len(), most);
+    let annotations = annotations(warnings, series.len(), most);
     series.truncate(most.unwrap_or(usize::MAX));
     let values = series.iter().map(<[u32]>::len).sum();
-    envelope::success(read, remarks, values, move |out| write_series(out, &series)).await
+    envelope::success(read, annotations, values, move |out| write_series(out, &series)).await
 }
 
 /// Each distinct label is serialized once and copied for the other series that have it, up to some megabytes of them.
@@ -131,9 +131,9 @@ pub async fn series_count(State(app): State<Arc<App>>, read: Read, headers: Head
     enforced_matchers::enforce(&mut selectors, &app, &params)?;
     let consistency = request::consistency(&app, &params, &headers)?;
     let found = app.queries.series_count(Scope { selectors, start_ms, end_ms, consistency }, &read.admitted).await?;
-    let remarks = Remarks { warnings: found.warnings, infos: Vec::new() };
+    let annotations = ResponseAnnotations { warnings: found.warnings, infos: Vec::new() };
     let count = found.answer;
-    envelope::success(read, remarks, 1, move |out| write!(out, "[{count}]")).await
+    envelope::success(read, annotations, 1, move |out| write!(out, "[{count}]")).await
 }
 
 /// The time range, unbounded by default. A range that ends before it starts is empty, as in Prometheus.
@@ -146,11 +146,11 @@ fn one_more(limit: Option<usize>) -> usize {
     limit.map_or(usize::MAX, |limit| limit.saturating_add(1))
 }
 
-fn remarks(mut warnings: Vec<String>, found: usize, limit: Option<usize>) -> Remarks {
+fn annotations(mut warnings: Vec<String>, found: usize, limit: Option<usize>) -> ResponseAnnotations {
     if limit.is_some_and(|limit| limit < found) {
         warnings.push("results truncated due to limit".to_string());
     }
-    Remarks { warnings, infos: Vec::new() }
+    ResponseAnnotations { warnings, infos: Vec::new() }
 }
 
 /// Hex digits of the largest code point, 10FFFF.
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn what_a_limit_leaves_out_is_said() {
-        assert_eq!(remarks(vec![], 3, Some(2)).warnings, ["results truncated due to limit"]);
-        assert!(remarks(vec![], 2, Some(2)).warnings.is_empty());
+        assert_eq!(annotations(vec![], 3, Some(2)).warnings, ["results truncated due to limit"]);
+        assert!(annotations(vec![], 2, Some(2)).warnings.is_empty());
     }
 }

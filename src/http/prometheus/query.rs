@@ -17,7 +17,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{self, Remarks};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::query_json::{values, write_result};
 use crate::http::prometheus::query_stats::{Stats, write_stats};
 use crate::http::prometheus::{followed, freshness, largest};
@@ -157,22 +157,22 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
     };
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
     let is_changed = limit.is_some() || params.get("round_digits").is_some();
-    let is_quick = answer.output.annotations.is_empty() && (!is_changed || values(&answer.output.value) <= envelope::VALUES_IN_PLACE);
+    let is_quick = answer.output.annotations.is_empty() && (!is_changed || values(&answer.output.value) <= envelope::INLINE_VALUES_MAX);
     let (params, admitted) = (call.params, call.read.admitted.clone());
     let finish = move || {
         let _held = admitted;
         enforced_matchers::round(&mut answer.output.value, &params)?;
         let is_reduced = largest::keep(&mut answer.output.value, &params, limit)?;
         let truncated = limit.is_some_and(|limit| truncate(&mut answer.output.value, limit)) || is_reduced;
-        let remarks = remarks(&answer.warnings, &answer.output.annotations, &text, truncated);
-        Ok::<_, Failure>((answer, remarks))
+        let annotations = annotations(&answer.warnings, &answer.output.annotations, &text, truncated);
+        Ok::<_, Failure>((answer, annotations))
     };
     // This handler may be on an async worker.
-    let (answer, mut remarks) = match is_quick {
+    let (answer, mut annotations) = match is_quick {
         true => finish()?,
         false => spawn_blocking(finish).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))??,
     };
-    remarks.warnings.extend(stats_warning);
+    annotations.warnings.extend(stats_warning);
     let values = if stats == Stats::PerStep { usize::MAX } else { values(&answer.output.value) };
     let write = move |out: &mut dyn Write| {
         out.write_all(b"{")?;
@@ -183,7 +183,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         }
         out.write_all(b"}")
     };
-    let mut response = envelope::success(call.read, remarks, values, write).await?;
+    let mut response = envelope::success(call.read, annotations, values, write).await?;
     freshness::tell(&mut response, app, consistency).await;
     Ok(response)
 }
@@ -207,13 +207,13 @@ fn truncate(value: &mut Value, limit: usize) -> bool {
 }
 
 /// The warnings and infos of the response.
-pub fn remarks(warnings: &[String], annotations: &Annotations, query: &str, truncated: bool) -> Remarks {
-    let mut remarks = Remarks { warnings: warnings.to_vec(), infos: annotations.infos(query, 0) };
-    remarks.warnings.extend(annotations.warnings(query, 0));
+pub fn annotations(warnings: &[String], annotations: &Annotations, query: &str, truncated: bool) -> ResponseAnnotations {
+    let mut all = ResponseAnnotations { warnings: warnings.to_vec(), infos: annotations.infos(query, 0) };
+    all.warnings.extend(annotations.warnings(query, 0));
     if truncated {
-        remarks.warnings.push("results truncated due to limit".to_string());
+        all.warnings.push("results truncated due to limit".to_string());
     }
-    remarks
+    all
 }
 
 #[cfg(test)]

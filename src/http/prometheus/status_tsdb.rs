@@ -18,7 +18,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
+use crate::http::prometheus::envelope::{ResponseAnnotations, small, success, write_array};
 use crate::http::request;
 use crate::query::label_queries::Scope;
 use crate::query::top_series::HeadTotals;
@@ -56,7 +56,7 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
         ("seriesCountByLabelValuePair", top.series_by_pair),
     ];
     lists.extend(is_focused.then_some(("seriesCountByFocusLabelValue", top.series_by_focus_value)));
-    success(read, Remarks::default(), lists.len() * limit, move |out| {
+    success(read, ResponseAnnotations::default(), lists.len() * limit, move |out| {
         write!(out, r#"{{"headStats":{head_stats}"#)?;
         for (field, entries) in &lists {
             write!(out, r#","{field}":"#)?;

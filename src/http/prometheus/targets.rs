@@ -19,7 +19,7 @@ use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{self, Remarks, small};
+use crate::http::prometheus::envelope::{self, ResponseAnnotations, small};
 use crate::query::patterns::PatternBudget;
 use crate::scrape::{ClusterHealth, Pool, TargetHealth};
 
@@ -53,7 +53,7 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
         let counts = Value::from(counted.map(|(job, pool)| (job.clone(), json!(pool.dropped_count))).collect::<Map<_, _>>());
         write!(list.end()?, ",\"droppedTargetCounts\":{counts}}}")
     };
-    envelope::success(read, Remarks::default(), values, write).await
+    envelope::success(read, ResponseAnnotations::default(), values, write).await
 }
 
 /// A list that is written element by element, since all targets together can be large.
@@ -133,9 +133,9 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let request = wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) };
     let (found, is_truncated) = app.scraper.metadata(request).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
     let warning = is_truncated.then(|| "results truncated due to their size; ask for less with match_target or metric".to_owned());
-    let remarks = Remarks { warnings: warning.into_iter().collect(), ..Remarks::default() };
+    let annotations = ResponseAnnotations { warnings: warning.into_iter().collect(), ..ResponseAnnotations::default() };
     let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
-    envelope::success(read, remarks, values, move |out| {
+    envelope::success(read, annotations, values, move |out| {
         let known = found.iter().filter_map(|of_target| {
             let id = of_target.target.as_ref()?;
             Some((labels.get(&(id.job.clone(), id.hash))?, &of_target.metrics))

@@ -17,7 +17,7 @@ use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, small, success, write_array};
+use crate::http::prometheus::envelope::{ResponseAnnotations, small, success, write_array};
 use crate::http::request;
 use crate::query::admission::Admitted;
 use crate::rules::GroupView;
@@ -33,7 +33,7 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
     let page = Page::read(&params)?;
     let (groups, next_token) = page.cut(shown::groups(&app).await?, &filter, &read.admitted)?;
     let values = groups.iter().map(|(view, rules)| (rules.len() + active_alerts(std::slice::from_ref(view)).count()) * VALUES_A_RULE).sum();
-    success(read, Remarks::default(), values, move |out| {
+    success(read, ResponseAnnotations::default(), values, move |out| {
         out.write_all(b"{\"groups\":[")?;
         for (index, (view, rules)) in groups.iter().enumerate() {
             out.write_all(if index > 0 { b"," } else { b"" })?;
@@ -204,7 +204,7 @@ fn group_limit(text: &str) -> Result<usize, Failure> {
 /// `GET /api/v1/alerts`: those that are pending or firing.
 pub async fn alerts(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let groups = shown::groups(&app).await?;
-    success(read, Remarks::default(), active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
+    success(read, ResponseAnnotations::default(), active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
         out.write_all(b"{\"alerts\":")?;
         write_alerts(out, active_alerts(&groups))?;
         out.write_all(b"}")

@@ -40,7 +40,7 @@ pub struct Delivery {
     pub budget: Arc<ReadBudget>,
     pub client: Client,
     /// The name of the slot pool in which the request holds a slot.
-    pub places: &'static str,
+    pub slot_pool: &'static str,
     pub encoding: Encoding,
     /// By this time the client must have read all but the last pieces.
     pub deadline: Instant,
@@ -94,8 +94,8 @@ pub async fn respond<W>(delivery: Delivery, mut head: Response, write: W) -> Res
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure> + Send + 'static,
 {
-    let Delivery { budget, client, places, encoding, deadline } = delivery;
-    let (sender, mut receiver) = budget.answer(&client, places);
+    let Delivery { budget, client, slot_pool, encoding, deadline } = delivery;
+    let (sender, mut receiver) = budget.answer(&client, slot_pool);
     let sender = Arc::new(sender);
     let cancel = Cancel::default();
     let deadline = cancel.deadline(deadline);
@@ -151,9 +151,9 @@ mod without_raw_value {
 #[derive(Clone)]
 struct Counted;
 
-/// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. The slot `place` is held while a large
+/// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. The slot `slot` is held while a large
 /// response waits for budget, so that the number of slots limits how many are in memory.
-pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Send + 'static) -> Response {
+pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send + 'static) -> Response {
     if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
         return response;
     }
@@ -167,7 +167,7 @@ pub async fn deliver(mut delivery: Delivery, response: Response, place: impl Sen
     if body.len() > WHOLE_BYTES_MAX {
         head.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
         let written = respond(delivery, head, move |out| {
-            let _place = place;
+            let _slot = slot;
             Ok(out.write_all(&body)?)
         });
         return written.await.unwrap_or_else(|failure| Failure::from(failure).into_response());
@@ -242,7 +242,7 @@ mod tests {
 
     fn to(encoding: Encoding) -> Delivery {
         let deadline = Instant::now() + Duration::from_secs(60);
-        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, places: "queries", encoding, deadline }
+        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, slot_pool: "queries", encoding, deadline }
     }
 
     fn fill(out: &mut AnswerWriter, bytes: usize) -> Result<(), QueryFailure> {

@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_millis(50);
 
 /// The connections of a listener.
 pub struct Connections {
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     count: usize,
     open: Mutex<Open>,
 }
@@ -68,16 +68,16 @@ enum Cost {
 
 impl Connections {
     pub fn new(count: usize) -> Arc<Connections> {
-        Arc::new(Connections { places: Arc::new(Semaphore::new(count)), count, open: Mutex::default() })
+        Arc::new(Connections { slots: Arc::new(Semaphore::new(count)), count, open: Mutex::default() })
     }
 
     /// Takes a slot for a new connection from `address`.
     pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<ConnectionSlot> {
         let permit = loop {
-            if self.places.available_permits() == 0 {
+            if self.slots.available_permits() == 0 {
                 self.make_room();
             }
-            if let Ok(permit) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.places).acquire_owned()).await {
+            if let Ok(permit) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.slots).acquire_owned()).await {
                 break permit.map_err(io::Error::other)?;
             }
         };
@@ -136,50 +136,50 @@ mod tests {
 
     /// Fills all slots, from `127.0.0.N` for each number, a second apart.
     async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<ConnectionSlot>) {
-        let (connections, mut places) = (Connections::new(addresses.len()), Vec::new());
+        let (connections, mut slots) = (Connections::new(addresses.len()), Vec::new());
         for &number in addresses {
-            places.push(connections.enter([127, 0, 0, number].into()).await.expect("a place"));
+            slots.push(connections.enter([127, 0, 0, number].into()).await.expect("a place"));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        (connections, places)
+        (connections, slots)
     }
 
     /// Makes room, closes the one evicted connection, and returns its id.
-    fn evict(connections: &Connections, places: &mut Vec<ConnectionSlot>) -> u64 {
+    fn evict(connections: &Connections, slots: &mut Vec<ConnectionSlot>) -> u64 {
         connections.make_room();
-        let evicted: Vec<_> = places.extract_if(.., |place| place.evicted.is_cancelled()).collect();
+        let evicted: Vec<_> = slots.extract_if(.., |slot| slot.evicted.is_cancelled()).collect();
         assert_eq!(evicted.len(), 1);
         evicted[0].id
     }
 
     #[tokio::test(start_paused = true)]
     async fn idle_connections_go_first_then_stalled_ones_then_the_newest_request() {
-        let (connections, mut places) = full(&[1; 6]).await;
+        let (connections, mut slots) = full(&[1; 6]).await;
         let mut running = Vec::new();
-        for place in &places[..4] {
-            running.push(place.activity.request(false));
+        for slot in &slots[..4] {
+            running.push(slot.activity.request(false));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        places[0].activity.set_blocked(Some(Instant::now()));
+        slots[0].activity.set_blocked(Some(Instant::now()));
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let _awaiting = places[1].activity.await_body();
+        let _awaiting = slots[1].activity.await_body();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!([(); 6].map(|()| evict(&connections, &mut places)), [4, 5, 0, 1, 3, 2]);
+        assert_eq!([(); 6].map(|()| evict(&connections, &mut slots)), [4, 5, 0, 1, 3, 2]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn new_requests_do_not_renew_the_grace() {
-        let (connections, mut places) = full(&[1]).await;
-        let _running = places[0].activity.request(true);
-        assert_eq!(evict(&connections, &mut places), 0);
+        let (connections, mut slots) = full(&[1]).await;
+        let _running = slots[0].activity.request(true);
+        assert_eq!(evict(&connections, &mut slots), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_address_that_fills_the_places_loses_them() {
-        let (connections, mut places) = full(&[1, 2, 3, 4, 5, 9, 9, 9]).await;
-        let _running: Vec<_> = places[5..].iter().map(|place| place.activity.request(false)).collect();
+    async fn the_address_that_fills_the_slots_loses_them() {
+        let (connections, mut slots) = full(&[1, 2, 3, 4, 5, 9, 9, 9]).await;
+        let _running: Vec<_> = slots[5..].iter().map(|slot| slot.activity.request(false)).collect();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(evict(&connections, &mut places) >= 5);
-        assert_eq!(evict(&connections, &mut places), 0, "now no address has more than a quarter");
+        assert!(evict(&connections, &mut slots) >= 5);
+        assert_eq!(evict(&connections, &mut slots), 0, "now no address has more than a quarter");
     }
 }

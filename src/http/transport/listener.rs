@@ -91,9 +91,9 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
             () = stop.cancelled() => break,
         };
         match accepted {
-            Ok((stream, peer, place)) => {
+            Ok((stream, peer, slot)) => {
                 let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns: Arc::clone(&turns) };
-                start(stream, accepted, place, Arc::clone(&web));
+                start(stream, accepted, slot, Arc::clone(&web));
             }
             Err(error) => {
                 tracing::warn!(%error, "accept a connection");
@@ -114,15 +114,15 @@ async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::R
     Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
-fn start(stream: TcpStream, accepted: Accepted, place: ConnectionSlot, web: Arc<Web>) {
+fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<Web>) {
     let peer = accepted.peer;
     tokio::spawn(async move {
         let serving = async {
-            let Some(tls) = &web.tls else { return converse(stream, accepted, &place, &web).await };
+            let Some(tls) = &web.tls else { return converse(stream, accepted, &slot, &web).await };
             let stream = tokio::time::timeout(web.settings.header_timeout, tls.accept(stream)).await??;
-            converse(stream, accepted, &place, &web).await
+            converse(stream, accepted, &slot, &web).await
         };
-        match place.evicted.run_until_cancelled(serving).await {
+        match slot.evicted.run_until_cancelled(serving).await {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::debug!(%peer, %error, "connection ended"),
             None if web.evictions.is_due() => tracing::warn!(%peer, "closed a connection to make room for a new one (web.connections)"),
@@ -132,13 +132,13 @@ fn start(stream: TcpStream, accepted: Accepted, place: ConnectionSlot, web: Arc<
 }
 
 /// Serves all requests of one connection.
-async fn converse<S>(stream: S, accepted: Accepted, place: &ConnectionSlot, web: &Arc<Web>) -> Result<(), Box<dyn Error + Send + Sync>>
+async fn converse<S>(stream: S, accepted: Accepted, slot: &ConnectionSlot, web: &Arc<Web>) -> Result<(), Box<dyn Error + Send + Sync>>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Accepted { peer, watcher, stop, turns } = accepted;
     let settings = &web.settings;
-    let activity = Arc::clone(&place.activity);
+    let activity = Arc::clone(&slot.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
     let long_targets = LongTargets::new(peer.ip());
     let mut stream = BufReader::with_capacity(PREFACE.len(), TimedStream::new(stream, Arc::clone(&activity), timeouts));

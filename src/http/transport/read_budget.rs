@@ -43,7 +43,7 @@ struct State {
 struct Unsent {
     client: Client,
     /// The name of the slot pool in which its writer holds a slot.
-    places: &'static str,
+    slot_pool: &'static str,
     /// Whether a piece was queued.
     has_begun: bool,
     pieces: VecDeque<Bytes>,
@@ -103,13 +103,13 @@ impl ReadBudget {
     }
 
     /// Starts a streamed response: the handler writes to the sender, and the connection reads from the receiver.
-    pub fn answer(self: &Arc<Self>, client: &Client, places: &'static str) -> (AnswerSender, AnswerReceiver) {
+    pub fn answer(self: &Arc<Self>, client: &Client, slot_pool: &'static str) -> (AnswerSender, AnswerReceiver) {
         let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
         let unsent = Unsent {
             client: client.clone(),
-            places,
+            slot_pool,
             has_begun: false,
             pieces: VecDeque::new(),
             bytes: 0,
@@ -121,9 +121,9 @@ impl ReadBudget {
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
     }
 
-    /// Frees a slot in the pool `places` by dropping a stalled response that is still being written, if there is one.
-    pub fn give_up_stalled_writer(&self, places: &'static str) {
-        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.places == places) {
+    /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one.
+    pub fn give_up_stalled_writer(&self, slot_pool: &'static str) {
+        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.slot_pool == slot_pool) {
             self.room.notify_all();
         }
     }

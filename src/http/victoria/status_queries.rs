@@ -18,7 +18,7 @@ use crate::http::admission::Read;
 use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::{Remarks, success, write_array};
+use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_array};
 use crate::query::label_queries::{LabelQuery, Scope};
 use crate::query::runner::Times;
 use crate::query::tracking::active::ActiveQuery;
@@ -32,7 +32,7 @@ const NAMES_DEFAULT: usize = 1000;
 /// `GET /api/v1/status/active_queries`
 pub async fn active(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let queries = app.queries.active().list();
-    success(read, Remarks::default(), queries.len(), move |out| write_array(out, queries.iter().map(active_json))).await
+    success(read, ResponseAnnotations::default(), queries.len(), move |out| write_array(out, queries.iter().map(active_json))).await
 }
 
 fn active_json(query: &ActiveQuery) -> Value {
@@ -57,7 +57,7 @@ pub async fn top(State(app): State<Arc<App>>, read: Read, params: Params) -> Res
     let lifetime_ms = params.duration_ms("maxLifetime")?.unwrap_or(LIFETIME_DEFAULT_MS).max(0);
     let capacity = app.queries.history().capacity();
     let heavy = app.queries.history().since(Duration::from_millis(lifetime_ms.unsigned_abs()));
-    success(read, Remarks::default(), heavy.len().min(count), move |out| {
+    success(read, ResponseAnnotations::default(), heavy.len().min(count), move |out| {
         let lifetime = format_duration_ms(lifetime_ms);
         write!(out, r#"{{"topN":{count},"maxLifetime":"{lifetime}","search.queryStats.lastQueriesCount":{capacity},"topByCount":"#)?;
         write_array(out, largest(&heavy, count, |heavy| heavy.count).map(heavy_json))?;
@@ -96,7 +96,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let total = records.len();
     records.truncate(limit);
     let since = app.started_ms / 1000;
-    success(read, Remarks::default(), records.len(), move |out| {
+    success(read, ResponseAnnotations::default(), records.len(), move |out| {
         let record = |(uses, name): &(Use, Arc<str>)| {
             json!({"metricName": &**name, "queryRequestsCount": uses.requests, "lastRequestTimestamp": uses.last_ms / 1000})
         };

@@ -205,7 +205,7 @@ enum TimesSource<'a> {
 
 /// Where the timestamps of a chunk are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TimesPlace {
+pub enum TimesLocation {
     /// In the chunk.
     Inline {
         /// The first timestamp.
@@ -234,10 +234,10 @@ impl<'a> ChunkView<'a> {
     }
 
     /// Where the timestamps are.
-    pub fn times(&self) -> TimesPlace {
+    pub fn times(&self) -> TimesLocation {
         match &self.times {
-            TimesSource::Inline(times) => TimesPlace::Inline { first_ms: times.first_ms, last_ms: times.last_ms },
-            TimesSource::Shared(id) => TimesPlace::Shared(*id),
+            TimesSource::Inline(times) => TimesLocation::Inline { first_ms: times.first_ms, last_ms: times.last_ms },
+            TimesSource::Shared(id) => TimesLocation::Shared(*id),
         }
     }
 

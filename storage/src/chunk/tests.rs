@@ -144,7 +144,7 @@ proptest! {
             view.decode_into(&mut read_timestamps, &mut read_values).unwrap();
             prop_assert_eq!(view.count(), values.len());
             let (first_ms, last_ms) = (timestamps[0], timestamps[timestamps.len() - 1]);
-            prop_assert_eq!(view.times(), TimesPlace::Inline { first_ms, last_ms });
+            prop_assert_eq!(view.times(), TimesLocation::Inline { first_ms, last_ms });
             prop_assert_eq!(&read_timestamps[1..], &timestamps[..]);
             prop_assert_eq!(bits(&read_values[1..]), bits(&values));
         }
@@ -173,7 +173,7 @@ proptest! {
         encoder.encode_shared(id, &values, &mut Hint::default(), &mut chunk);
         encoder.encode_times(1000, &timestamps, &mut block);
         let view = ChunkView::parse(&chunk, 0).unwrap();
-        prop_assert_eq!(view.times(), TimesPlace::Shared(id));
+        prop_assert_eq!(view.times(), TimesLocation::Shared(id));
         prop_assert!(view.decode_times_into(&mut vec![]).is_err());
         let mut read = vec![];
         view.decode_values_into(&mut read).unwrap();

@@ -18,7 +18,7 @@ use crate::series_set::SeriesSet;
 
 /// The outcome of adding one exemplar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExemplarFate {
+pub(crate) enum ExemplarOutcome {
     /// It was added.
     Kept,
     /// It was there already.
@@ -39,13 +39,13 @@ pub(crate) struct ExemplarRing {
 
 impl ExemplarRing {
     /// Adds one exemplar, keeping at most `most`.
-    pub fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarFate {
+    pub fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarOutcome {
         let places = self.by_series.entry(series).or_default();
         if let Some(newest) = places.back().map(|place| &self.entries[(place - self.first) as usize].1) {
             let is_newer = order(newest, exemplar).is_lt();
             if !is_newer {
                 let is_known = places.binary_search_by(|place| order(&self.entries[(place - self.first) as usize].1, exemplar)).is_ok();
-                return if is_known { ExemplarFate::Duplicate } else { ExemplarFate::OutOfOrder };
+                return if is_known { ExemplarOutcome::Duplicate } else { ExemplarOutcome::OutOfOrder };
             }
         }
         places.push_back(self.first + self.entries.len() as u64);
@@ -53,7 +53,7 @@ impl ExemplarRing {
         while self.entries.len() > most {
             self.drop_oldest();
         }
-        ExemplarFate::Kept
+        ExemplarOutcome::Kept
     }
 
     fn drop_oldest(&mut self) {
@@ -144,17 +144,17 @@ mod tests {
     struct Plain(Vec<(SeriesId, Exemplar)>);
 
     impl Plain {
-        fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarFate {
+        fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarOutcome {
             let own: Vec<_> = self.0.iter().filter(|entry| entry.0 == series).map(|entry| &entry.1).collect();
             if own.contains(&exemplar) {
-                return ExemplarFate::Duplicate;
+                return ExemplarOutcome::Duplicate;
             }
             if own.last().is_some_and(|newest| (newest.timestamp_ms, newest.value) > (exemplar.timestamp_ms, exemplar.value)) {
-                return ExemplarFate::OutOfOrder;
+                return ExemplarOutcome::OutOfOrder;
             }
             self.0.push((series, exemplar.clone()));
             self.0.drain(..self.0.len().saturating_sub(most));
-            ExemplarFate::Kept
+            ExemplarOutcome::Kept
         }
     }
 

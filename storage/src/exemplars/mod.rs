@@ -9,7 +9,7 @@ pub mod metric_metadata;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 use crate::exemplar::{Exemplar, Metadata};
-use crate::exemplars::exemplar_ring::{ExemplarFate, ExemplarRing};
+use crate::exemplars::exemplar_ring::{ExemplarOutcome, ExemplarRing};
 use crate::exemplars::metric_metadata::MetricMetadata;
 use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
@@ -60,12 +60,12 @@ impl ExemplarsAndMetadata {
         let mut changed = false;
         for (series, exemplar) in batch.exemplars {
             match self.exemplars.push(series, exemplar, batch.exemplars_max) {
-                ExemplarFate::Kept => {
+                ExemplarOutcome::Kept => {
                     changed = true;
                     tally.kept += 1;
                 }
-                ExemplarFate::Duplicate => tally.kept += 1,
-                ExemplarFate::OutOfOrder => {
+                ExemplarOutcome::Duplicate => tally.kept += 1,
+                ExemplarOutcome::OutOfOrder => {
                     tally.out_of_order += 1;
                     tally.first_out_of_order.get_or_insert(series);
                 }

@@ -28,9 +28,9 @@ use crate::fault::Result;
 use crate::histogram;
 use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
-use crate::tombstones::{Tombstones, Veil};
+use crate::tombstones::{DeletedIntervals, Tombstones};
 pub(crate) use block::BLOCK_BYTES;
-use stripe::{AppendContext, AppendOutcome, FrozenStripe, Lateness, STRIPE_SERIES, Stripe};
+use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, SampleOrder, Stripe};
 
 /// Samples of one series, oldest generation first; of equal times the last is the newest.
 #[derive(Default)]
@@ -290,9 +290,9 @@ impl Head {
             let stripe = stripes[number as usize].read();
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             while let Some((series, time)) = samples.next_if(|&(series, _)| series < series_count && series / STRIPE_SERIES == number) {
-                let lateness = stripe.lateness(series - first, time, &hidden);
-                is_known.push(lateness != Lateness::Here);
-                late.extend((lateness == Lateness::Late).then_some((series, time)));
+                let sample_order = stripe.sample_order(series - first, time, &hidden);
+                is_known.push(sample_order != SampleOrder::Here);
+                late.extend((sample_order == SampleOrder::Late).then_some((series, time)));
             }
         }
         late
@@ -447,11 +447,11 @@ impl FrozenHead {
     }
 
     /// Appends the samples of a series that are not hidden, the oldest generation first; of equal times the last is the newest.
-    pub fn read(&self, series: SeriesId, veil: &Veil, samples: &mut HeadSamples) {
+    pub fn read(&self, series: SeriesId, deleted: &DeletedIntervals, samples: &mut HeadSamples) {
         for stripe in self.stripes.get((series / STRIPE_SERIES) as usize).into_iter().flatten() {
             let from = samples.timestamps.len();
             stripe.read(series % STRIPE_SERIES, i64::MIN, i64::MAX, samples);
-            veil.cut(stripe.seal(), from..samples.timestamps.len(), &mut samples.timestamps, &mut samples.values);
+            deleted.cut(stripe.seal(), from..samples.timestamps.len(), &mut samples.timestamps, &mut samples.values);
         }
     }
 

@@ -44,7 +44,7 @@ pub(crate) enum AppendOutcome {
 
 /// What the head alone knows about the time of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lateness {
+pub(crate) enum SampleOrder {
     /// It is newer than everything of its series.
     Newest,
     /// The head has a sample at this time.
@@ -247,16 +247,16 @@ impl Stripe {
     }
 
     /// What is known about the time of a sample without the disk.
-    pub fn lateness(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> Lateness {
+    pub fn sample_order(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> SampleOrder {
         let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else {
-            return Lateness::Here;
+            return SampleOrder::Here;
         };
         if timestamp_ms > entry.time_max {
-            return Lateness::Newest;
+            return SampleOrder::Newest;
         }
         let is_here =
             self.open.find(place, &entry.chain, timestamp_ms).is_some() || self.find_frozen(place, timestamp_ms, hidden).is_some();
-        if is_here { Lateness::Here } else { Lateness::Late }
+        if is_here { SampleOrder::Here } else { SampleOrder::Late }
     }
 
     /// Whether all series of the stripe were removed: nothing can be appended.

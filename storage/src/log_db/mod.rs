@@ -102,7 +102,7 @@ pub struct LogDb {
     rocks: Rocks,
     options: LogOptions,
     poison: OnceLock<String>,
-    water: Mutex<Water>,
+    pending: Mutex<PendingMarks>,
     /// Bytes written since `reclaim` last flushed, and how many these were at the last purge.
     unflushed_bytes: AtomicU64,
     purgeable_bytes: AtomicU64,
@@ -113,7 +113,7 @@ pub struct LogDb {
 }
 
 /// Marks that have yet to be written to the high-water file.
-struct Water {
+struct PendingMarks {
     file: HighWater,
     written: BTreeMap<u64, Mark>,
     /// Counts the batches that truncated a log; marks that were read before one must not be saved after it.
@@ -150,9 +150,9 @@ impl LogDb {
             return Err(StorageError::corrupt("log", format!("it ends with write {found}, but write {synced} had been synced")));
         }
         let written = file.durable().marks.clone();
-        let water = Mutex::new(Water { file, written, shortenings: 0, saved_at: Instant::now() });
+        let pending = Mutex::new(PendingMarks { file, written, shortenings: 0, saved_at: Instant::now() });
         let (unflushed_bytes, purgeable_bytes, checked_bytes) = Default::default();
-        Ok(Self { rocks, options, poison: OnceLock::new(), water, unflushed_bytes, purgeable_bytes, checked_bytes, directory: None })
+        Ok(Self { rocks, options, poison: OnceLock::new(), pending, unflushed_bytes, purgeable_bytes, checked_bytes, directory: None })
     }
 
     /// Applies a batch: readable when it returns, durable after the next `sync`.
@@ -169,11 +169,11 @@ impl LogDb {
         if batch.purges {
             self.purgeable_bytes.store(unflushed, Ordering::Relaxed);
         }
-        let mut water = self.water.lock();
+        let mut pending = self.pending.lock();
         for (group, mark) in marks {
             match mark {
-                Some(mark) => water.written.insert(group, mark),
-                None => water.written.remove(&group),
+                Some(mark) => pending.written.insert(group, mark),
+                None => pending.written.remove(&group),
             };
         }
         Ok(())
@@ -188,22 +188,22 @@ impl LogDb {
     pub fn sync(&self) -> Result<()> {
         self.check_poison()?;
         let (covered, shortenings, saved_at) = {
-            let water = self.water.lock();
-            (Reach { marks: water.written.clone(), last_write: self.rocks.last_write() }, water.shortenings, water.saved_at)
+            let pending = self.pending.lock();
+            (Reach { marks: pending.written.clone(), last_write: self.rocks.last_write() }, pending.shortenings, pending.saved_at)
         };
         self.poisoning(self.rocks.sync_wal())?;
-        let mut water = self.water.lock();
-        if water.shortenings != shortenings || water.saved_at != saved_at {
+        let mut pending = self.pending.lock();
+        if pending.shortenings != shortenings || pending.saved_at != saved_at {
             return Ok(());
         }
-        let saved = match water.saved_at.elapsed() >= self.options.high_water_interval {
+        let saved = match pending.saved_at.elapsed() >= self.options.high_water_interval {
             true => {
-                water.saved_at = Instant::now();
-                water.file.replace(covered)
+                pending.saved_at = Instant::now();
+                pending.file.replace(covered)
             }
-            false => water.file.note(&covered),
+            false => pending.file.note(&covered),
         };
-        drop(water);
+        drop(pending);
         self.poisoning(saved)
     }
 
@@ -212,9 +212,9 @@ impl LogDb {
     pub fn checkpoint(&self, directory: &Path) -> Result<()> {
         self.sync()?;
         // No mark may be newer than the image of the log, so none is written meanwhile.
-        let water = self.water.lock();
+        let pending = self.pending.lock();
         self.rocks.checkpoint(directory)?;
-        water.file.copy_to(directory)
+        pending.file.copy_to(directory)
     }
 
     /// Entries of `range` in index order, at least one if there is one, then while their payloads sum
@@ -303,7 +303,7 @@ impl LogDb {
 
     /// Compares every group with its high-water mark. Call once after opening, before voting.
     pub fn check_high_water(&self) -> Result<Vec<ShortenedLog>> {
-        let marks = self.water.lock().file.durable().marks.clone();
+        let marks = self.pending.lock().file.durable().marks.clone();
         let mut shortened = Vec::new();
         for (group, expected) in marks {
             let last = self.last_entry(group)?.map(|entry| Mark { index: entry.index, term: entry.term });
@@ -381,7 +381,7 @@ impl LogDb {
     fn resolve_marks(&self, changes: &[(u64, MarkChange)]) -> Result<BTreeMap<u64, Option<Mark>>> {
         let mut marks: BTreeMap<u64, Option<Mark>> = BTreeMap::new();
         for (group, change) in changes {
-            let before = marks.get(group).copied().unwrap_or_else(|| self.water.lock().written.get(group).copied());
+            let before = marks.get(group).copied().unwrap_or_else(|| self.pending.lock().written.get(group).copied());
             let after = match *change {
                 MarkChange::Reached(mark) => Some(mark),
                 MarkChange::Forgotten => None,
@@ -407,23 +407,23 @@ impl LogDb {
     /// A batch that truncates a log first removes its durable mark, so that a crash between the two is not mistaken for data loss. The next
     /// sync writes a new one.
     fn lower_marks(&self, changes: &[(u64, MarkChange)]) -> Result<()> {
-        let mut water = self.water.lock();
+        let mut pending = self.pending.lock();
         if changes.iter().all(|(_, change)| matches!(change, MarkChange::Reached(_))) {
             return Ok(());
         }
-        let Reach { mut marks, last_write } = water.file.durable().clone();
+        let Reach { mut marks, last_write } = pending.file.durable().clone();
         for (group, change) in changes {
             let (is_shortening, keeps_mark) = match change {
                 MarkChange::Reached(_) => (false, true),
                 MarkChange::CutFrom(from) => (true, marks.get(group).is_none_or(|mark| mark.index < *from)),
                 MarkChange::Forgotten => (true, false),
             };
-            water.shortenings += u64::from(is_shortening);
+            pending.shortenings += u64::from(is_shortening);
             if !keeps_mark {
                 marks.remove(group);
             }
         }
-        water.file.replace(Reach { marks, last_write })
+        pending.file.replace(Reach { marks, last_write })
     }
 
     /// Reads everything, purged entries too, and verifies checksums. `pace` gets each piece's size and may sleep, or return false to stop.
@@ -484,9 +484,9 @@ impl Drop for LogDb {
             return;
         }
         let last_write = self.rocks.last_write();
-        let water = self.water.get_mut();
-        let marks = water.written.clone();
-        if let Err(error) = water.file.replace(Reach { marks, last_write }) {
+        let pending = self.pending.get_mut();
+        let marks = pending.written.clone();
+        if let Err(error) = pending.file.replace(Reach { marks, last_write }) {
             tracing::warn!(%error, "save high-water mark on close");
         }
     }

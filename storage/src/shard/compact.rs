@@ -24,7 +24,9 @@ use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, buckets_of_day, day_of_bucket};
+use crate::state_db::keys::{
+    ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, buckets_of_day, day_of_bucket,
+};
 use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
 use crate::state_db::table_writer::TableWriter;
 use crate::tombstones::Tombstones;
@@ -245,7 +247,7 @@ impl<'a> MergedTables<'a> {
             let key = cursor.table.key;
             let overlaps = bucket_of(*range.start()) <= key.last_bucket() && key.bucket <= bucket_of(*range.end());
             // The milliseconds of a day fill far fewer parts.
-            cursor.scan.seek(&key.chunk(cursor.kind, ChunkPlace { metric, series, part: if overlaps { 0 } else { u16::MAX } }));
+            cursor.scan.seek(&key.chunk(cursor.kind, ChunkPosition { metric, series, part: if overlaps { 0 } else { u16::MAX } }));
             cursor.load()?;
         }
         self.read((metric, series), range, usize::MAX).map(drop)
@@ -257,16 +259,16 @@ impl<'a> MergedTables<'a> {
         samples.timestamps.clear();
         samples.values.clear();
         samples.histograms.clear();
-        let veil = self.tombstones.of_series(series.1);
+        let deleted = self.tombstones.of_series(series.1);
         for cursor in &mut self.cursors {
             let from = samples.timestamps.len();
             cursor.take_series(&self.state.db.rocks, series, &range, samples_max, samples)?;
             if samples.timestamps.len() > samples_max {
                 return Ok(false);
             }
-            if !veil.is_empty() {
+            if !deleted.is_empty() {
                 let here = from..samples.timestamps.len();
-                veil.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
+                deleted.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
             }
             // Any number of tables may have the same times.
             if samples.timestamps.len() > from.max(DAY_SERIES_SAMPLES_MAX) {
@@ -317,12 +319,12 @@ struct TableCursor<'a> {
     table: &'a SortedTable,
     kind: ChunkKind,
     scan: Scan<'a>,
-    place: Option<ChunkPlace>,
+    place: Option<ChunkPosition>,
 }
 
 impl<'a> TableCursor<'a> {
     fn open(rocks: &'a Rocks, table: &'a SortedTable, kind: ChunkKind) -> Result<Self> {
-        let first = ChunkPlace { metric: 0, series: 0, part: 0 };
+        let first = ChunkPosition { metric: 0, series: 0, part: 0 };
         let scan = rocks.scan(&table.key.family(), &table.key.chunk(kind, first), Some(&table.key.chunks_end(kind)), Caching::Bypass)?;
         let mut cursor = Self { table, kind, scan, place: None };
         cursor.load()?;

@@ -21,10 +21,10 @@ use crate::rocks::Rocks;
 use crate::rollup::Resolution;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
-use crate::state_db::keys::{ChunkKind, ChunkPlace, bucket_start};
+use crate::state_db::keys::{ChunkKind, ChunkPosition, bucket_start};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
 use crate::state_db::window::{TableChunks, Window};
-use crate::tombstones::Veil;
+use crate::tombstones::DeletedIntervals;
 
 /// The memory of a sample in the columns.
 const SAMPLE_BYTES: usize = 16;
@@ -279,16 +279,16 @@ impl Reader {
             });
             self.sources = sources.collect::<Result<_>>()?;
         }
-        let veil = self.tables.tombstones.of_series(series);
+        let deleted = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
-            let read = rolled.read(&self.state, &self.tables, series, (start_ms, end_ms), &veil);
+            let read = rolled.read(&self.state, &self.tables, series, (start_ms, end_ms), &deleted);
             read.or_else(
                 |error| if self.skips_damage && error.is_damage() { self.state.noting(Err(error)).or(Ok(())) } else { Err(error) },
             )?;
             self.found.append(&rolled.histograms, timestamps, values)?;
         }
-        veil.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
-        let sealed_rise = self.read_sealed(series, start_ms, end_ms, &veil, timestamps, values)?;
+        deleted.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
+        let sealed_rise = self.read_sealed(series, start_ms, end_ms, &deleted, timestamps, values)?;
         let sealed = timestamps.len();
         self.found.check_room(sealed + self.head.timestamps.len())?;
         timestamps.extend_from_slice(&self.head.timestamps);
@@ -331,7 +331,7 @@ impl Reader {
         series: SeriesId,
         start_ms: i64,
         end_ms: i64,
-        veil: &Veil,
+        deleted: &DeletedIntervals,
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<bool> {
@@ -352,8 +352,8 @@ impl Reader {
                 Source::Disk(floats, more) => {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
                     let rocks = &state.db.rocks;
-                    let first = ChunkPlace { metric, series, part: 0 };
-                    let all_parts = (first, ChunkPlace { part: u16::MAX, ..first });
+                    let first = ChunkPosition { metric, series, part: 0 };
+                    let all_parts = (first, ChunkPosition { part: u16::MAX, ..first });
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
                     let mut outcome = floats.each((rocks, cache), &chunks, all_parts, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
@@ -398,8 +398,8 @@ impl Reader {
                 }
                 self.found.append(histograms, timestamps, values)?;
             }
-            if !veil.is_empty() {
-                veil.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);
+            if !deleted.is_empty() {
+                deleted.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);
             }
         }
         Ok(rise)

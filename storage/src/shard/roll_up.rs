@@ -29,7 +29,7 @@ use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
 use crate::state_db::rolled_series::RolledSeries;
 use crate::state_db::rollups::{
-    self, DayBytes, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPlace, RollupWriter, base_of, month_of, place_of,
+    self, DayBytes, RolledDay, RolledDays, RollupKind, RollupMonth, RollupPosition, RollupWriter, base_of, month_of, place_of,
 };
 use crate::state_db::sorted_table::SortedTable;
 use crate::tombstones::{Tombstone, Tombstones};
@@ -259,13 +259,13 @@ impl ShardState {
         let mut writer = RollupWriter::new(rocks, self.owner, first, false);
         let mut scan = rocks.scan(
             FAMILY_ROLLUPS,
-            &month.key(RollupPlace { metric: 0, series: 0, day: first }),
+            &month.key(RollupPosition { metric: 0, series: 0, day: first }),
             Some(&month.end()),
             Caching::Bypass,
         )?;
         for (metric, series) in series {
-            let last_place = RollupPlace { metric, series, day: last };
-            scan.seek(&month.key(RollupPlace { day: first, ..last_place }));
+            let last_place = RollupPosition { metric, series, day: last };
+            scan.seek(&month.key(RollupPosition { day: first, ..last_place }));
             while let Some((key, record)) = scan.item()? {
                 let place = place_of(key)?;
                 if place > last_place {

@@ -12,11 +12,11 @@ use crate::labels::SeriesId;
 use crate::rollup::{self, Resolution};
 use crate::shard::state::ShardState;
 use crate::state_db::cache::CacheId;
-use crate::state_db::keys::ChunkPlace;
+use crate::state_db::keys::ChunkPosition;
 use crate::state_db::rollups::{RolledDays, RollupKind, RollupMonth, base_of, month_of};
 use crate::state_db::sorted_table::TableList;
 use crate::state_db::window::{MonthRecords, Window};
-use crate::tombstones::Veil;
+use crate::tombstones::DeletedIntervals;
 
 const WIDTH_MAX_MS: i64 = Resolution::Hour.width_ms();
 
@@ -84,7 +84,14 @@ impl RolledSamples {
     }
 
     /// Reads one series. The rolled-up days of `tables` may grow from one call to the next.
-    pub fn read(&mut self, state: &ShardState, tables: &TableList, series: SeriesId, range: (i64, i64), veil: &Veil) -> Result<()> {
+    pub fn read(
+        &mut self,
+        state: &ShardState,
+        tables: &TableList,
+        series: SeriesId,
+        range: (i64, i64),
+        deleted: &DeletedIntervals,
+    ) -> Result<()> {
         let (start_ms, end_ms) = range;
         self.buckets.clear();
         self.touching = 0..0;
@@ -96,14 +103,21 @@ impl RolledSamples {
             self.windows = self.stretches.iter().map(|_| Default::default()).collect();
             self.thinned = self.stretches.iter().map(thinned_of).collect();
         }
-        let read = self.read_stretches(state, tables, series, range, veil);
+        let read = self.read_stretches(state, tables, series, range, deleted);
         // What was read before an error stays.
         let from = self.buckets.partition_point(|bucket| bucket.last_ms < start_ms);
         self.touching = from..self.buckets.partition_point(|bucket| bucket.first_ms <= end_ms).max(from);
         read
     }
 
-    fn read_stretches(&mut self, state: &ShardState, tables: &TableList, series: SeriesId, range: (i64, i64), veil: &Veil) -> Result<()> {
+    fn read_stretches(
+        &mut self,
+        state: &ShardState,
+        tables: &TableList,
+        series: SeriesId,
+        range: (i64, i64),
+        deleted: &DeletedIntervals,
+    ) -> Result<()> {
         if self.stretches.is_empty() {
             return Ok(());
         }
@@ -114,14 +128,14 @@ impl RolledSamples {
         for (&(resolution, first, last), [of_floats, of_histograms]) in self.stretches.iter().zip(&mut self.windows) {
             let month = RollupMonth { owner: state.owner, resolution, kind: RollupKind::Buckets, month: month_of(first) };
             let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, id: tables.rolled_id };
-            let place = |day: i64| ChunkPlace { metric, series, part: (day - month.first_day()) as u16 };
+            let place = |day: i64| ChunkPosition { metric, series, part: (day - month.first_day()) as u16 };
             of_floats.each(disk, &records(RollupKind::Buckets), (place(first), place(last)), |place, record| {
                 let day = month.first_day() + i64::from(place.part);
                 // The neighbouring days are read for their histograms.
                 let Some(cleaned) = cleaned(day).filter(|_| (day_of(start_ms)..=day_of(end_ms)).contains(&day)) else { return Ok(()) };
                 let from = self.buckets.len();
                 self.decoder.decode(record, base_of(day), self.needs, &mut self.buckets)?;
-                if veil.is_empty() && day_of(start_ms) < day && day < day_of(end_ms) {
+                if deleted.is_empty() && day_of(start_ms) < day && day < day_of(end_ms) {
                     return Ok(());
                 }
                 let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
@@ -130,7 +144,7 @@ impl RolledSamples {
                 let (after_ms, until_ms) =
                     (near.start().saturating_mul(resolution.width_ms()), (near.end() + 1).saturating_mul(resolution.width_ms()));
                 retain_from(&mut self.buckets, from, |bucket| {
-                    after_ms < bucket.first_ms && bucket.first_ms <= until_ms && !veil.touches(cleaned, bucket.first_ms, bucket.last_ms)
+                    after_ms < bucket.first_ms && bucket.first_ms <= until_ms && !deleted.touches(cleaned, bucket.first_ms, bucket.last_ms)
                 });
                 Ok(())
             })?;
@@ -141,7 +155,7 @@ impl RolledSamples {
                 // Include the neighbours of the range: a reader may interpolate between the few that are left.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
                 self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
-                retain_from(&mut self.histograms.rows, from, |row| !veil.touches(cleaned, row.time_ms, row.time_ms));
+                retain_from(&mut self.histograms.rows, from, |row| !deleted.touches(cleaned, row.time_ms, row.time_ms));
                 Ok(())
             })?;
         }

@@ -182,7 +182,7 @@ impl TableKey {
     }
 
     /// The key of a chunk.
-    pub fn chunk(&self, kind: ChunkKind, place: ChunkPlace) -> Vec<u8> {
+    pub fn chunk(&self, kind: ChunkKind, place: ChunkPosition) -> Vec<u8> {
         let mut key = Vec::with_capacity(TABLE_PREFIX_BYTES + 11);
         key.extend_from_slice(&self.prefix());
         key.push(kind.to_byte());
@@ -213,7 +213,7 @@ impl ChunkKind {
 
 /// A chunk's position among those of its kind in its table; it sorts like the keys on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct ChunkPlace {
+pub(crate) struct ChunkPosition {
     pub metric: MetricId,
     pub series: SeriesId,
     /// Series with more samples than a chunk holds have several, counted from 0 in the order of time. Among rollups it is the day of the month.
@@ -226,7 +226,7 @@ pub(crate) enum TableEntry {
     /// A shared block of timestamps.
     Times(u32),
     /// A chunk.
-    Chunk(ChunkKind, ChunkPlace),
+    Chunk(ChunkKind, ChunkPosition),
 }
 
 impl TableEntry {
@@ -243,10 +243,10 @@ impl TableEntry {
     }
 }
 
-fn chunk_place(key: &[u8]) -> Option<ChunkPlace> {
+fn chunk_place(key: &[u8]) -> Option<ChunkPosition> {
     let word = |at: usize| key.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
     let part = key.get(TABLE_PREFIX_BYTES + 9..)?.try_into().ok()?;
-    Some(ChunkPlace { metric: word(TABLE_PREFIX_BYTES + 1)?, series: word(TABLE_PREFIX_BYTES + 5)?, part: u16::from_be_bytes(part) })
+    Some(ChunkPosition { metric: word(TABLE_PREFIX_BYTES + 1)?, series: word(TABLE_PREFIX_BYTES + 5)?, part: u16::from_be_bytes(part) })
 }
 
 /// The smallest key greater than all that begin with `prefix`, which is not all ones.
@@ -271,7 +271,7 @@ mod tests {
         let tables = [table(-5, 9, 0), table(0, 1, 0), table(0, 255, 255), table(0, 256, 0), table(7, 0, 0)];
         assert!(tables.is_sorted_by_key(TableKey::prefix));
         for table in tables {
-            let place = ChunkPlace { metric: 1, series: 2, part: 3 };
+            let place = ChunkPosition { metric: 1, series: 2, part: 3 };
             let [floats, histograms] = [ChunkKind::Floats, ChunkKind::Histograms].map(|kind| table.chunk(kind, place));
             assert_eq!(TableKey::parse(&floats).unwrap(), table);
             assert_eq!(TableEntry::parse(&floats).unwrap(), TableEntry::Chunk(ChunkKind::Floats, place));

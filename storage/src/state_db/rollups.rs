@@ -81,7 +81,7 @@ pub(crate) enum RollupKind {
 
 /// A record's position within its month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct RollupPlace {
+pub(crate) struct RollupPosition {
     pub metric: MetricId,
     pub series: SeriesId,
     pub day: i64,
@@ -119,7 +119,7 @@ impl RollupMonth {
     }
 
     /// The key of a record.
-    pub fn key(&self, place: RollupPlace) -> Vec<u8> {
+    pub fn key(&self, place: RollupPosition) -> Vec<u8> {
         let mut key = self.prefix();
         key.extend_from_slice(&place.metric.to_be_bytes());
         key.extend_from_slice(&place.series.to_be_bytes());
@@ -134,9 +134,9 @@ pub(crate) fn month_of(day: i64) -> i64 {
 }
 
 /// Parses the position from a key.
-pub(crate) fn place_of(key: &[u8]) -> Result<RollupPlace> {
+pub(crate) fn place_of(key: &[u8]) -> Result<RollupPosition> {
     let word = |at: usize| key.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
-    let place = || Some(RollupPlace { metric: word(14)?, series: word(18)?, day: i64::from(word(22)?) - DAY_BIAS });
+    let place = || Some(RollupPosition { metric: word(14)?, series: word(18)?, day: i64::from(word(22)?) - DAY_BIAS });
     place().ok_or_else(|| StorageError::corrupt("rollup key", format!("{key:02x?}")))
 }
 
@@ -240,7 +240,7 @@ impl<'a> RollupWriter<'a> {
 
     /// Adds the records of a series.
     pub fn push(&mut self, (metric, series): (MetricId, SeriesId), rolled: RolledSeries) -> Result<()> {
-        let place = RollupPlace { metric, series, day: self.day };
+        let place = RollupPosition { metric, series, day: self.day };
         for (resolution, buckets, histograms) in rolled.resolutions {
             self.put_buckets(resolution, place, buckets)?;
             self.put_histograms(resolution, place, histograms)?;
@@ -262,7 +262,7 @@ impl<'a> RollupWriter<'a> {
         self.rocks.flush(FAMILY_ROLLUPS)
     }
 
-    fn put_buckets(&mut self, resolution: Resolution, place: RollupPlace, mut buckets: Vec<RollupBucket>) -> Result<()> {
+    fn put_buckets(&mut self, resolution: Resolution, place: RollupPosition, mut buckets: Vec<RollupBucket>) -> Result<()> {
         if buckets.is_empty() {
             return Ok(());
         }
@@ -292,7 +292,7 @@ impl<'a> RollupWriter<'a> {
         self.batch.put(FAMILY_ROLLUPS, key, &record);
     }
 
-    fn put_histograms(&mut self, resolution: Resolution, place: RollupPlace, mut samples: EncodedSamples) -> Result<()> {
+    fn put_histograms(&mut self, resolution: Resolution, place: RollupPosition, mut samples: EncodedSamples) -> Result<()> {
         if samples.rows.is_empty() {
             return Ok(());
         }
@@ -415,7 +415,7 @@ mod tests {
     fn places_sort_by_series_then_day() {
         let month =
             RollupMonth { owner: Owner { shard: 1, generation: 2 }, resolution: Resolution::Hour, kind: RollupKind::Buckets, month: 625 };
-        let place = |metric, series, day| RollupPlace { metric, series, day };
+        let place = |metric, series, day| RollupPosition { metric, series, day };
         let places = [place(0, 9, 20_031), place(1, 2, 20_001), place(1, 2, 20_002), place(1, 3, 20_000)];
         let keys = places.map(|place| month.key(place));
         assert!(keys.is_sorted() && keys.iter().all(|key| *key < month.end()));

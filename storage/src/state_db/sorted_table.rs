@@ -11,14 +11,14 @@ use std::sync::{Arc, OnceLock};
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 
-use crate::chunk::{ChunkView, TimesPlace, TimesView, positions_of};
+use crate::chunk::{ChunkView, TimesLocation, TimesView, positions_of};
 use crate::fault::{Result, StorageError};
 use crate::histogram::EncodedSamples;
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
 use crate::state_db::keys::{
-    ChunkKind, ChunkPlace, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
+    ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
 use crate::state_db::rollups::RolledDays;
 use crate::tombstones::{Tombstone, Tombstones};
@@ -215,7 +215,7 @@ impl SortedTable {
         if !rocks.has_family(&family) {
             return Ok(());
         }
-        let from = self.key.chunk(kind, ChunkPlace { metric, series, part: 0 });
+        let from = self.key.chunk(kind, ChunkPosition { metric, series, part: 0 });
         let mut scan = rocks.scan(&family, &from, Some(&self.key.chunks_end(kind)), Caching::Fill)?;
         while let Some((key, value)) = scan.item()? {
             match TableEntry::parse(key)? {
@@ -275,11 +275,11 @@ fn decode<T: Deref<Target = Vec<i64>>>(
     let view = ChunkView::parse(chunk, bucket_start(bucket))?;
     let from = timestamps.len();
     let decoded = match view.times() {
-        TimesPlace::Inline { first_ms, last_ms } => {
+        TimesLocation::Inline { first_ms, last_ms } => {
             let Some((start_ms, end_ms)) = wanted.of_chunk(first_ms, last_ms) else { return Ok(()) };
             view.decode_range_into(start_ms, end_ms, timestamps, values)
         }
-        TimesPlace::Shared(id) => {
+        TimesLocation::Shared(id) => {
             let times = times(id)?;
             if times.len() != view.count() {
                 let detail = format!("bucket {bucket}: {} timestamps for {} values", times.len(), view.count());

@@ -19,7 +19,7 @@ use crate::histogram::{self, chunk::HistogramSample};
 use crate::index::MetricId;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
-use crate::state_db::keys::{ChunkKind, ChunkPlace, TableKey, bucket_of, bucket_start};
+use crate::state_db::keys::{ChunkKind, ChunkPosition, TableKey, bucket_of, bucket_start};
 use crate::state_db::sorted_table::{ChunkTable, RecentChunks, SortedTable, TableMemory};
 
 /// Sharing is given up for a table when this many blocks of timestamps are used less than twice on average.
@@ -32,9 +32,9 @@ pub(crate) struct TableWriter {
     key: TableKey,
     bytes: Vec<u8>,
     /// Each chunk with its place and where it stands in `bytes`.
-    chunks: Vec<(ChunkPlace, Range<usize>)>,
+    chunks: Vec<(ChunkPosition, Range<usize>)>,
     /// Chunks of histograms, likewise.
-    histograms: Vec<(ChunkPlace, Range<usize>)>,
+    histograms: Vec<(ChunkPosition, Range<usize>)>,
     /// By hash: position in `blocks`.
     times: HashMap<u64, u32>,
     blocks: Vec<Vec<i64>>,
@@ -61,7 +61,7 @@ impl TableWriter {
         for (part, (timestamps, values)) in chunks.enumerate() {
             let start = self.bytes.len();
             self.encode(encoder, timestamps, values, hint);
-            let place = ChunkPlace { metric, series, part: part as u16 };
+            let place = ChunkPosition { metric, series, part: part as u16 };
             self.chunks.push((place, start..self.bytes.len()));
         }
     }
@@ -74,7 +74,7 @@ impl TableWriter {
         for samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
             histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
         }
-        let (place, end) = (ChunkPlace { metric, series, part: 0 }, self.bytes.len());
+        let (place, end) = (ChunkPosition { metric, series, part: 0 }, self.bytes.len());
         match self.histograms.last_mut() {
             Some((last, bytes)) if *last == place => bytes.end = end,
             _ if start < end => self.histograms.push((place, start..end)),
@@ -196,7 +196,7 @@ impl TableWriter {
 }
 
 /// Sorted chunks as they stay in memory.
-fn table(bytes: &[u8], chunks: Vec<(ChunkPlace, Range<usize>)>) -> ChunkTable {
+fn table(bytes: &[u8], chunks: Vec<(ChunkPosition, Range<usize>)>) -> ChunkTable {
     let mut sorted = Vec::with_capacity(chunks.iter().map(|(_, range)| range.len()).sum());
     let mut ends = Vec::with_capacity(chunks.len());
     for (place, range) in chunks {

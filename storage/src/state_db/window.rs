@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::{Cache, CacheId, Cached};
-use crate::state_db::keys::{ChunkKind, ChunkPlace, FAMILY_ROLLUPS, TableEntry};
-use crate::state_db::rollups::{RollupMonth, RollupPlace, place_of};
+use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry};
+use crate::state_db::rollups::{RollupMonth, RollupPosition, place_of};
 use crate::state_db::sorted_table::SortedTable;
 
 /// Entries that the first stretch has behind those asked for. Most queries want few series, and each entry costs a step of RocksDB's iterator.
@@ -24,11 +24,11 @@ const WINDOW_BYTES_MAX: usize = 512 << 10;
 /// Adjacent entries of a family. Their places sort like their keys.
 pub(crate) trait Entries {
     fn family(&self) -> String;
-    fn key(&self, place: ChunkPlace) -> Vec<u8>;
+    fn key(&self, place: ChunkPosition) -> Vec<u8>;
     /// The first key after them.
     fn end(&self) -> Vec<u8>;
     /// `None`: an entry of another kind.
-    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>>;
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPosition>>;
     /// Identifies the entries in the cache: what they belong to, and which of its entries they are.
     fn name(&self) -> (CacheId, i64);
 }
@@ -44,7 +44,7 @@ impl Entries for TableChunks<'_> {
         self.table.key.family()
     }
 
-    fn key(&self, place: ChunkPlace) -> Vec<u8> {
+    fn key(&self, place: ChunkPosition) -> Vec<u8> {
         self.table.key.chunk(self.kind, place)
     }
 
@@ -52,7 +52,7 @@ impl Entries for TableChunks<'_> {
         self.table.key.chunks_end(self.kind)
     }
 
-    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPosition>> {
         Ok(match TableEntry::parse(key)? {
             TableEntry::Chunk(_, place) => Some(place),
             TableEntry::Times(_) => None,
@@ -76,17 +76,17 @@ impl Entries for MonthRecords {
         FAMILY_ROLLUPS.to_owned()
     }
 
-    fn key(&self, ChunkPlace { metric, series, part }: ChunkPlace) -> Vec<u8> {
-        self.month.key(RollupPlace { metric, series, day: self.month.first_day() + i64::from(part) })
+    fn key(&self, ChunkPosition { metric, series, part }: ChunkPosition) -> Vec<u8> {
+        self.month.key(RollupPosition { metric, series, day: self.month.first_day() + i64::from(part) })
     }
 
     fn end(&self) -> Vec<u8> {
         self.month.end()
     }
 
-    fn place(&self, key: &[u8]) -> Result<Option<ChunkPlace>> {
-        let RollupPlace { metric, series, day } = place_of(key)?;
-        Ok(u16::try_from(day - self.month.first_day()).ok().map(|part| ChunkPlace { metric, series, part }))
+    fn place(&self, key: &[u8]) -> Result<Option<ChunkPosition>> {
+        let RollupPosition { metric, series, day } = place_of(key)?;
+        Ok(u16::try_from(day - self.month.first_day()).ok().map(|part| ChunkPosition { metric, series, part }))
     }
 
     fn name(&self) -> (CacheId, i64) {
@@ -95,32 +95,32 @@ impl Entries for MonthRecords {
 }
 
 /// Stretches by the name of their entries and the places that were asked for.
-pub(crate) type StretchCache = Cache<((CacheId, i64), ChunkPlace, ChunkPlace), Stretch>;
+pub(crate) type StretchCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), Stretch>;
 
 /// The entries of one fetch.
 pub(crate) struct Stretch {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
-    entries: Vec<(ChunkPlace, usize)>,
+    entries: Vec<(ChunkPosition, usize)>,
     /// First place covered.
-    from: ChunkPlace,
+    from: ChunkPosition,
     /// The first place that is not covered; `None` if it reaches the last entry.
-    until: Option<ChunkPlace>,
+    until: Option<ChunkPosition>,
 }
 
 impl Cached for Stretch {
     fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPlace, usize)>()
+        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPosition, usize)>()
     }
 }
 
 impl Stretch {
-    fn covers(&self, first: ChunkPlace, last: ChunkPlace) -> bool {
+    fn covers(&self, first: ChunkPosition, last: ChunkPosition) -> bool {
         self.from <= first && self.until.is_none_or(|until| last < until)
     }
 
     /// Reads the entries of `first..=last`, and of the next `ahead_max` entries those with the same parts.
-    fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPlace, ChunkPlace), ahead_max: usize) -> Result<Self> {
+    fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPosition, ChunkPosition), ahead_max: usize) -> Result<Self> {
         let (mut stretch, mut ahead) = (Stretch { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
         let family = entries.family();
         if !rocks.has_family(&family) {
@@ -166,8 +166,8 @@ impl Window {
         &mut self,
         (rocks, cache): (&Rocks, Option<&StretchCache>),
         entries: &impl Entries,
-        (first, last): (ChunkPlace, ChunkPlace),
-        mut each: impl FnMut(ChunkPlace, &[u8]) -> Result<()>,
+        (first, last): (ChunkPosition, ChunkPosition),
+        mut each: impl FnMut(ChunkPosition, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let stretch = match self.stretch.take().filter(|stretch| stretch.covers(first, last)) {
             Some(stretch) => stretch,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::GroupId;
 
-use super::{Identity, Invariant, Sight, entries, last_committed};
+use super::{Identity, Invariant, ReplicaView, entries, last_committed};
 
 #[derive(Default)]
 pub struct CommittedStays {
@@ -18,20 +18,20 @@ impl Invariant for CommittedStays {
         "committed entries stay"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
-        for sight in sights.iter().filter(|sight| sight.is_written) {
-            let purged = sight.log.purged(sight.group).ok().flatten().map_or(0, |purged| purged + 1);
-            let next = self.next.entry((sight.process, sight.group)).or_insert(purged);
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
+        for replica_view in replica_views.iter().filter(|replica_view| replica_view.is_written) {
+            let purged = replica_view.log.purged(replica_view.group).ok().flatten().map_or(0, |purged| purged + 1);
+            let next = self.next.entry((replica_view.process, replica_view.group)).or_insert(purged);
             *next = purged.max(*next);
-            if *next > sight.committed.index || last_committed(sight).is_none() {
+            if *next > replica_view.committed.index || last_committed(replica_view).is_none() {
                 continue;
             }
-            for (index, entry) in entries(sight, *next, sight.committed.index + 1) {
-                let first = *self.committed.entry((sight.group, index)).or_insert(entry);
+            for (index, entry) in entries(replica_view, *next, replica_view.committed.index + 1) {
+                let first = *self.committed.entry((replica_view.group, index)).or_insert(entry);
                 if first != entry {
                     return Err(format!(
                         "node {} committed {entry:?} at {index} of group {}, before it was {first:?}",
-                        sight.node, sight.group
+                        replica_view.node, replica_view.group
                     ));
                 }
                 *next = index + 1;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use raft::GroupId;
 
-use super::{Invariant, LeaderId, Sight};
+use super::{Invariant, LeaderId, ReplicaView};
 
 #[derive(Default)]
 pub struct ElectionSafety {
@@ -18,9 +18,9 @@ impl Invariant for ElectionSafety {
         "one leader a vote"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
-        for sight in sights.iter().filter(|sight| sight.is_leader) {
-            let Sight { machine, process, node, group, term, .. } = sight;
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
+        for replica_view in replica_views.iter().filter(|replica_view| replica_view.is_leader) {
+            let ReplicaView { machine, process, node, group, term, .. } = replica_view;
             let first = *self.leaders.entry((*group, (*term, *node))).or_insert(*process);
             if first != *process {
                 return Err(format!("node {node} on machine {machine} leads group {group} in term {term}, as an earlier process did"));

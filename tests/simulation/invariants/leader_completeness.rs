@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::GroupId;
 
-use super::{Identity, Invariant, LeaderId, Sight, entries, last_committed, marked};
+use super::{Identity, Invariant, LeaderId, ReplicaView, entries, last_committed, marked};
 
 #[derive(Default)]
 pub struct LeaderCompleteness {
@@ -19,15 +19,15 @@ impl Invariant for LeaderCompleteness {
         "leader completeness"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
-        for sight in sights.iter().filter(|sight| sight.is_leader && sight.is_written) {
-            if self.leaders.insert((sight.group, (sight.term, sight.node))) {
-                self.check_leader(sight)?;
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
+        for replica_view in replica_views.iter().filter(|replica_view| replica_view.is_leader && replica_view.is_written) {
+            if self.leaders.insert((replica_view.group, (replica_view.term, replica_view.node))) {
+                self.check_leader(replica_view)?;
             }
         }
-        for sight in sights.iter().filter(|sight| sight.is_written) {
-            if let Some((index, entry)) = last_committed(sight) {
-                let last = self.committed.entry((sight.group, entry.leader)).or_insert((index, entry));
+        for replica_view in replica_views.iter().filter(|replica_view| replica_view.is_written) {
+            if let Some((index, entry)) = last_committed(replica_view) {
+                let last = self.committed.entry((replica_view.group, entry.leader)).or_insert((index, entry));
                 if last.0 < index {
                     *last = (index, entry);
                 }
@@ -38,15 +38,15 @@ impl Invariant for LeaderCompleteness {
 }
 
 impl LeaderCompleteness {
-    fn check_leader(&self, sight: &Sight) -> Result<(), String> {
-        let earlier = self.committed.range((sight.group, (0, 0))..(sight.group, (sight.term, sight.node)));
+    fn check_leader(&self, replica_view: &ReplicaView) -> Result<(), String> {
+        let earlier = self.committed.range((replica_view.group, (0, 0))..(replica_view.group, (replica_view.term, replica_view.node)));
         for (_, &(index, entry)) in earlier {
-            if index <= marked(sight) {
+            if index <= marked(replica_view) {
                 continue;
             }
-            let found = entries(sight, index, index + 1).pop_last().map(|(_, found)| found);
+            let found = entries(replica_view, index, index + 1).pop_last().map(|(_, found)| found);
             if found != Some(entry) {
-                let Sight { node, group, term, .. } = sight;
+                let ReplicaView { node, group, term, .. } = replica_view;
                 return Err(format!(
                     "node {node} leads group {group} in term {term} with {found:?} at {index}, where {entry:?} was committed"
                 ));

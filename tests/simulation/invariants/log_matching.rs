@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use raft::GroupId;
 
-use super::{Identity, Invariant, LeaderId, Sight, entries};
+use super::{Identity, Invariant, LeaderId, ReplicaView, entries};
 
 /// Entries at the end of a log that are looked at; more than are appended between two looks would be seen later or not at all.
 const WINDOW: u64 = 64;
@@ -23,22 +23,22 @@ impl Invariant for LogMatching {
         "log matching"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
-        for sight in sights {
-            let Ok(Some(last)) = sight.log.last_entry(sight.group) else { continue };
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
+        for replica_view in replica_views {
+            let Ok(Some(last)) = replica_view.log.last_entry(replica_view.group) else { continue };
             let end = (last.index, last.term);
-            if self.ends.insert((sight.process, sight.group), end) == Some(end) {
+            if self.ends.insert((replica_view.process, replica_view.group), end) == Some(end) {
                 continue;
             }
-            let first = sight.log.purged(sight.group).ok().flatten().map_or(0, |purged| purged + 1);
-            let log = entries(sight, first.max(last.index.saturating_sub(WINDOW)), last.index + 1);
+            let first = replica_view.log.purged(replica_view.group).ok().flatten().map_or(0, |purged| purged + 1);
+            let log = entries(replica_view, first.max(last.index.saturating_sub(WINDOW)), last.index + 1);
             let log: Vec<(u64, Identity)> = log.into_iter().collect();
             for pair in log.windows(2) {
                 let ((_, before), (index, entry)) = (pair[0], pair[1]);
                 let what = (entry.checksum, before.leader);
-                let seen = *self.seen.entry((sight.group, index, entry.leader)).or_insert(what);
+                let seen = *self.seen.entry((replica_view.group, index, entry.leader)).or_insert(what);
                 if seen != what {
-                    let Sight { node, group, .. } = sight;
+                    let ReplicaView { node, group, .. } = replica_view;
                     return Err(format!("node {node} has another entry {index} of leader {:?} in group {group}", entry.leader));
                 }
             }

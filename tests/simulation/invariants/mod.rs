@@ -19,7 +19,7 @@ use storage::{LogDb, LogEntry};
 use crate::network::MachineId;
 
 /// One replica of one group, as it is now.
-pub struct Sight {
+pub struct ReplicaView {
     pub machine: MachineId,
     /// Counts the processes of the whole run: a restarted machine has another one.
     pub process: u64,
@@ -42,7 +42,7 @@ pub trait Invariant {
     fn name(&self) -> &'static str;
 
     /// The first breach in these sights, in words.
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String>;
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String>;
 }
 
 /// All of them.
@@ -77,34 +77,34 @@ impl Identity {
 }
 
 /// What one replica's log holds of `from..to`, as far as it was handed to the disk.
-fn entries(sight: &Sight, from: u64, to: u64) -> BTreeMap<u64, Identity> {
-    let entries = sight.log.read_entries(sight.group, from..to, usize::MAX).unwrap_or_default();
+fn entries(replica_view: &ReplicaView, from: u64, to: u64) -> BTreeMap<u64, Identity> {
+    let entries = replica_view.log.read_entries(replica_view.group, from..to, usize::MAX).unwrap_or_default();
     entries.iter().map(|entry| (entry.index, Identity::of(entry))).collect()
 }
 
 /// The last committed entry, if the log holds it. A snapshot commits all that it covers before the log is purged, and entries that never
 /// were committed may still stand there: then this is `None`, and the log says nothing about what is committed.
-fn last_committed(sight: &Sight) -> Option<(u64, Identity)> {
-    let wire::LogId { term, node_id, index } = sight.committed;
-    let (_, entry) = entries(sight, index, index + 1).pop_last()?;
+fn last_committed(replica_view: &ReplicaView) -> Option<(u64, Identity)> {
+    let wire::LogId { term, node_id, index } = replica_view.committed;
+    let (_, entry) = entries(replica_view, index, index + 1).pop_last()?;
     (entry.leader == (term, node_id)).then_some((index, entry))
 }
 
-fn fact<M: Message + Default>(sight: &Sight, name: &str) -> Option<M> {
-    M::decode(sight.log.get_meta(sight.group, name).ok()??).ok()
+fn fact<M: Message + Default>(replica_view: &ReplicaView, name: &str) -> Option<M> {
+    M::decode(replica_view.log.get_meta(replica_view.group, name).ok()??).ok()
 }
 
 /// The vote on the disk, with what is not synced yet.
-fn vote(sight: &Sight) -> Option<(u64, NodeId)> {
-    let vote: wire::Vote = fact(sight, "vote")?;
+fn vote(replica_view: &ReplicaView) -> Option<(u64, NodeId)> {
+    let vote: wire::Vote = fact(replica_view, "vote")?;
     Some((vote.term, vote.node_id))
 }
 
 /// Last entry of the durable image, as the marker on the disk says.
-fn marked(sight: &Sight) -> u64 {
-    let marker = match sight.group {
-        raft::META_GROUP => fact::<wire::SnapshotFrame>(sight, "image").and_then(|frame| frame.head?.marker),
-        _ => fact(sight, "marker"),
+fn marked(replica_view: &ReplicaView) -> u64 {
+    let marker = match replica_view.group {
+        raft::META_GROUP => fact::<wire::SnapshotFrame>(replica_view, "image").and_then(|frame| frame.head?.marker),
+        _ => fact(replica_view, "marker"),
     };
     marker.and_then(|marker: wire::Marker| marker.applied).map_or(0, |applied| applied.index)
 }

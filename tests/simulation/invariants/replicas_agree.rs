@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::{GroupId, META_GROUP, shard_of};
 
-use super::{Invariant, Sight, marked};
+use super::{Invariant, ReplicaView, marked};
 
 /// Every so many looks: reading whole replicas costs.
 const EVERY: u64 = 20;
@@ -19,27 +19,27 @@ impl Invariant for ReplicasAgree {
         "replicas agree"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
         self.looks += 1;
         if !self.looks.is_multiple_of(EVERY) {
             return Ok(());
         }
         let mut seen: BTreeMap<(GroupId, u64), (u64, u64)> = BTreeMap::new();
-        for sight in sights {
-            if sight.group == META_GROUP
-                && let Some(mismatch) = sight.host.status().mismatches.first()
+        for replica_view in replica_views {
+            if replica_view.group == META_GROUP
+                && let Some(mismatch) = replica_view.host.status().mismatches.first()
             {
-                return Err(format!("node {} reports {mismatch:?}", sight.node));
+                return Err(format!("node {} reports {mismatch:?}", replica_view.node));
             }
-            let Some(applied) = sight.host.applied(sight.group) else { continue };
+            let Some(applied) = replica_view.host.applied(replica_view.group) else { continue };
             // An image that is just being installed is visible a moment before it counts as applied.
-            if marked(sight) > applied || sight.host.durable(sight.group).unwrap_or(0) != marked(sight) {
+            if marked(replica_view) > applied || replica_view.host.durable(replica_view.group).unwrap_or(0) != marked(replica_view) {
                 continue;
             }
-            let Some((applied, hash)) = content(sight, applied) else { continue };
-            let (first, expected) = *seen.entry((sight.group, applied)).or_insert((sight.node, hash));
+            let Some((applied, hash)) = content(replica_view, applied) else { continue };
+            let (first, expected) = *seen.entry((replica_view.group, applied)).or_insert((replica_view.node, hash));
             if expected != hash {
-                return Err(format!("nodes {first} and {} differ in group {} at {applied}", sight.node, sight.group));
+                return Err(format!("nodes {first} and {} differ in group {} at {applied}", replica_view.node, replica_view.group));
             }
         }
         Ok(())
@@ -47,11 +47,11 @@ impl Invariant for ReplicasAgree {
 }
 
 /// The last entry that a replica holds, and a hash of its content.
-fn content(sight: &Sight, applied: u64) -> Option<(u64, u64)> {
-    if sight.group == META_GROUP {
-        return Some((applied, u64::from(crc32c::crc32c(format!("{:?}", sight.host.meta()).as_bytes()))));
+fn content(replica_view: &ReplicaView, applied: u64) -> Option<(u64, u64)> {
+    if replica_view.group == META_GROUP {
+        return Some((applied, u64::from(crc32c::crc32c(format!("{:?}", replica_view.host.meta()).as_bytes()))));
     }
-    let replica = sight.host.replica(shard_of(sight.group)?)?;
+    let replica = replica_view.host.replica(shard_of(replica_view.group)?)?;
     // A seal whose marker a crash has lost holds entries that Raft applies again only once it has a leader.
-    Some((applied.max(replica.last_entry()), replica.content_hash(sight.kept_from_ms).ok()?))
+    Some((applied.max(replica.last_entry()), replica.content_hash(replica_view.kept_from_ms).ok()?))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::{GroupId, NodeId};
 
-use super::{Invariant, Sight, vote};
+use super::{Invariant, ReplicaView, vote};
 
 #[derive(Default)]
 pub struct VotesGrow {
@@ -19,11 +19,11 @@ impl Invariant for VotesGrow {
         "votes grow"
     }
 
-    fn check(&mut self, sights: &[Sight]) -> Result<(), String> {
-        for sight in sights {
-            let Some(vote) = vote(sight) else { continue };
-            let Sight { node, group, .. } = *sight;
-            let before = self.written.insert((sight.process, group), vote);
+    fn check(&mut self, replica_views: &[ReplicaView]) -> Result<(), String> {
+        for replica_view in replica_views {
+            let Some(vote) = vote(replica_view) else { continue };
+            let ReplicaView { node, group, .. } = *replica_view;
+            let before = self.written.insert((replica_view.process, group), vote);
             if before.is_some_and(|before| vote < before) {
                 return Err(format!("node {node} voted {vote:?} in group {group} after {before:?}"));
             }
@@ -31,8 +31,8 @@ impl Invariant for VotesGrow {
             if vote.0 < *led {
                 return Err(format!("node {node} led group {group} in term {led} and has forgotten it: its vote is {vote:?}"));
             }
-            if sight.is_leader {
-                *led = sight.term.max(*led);
+            if replica_view.is_leader {
+                *led = replica_view.term.max(*led);
             }
         }
         Ok(())

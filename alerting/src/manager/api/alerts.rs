@@ -12,12 +12,12 @@ use crate::manager::intake::Batch;
 use crate::manager::labels::{LabelSet, label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
+use crate::manager::notification_log::Reason;
 use crate::manager::room::Sender;
 use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::Slots;
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
-use crate::manager::told::Reason;
 
 use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Elements, Object, parse, time_text};

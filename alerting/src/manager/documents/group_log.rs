@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Change;
 use crate::manager::group::Group;
 use crate::manager::labels::LabelSet;
-use crate::manager::told::{Fingerprints, NotificationLogEntry};
+use crate::manager::notification_log::{Fingerprints, NotificationLogEntry};
 
 /// A group up to this size is always written whole.
 const SMALL_BYTES: usize = 2 << 10;
@@ -33,13 +33,13 @@ impl GroupLog {
         if bytes <= SMALL_BYTES || group.sequence == 0 {
             return None;
         }
-        let sets_of = |told: &mut NotificationLogEntry| {
+        let sets_of = |entry: &mut NotificationLogEntry| {
             let mut sets: [Fingerprints; 6] = Default::default();
-            sets[INTENT_FIRING] = told.firing.clone();
-            sets.iter_mut().zip(told.sets_mut()).for_each(|(stored, set)| stored.clone_from(set));
+            sets[INTENT_FIRING] = entry.firing.clone();
+            sets.iter_mut().zip(entry.sets_mut()).for_each(|(stored, set)| stored.clone_from(set));
             sets
         };
-        let sets = group.told.iter_mut().map(|(name, told)| (name.clone(), sets_of(told))).collect();
+        let sets = group.log.iter_mut().map(|(name, entry)| (name.clone(), sets_of(entry))).collect();
         Some(GroupLog { first: group.sequence, last: group.sequence, bytes_left: bytes, sets })
     }
 
@@ -48,8 +48,8 @@ impl GroupLog {
         if update.sequence != self.last + 1 || update.sequence_first != self.first {
             return false;
         }
-        for (name, told) in &mut update.told {
-            for (stored, set) in self.sets.entry(name.clone()).or_default().iter_mut().zip(told.sets_mut()) {
+        for (name, entry) in &mut update.log {
+            for (stored, set) in self.sets.entry(name.clone()).or_default().iter_mut().zip(entry.sets_mut()) {
                 set.0 = &set.0 ^ &stored.0;
                 stored.clone_from(set);
             }
@@ -62,8 +62,8 @@ impl GroupLog {
     /// The next update; `None` when it is time for a whole document, which makes this log obsolete.
     fn update(&mut self, id: &str, group: &Group) -> Option<Change> {
         let mut update = Group { labels: LabelSet::new(), sequence: self.last + 1, sequence_first: self.first, ..group.stored_part() };
-        for (name, told) in &mut update.told {
-            for (stored, set) in self.sets.entry(name.clone()).or_default().iter_mut().zip(told.sets_mut()) {
+        for (name, entry) in &mut update.log {
+            for (stored, set) in self.sets.entry(name.clone()).or_default().iter_mut().zip(entry.sets_mut()) {
                 let difference = Fingerprints(&set.0 ^ &stored.0);
                 *stored = std::mem::replace(set, difference);
             }

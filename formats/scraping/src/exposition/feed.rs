@@ -6,7 +6,7 @@ use crate::labels::MutableLabels;
 
 use super::problem::{Problem, ReadError};
 use super::sample::{ExposedExemplar, ExposedSample, Sink};
-use super::series_memory::{Context, Recall, SeriesMemory};
+use super::series_memory::{CachePass, Context, SeriesMemory};
 
 /// The labels of all series may take this many times the size of the body: a histogram with hundreds of buckets has its labels once in the
 /// body, but each of its series has all of them.
@@ -16,7 +16,7 @@ const LABELS_BYTES_MIN: usize = 1 << 20;
 const LABELS_BYTES_MAX: usize = 512 << 20;
 
 pub struct Feed<'f, S: Sink> {
-    pub recall: Recall<'f, S::Handle>,
+    pub cache_pass: CachePass<'f, S::Handle>,
     sink: &'f mut S,
     key: Vec<u8>,
     run: Vec<(S::Handle, f64)>,
@@ -27,7 +27,7 @@ pub struct Feed<'f, S: Sink> {
 impl<'f, S: Sink> Feed<'f, S> {
     pub fn new(memory: &'f mut SeriesMemory<S::Handle>, sink: &'f mut S, body_bytes: usize) -> Self {
         let labels_left = body_bytes.saturating_mul(LABELS_FACTOR).clamp(LABELS_BYTES_MIN, LABELS_BYTES_MAX);
-        Feed { recall: Recall::new(memory), sink, key: Vec::new(), run: Vec::new(), labels_left }
+        Feed { cache_pass: CachePass::new(memory), sink, key: Vec::new(), run: Vec::new(), labels_left }
     }
 
     /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
@@ -39,13 +39,13 @@ impl<'f, S: Sink> Feed<'f, S> {
     ) -> Result<S::Handle, Problem> {
         // Known series count too: their keys are assembled and hashed at every scrape.
         self.spend(key.len())?;
-        let hash = self.recall.hash(key, context as u64);
-        if let Some(handle) = self.recall.find(hash, key.len()) {
+        let hash = self.cache_pass.hash(key, context as u64);
+        if let Some(handle) = self.cache_pass.find(hash, key.len()) {
             return Ok(handle);
         }
         let labels = labels()?;
         let handle = self.sink.meet(&labels).map_err(Problem::Refused)?;
-        self.recall.add(hash, key.len(), handle);
+        self.cache_pass.add(hash, key.len(), handle);
         Ok(handle)
     }
 
@@ -93,9 +93,9 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.sample(handle, sample).map_err(Problem::Refused)
     }
 
-    /// Passes on the samples of [`Recall::expected_run`], and returns their bytes.
+    /// Passes on the samples of [`CachePass::expected_run`], and returns their bytes.
     pub fn expected_run(&mut self, text: &[u8], context: Context) -> Result<usize, Problem> {
-        let length = self.recall.expected_run(text, context as u64, &mut self.run);
+        let length = self.cache_pass.expected_run(text, context as u64, &mut self.run);
         self.sink.floats(&self.run).map(|()| length).map_err(Problem::Refused)
     }
 
@@ -119,7 +119,7 @@ impl<'f, S: Sink> Feed<'f, S> {
 
     /// The body was read to its end.
     pub fn finish(self, metadata_hash: u64, families: impl FnOnce() -> Vec<Metadata>) {
-        let is_same = self.recall.finish(metadata_hash);
+        let is_same = self.cache_pass.finish(metadata_hash);
         self.sink.metadata(if is_same { None } else { Some(families()) });
     }
 }

@@ -71,7 +71,7 @@ pub enum Context {
 }
 
 /// The cache during one scrape: compares lines with the previous body and records the new one.
-pub(super) struct Recall<'m, H> {
+pub(super) struct CachePass<'m, H> {
     memory: &'m mut SeriesMemory<H>,
     /// The line of the last body that is expected now.
     next: usize,
@@ -79,7 +79,7 @@ pub(super) struct Recall<'m, H> {
     unchanged: usize,
     read: Vec<Line<H>>,
     by_hash: Option<HashTable<u32>>,
-    /// Bytes that [`Recall::expected`] has hashed in vain.
+    /// Bytes that [`CachePass::expected`] has hashed in vain.
     missed_bytes: usize,
 }
 
@@ -92,9 +92,9 @@ const RUN_MAX: usize = 128;
 /// How many lines are tried before the hash table, to skip a few vanished series cheaply.
 const LOOK_AHEAD: usize = 4;
 
-impl<'m, H: Copy> Recall<'m, H> {
+impl<'m, H: Copy> CachePass<'m, H> {
     pub fn new(memory: &'m mut SeriesMemory<H>) -> Self {
-        Recall { memory, next: 0, unchanged: 0, read: Vec::new(), by_hash: None, missed_bytes: 0 }
+        CachePass { memory, next: 0, unchanged: 0, read: Vec::new(), by_hash: None, missed_bytes: 0 }
     }
 
     /// The hash of a series text. `context` distinguishes equal texts that mean different series under another `TYPE`.
@@ -199,29 +199,29 @@ mod tests {
 
     fn memory_of(texts: &[&[u8]]) -> SeriesMemory<usize> {
         let mut memory = SeriesMemory::new(7);
-        let mut recall = Recall::new(&mut memory);
+        let mut cache_pass = CachePass::new(&mut memory);
         for (handle, text) in texts.iter().enumerate() {
-            recall.add(recall.hash(text, 0), text.len(), handle);
+            cache_pass.add(cache_pass.hash(text, 0), text.len(), handle);
         }
-        recall.finish(0);
+        cache_pass.finish(0);
         memory
     }
 
     #[test]
     fn a_repeated_line_is_in_the_table_once() {
         let mut memory = memory_of(&[vec![&b"a"[..]; 1000], vec![b"b"]].concat());
-        let mut recall = Recall::new(&mut memory);
-        assert_eq!(recall.find(recall.hash(b"b", 0), 1), Some(1000));
-        assert_eq!(recall.by_hash.map(|table| table.len()), Some(2));
+        let mut cache_pass = CachePass::new(&mut memory);
+        assert_eq!(cache_pass.find(cache_pass.hash(b"b", 0), 1), Some(1000));
+        assert_eq!(cache_pass.by_hash.map(|table| table.len()), Some(2));
     }
 
     #[test]
     fn a_long_line_that_has_gone_is_not_looked_for_at_every_short_one() {
         let (long, body) = (vec![b'a'; 1 << 20], vec![b'b'; 1 << 20]);
         let mut memory = memory_of(&[&long]);
-        let mut recall = Recall::new(&mut memory);
-        assert!((0..200).all(|_| recall.expected(&body, 0, |_| true).is_none()));
-        assert!(recall.missed_bytes <= MISSED_BYTES_MAX + long.len());
-        assert_eq!(recall.find(recall.hash(&long, 0), long.len()), Some(0));
+        let mut cache_pass = CachePass::new(&mut memory);
+        assert!((0..200).all(|_| cache_pass.expected(&body, 0, |_| true).is_none()));
+        assert!(cache_pass.missed_bytes <= MISSED_BYTES_MAX + long.len());
+        assert_eq!(cache_pass.find(cache_pass.hash(&long, 0), long.len()), Some(0));
     }
 }

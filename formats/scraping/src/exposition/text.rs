@@ -153,7 +153,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         // Prometheus applies a `TYPE` to whatever names follow; the Pushgateway only to its family.
         let is_of_family = S::IS_SCRAPE || rest.starts_with(b"{") || rest.starts_with(self.histograms.family.as_bytes());
         let context = if is_of_family { self.context } else { Context::Plain };
-        let expected = self.feed.recall.expected(rest, context as u64, |end| series_text::can_end(rest, end));
+        let expected = self.feed.cache_pass.expected(rest, context as u64, |end| series_text::can_end(rest, end));
         let handle = match expected {
             Some((handle, length)) => {
                 self.at += length;

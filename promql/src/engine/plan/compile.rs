@@ -20,7 +20,7 @@ use super::{
 
 /// Compiles `expr` for one run.
 pub fn compile(expr: &Expr, times: EvaluationTimes) -> Result<Node, QueryError> {
-    Ok(Compiler { times }.compile(expr, &Surroundings::default())?.wrapped())
+    Ok(Compiler { times }.compile(expr, &ExprContext::default())?.wrapped())
 }
 
 /// What a function of a range vector needs to know of floats.
@@ -40,7 +40,7 @@ struct Compiler {
 
 /// The context of an expression.
 #[derive(Clone, Copy, Default)]
-struct Surroundings {
+struct ExprContext {
     /// The step of the subquery around it.
     step_ms: Option<i64>,
     histograms: HistogramUse,
@@ -102,7 +102,7 @@ impl Compiled {
 }
 
 impl Compiler {
-    fn compile(&self, expr: &Expr, around: &Surroundings) -> Result<Compiled, QueryError> {
+    fn compile(&self, expr: &Expr, around: &ExprContext) -> Result<Compiled, QueryError> {
         let constant = |node| Ok(Compiled { node, variance: Variance::Constant });
         match expr {
             Expr::Number(number) => constant(Node::Number(number.value)),
@@ -135,7 +135,7 @@ impl Compiler {
         }
     }
 
-    fn binary(&self, binary: &BinaryExpr, around: &Surroundings) -> Result<Compiled, QueryError> {
+    fn binary(&self, binary: &BinaryExpr, around: &ExprContext) -> Result<Compiled, QueryError> {
         let mut around = *around;
         if matches!(binary.op, BinaryOp::TrimUpper | BinaryOp::TrimLower | BinaryOp::Equal | BinaryOp::NotEqual) {
             around.histograms = around.histograms.needing_buckets();
@@ -159,10 +159,10 @@ impl Compiler {
         Ok(Compiled { node, variance: if invariant { Variance::Invariant } else { Variance::Varying } })
     }
 
-    fn aggregate(&self, aggregate: &AggregateExpr, around: &Surroundings) -> Result<Compiled, QueryError> {
+    fn aggregate(&self, aggregate: &AggregateExpr, around: &ExprContext) -> Result<Compiled, QueryError> {
         let inner = aggregate.expr.unparenthesised();
         let histograms = if aggregate.op == AggregateOp::CountValues { around.histograms.needing_buckets() } else { around.histograms };
-        let child = self.compile(inner, &Surroundings { histograms, ..*around })?;
+        let child = self.compile(inner, &ExprContext { histograms, ..*around })?;
         let parameter = match aggregate.param.as_deref().map(Expr::unparenthesised) {
             None => None,
             // As in Prometheus, it is deliberately ignored whether the parameter varies.
@@ -182,7 +182,7 @@ impl Compiler {
         Ok(Compiled { node, variance: child.variance })
     }
 
-    fn call(&self, call: &CallExpr, around: &Surroundings) -> Result<Compiled, QueryError> {
+    fn call(&self, call: &CallExpr, around: &ExprContext) -> Result<Compiled, QueryError> {
         if let Some(number) = self.constant_of_run(call.function) {
             return Ok(Compiled { node: Node::Number(number), variance: Variance::Constant });
         }
@@ -233,7 +233,7 @@ impl Compiler {
         }
     }
 
-    fn selector(&self, selector: &VectorSelector, range_ms: i64, around: &Surroundings) -> Result<Selector, QueryError> {
+    fn selector(&self, selector: &VectorSelector, range_ms: i64, around: &ExprContext) -> Result<Selector, QueryError> {
         let needs = if range_ms == 0 { Needs::Ends } else { Needs::All };
         let hints = SelectHints { step_ms: around.step_ms.unwrap_or(self.times.step_ms), range_ms, needs, ..SelectHints::default() };
         Ok(Selector {
@@ -255,7 +255,7 @@ impl Compiler {
         })
     }
 
-    fn range_source(&self, expr: &Expr, around: &Surroundings) -> Result<RangeSource, QueryError> {
+    fn range_source(&self, expr: &Expr, around: &ExprContext) -> Result<RangeSource, QueryError> {
         match expr {
             Expr::Matrix(MatrixSelector { selector, range, .. }) => {
                 let range_ms = self.times.resolve(range, Sign::Positive)?;
@@ -266,7 +266,7 @@ impl Compiler {
         }
     }
 
-    fn subquery(&self, subquery: &SubqueryExpr, around: &Surroundings) -> Result<Subquery, QueryError> {
+    fn subquery(&self, subquery: &SubqueryExpr, around: &ExprContext) -> Result<Subquery, QueryError> {
         let range_ms = self.times.resolve(&subquery.range, Sign::Positive)?;
         let step_ms = match &subquery.step {
             Some(step) => self.times.resolve(step, Sign::Positive)?,
@@ -274,7 +274,7 @@ impl Compiler {
         };
         let step_ms = if step_ms == 0 { self.times.subquery_step_ms } else { step_ms };
         let histograms = around.histograms.needing_buckets();
-        let below = Surroundings { step_ms: Some(step_ms), histograms };
+        let below = ExprContext { step_ms: Some(step_ms), histograms };
         let inner = self.compile(&subquery.expr, &below)?;
         let expr = if inner.is_invariant() { Node::StepInvariant(Box::new(inner.node)) } else { inner.node };
         let offset_ms = self.times.resolve(&subquery.offset, Sign::Any)?;

@@ -196,10 +196,10 @@ impl World {
         }
     }
 
-    fn with_leader(&mut self, group: GroupId, deed: impl FnOnce(&mut RealGroup)) {
+    fn with_leader(&mut self, group: GroupId, change: impl FnOnce(&mut RealGroup)) {
         let group = self.groups.get_mut(&group).unwrap();
         if group.leader.is_some() {
-            deed(group);
+            change(group);
         }
     }
 

@@ -141,9 +141,9 @@ fn a_learner_removed_late_is_added_again() {
 }
 
 /// Replicas of each shard that answer.
-fn living_replicas(world: &World) -> Vec<usize> {
-    let living = |placement: &Placement| placement.replicas.iter().filter(|node| world.is_alive(**node)).count();
-    world.state.shards.values().map(living).collect()
+fn live_replicas(world: &World) -> Vec<usize> {
+    let live = |placement: &Placement| placement.replicas.iter().filter(|node| world.is_alive(**node)).count();
+    world.state.shards.values().map(live).collect()
 }
 
 #[test]
@@ -154,11 +154,11 @@ fn replicas_of_a_node_that_stays_away_move_to_others_and_come_back_with_it() {
     assert!(world.state.holds_shards(3), "it may come back");
     world.happen(Event::Rounds { count: 200, mask: u64::MAX });
     assert!(!world.state.holds_shards(3));
-    assert_eq!(living_replicas(&world), [3; 10]);
+    assert_eq!(live_replicas(&world), [3; 10]);
     // The same for one more: three of five are a majority.
     world.happen(Event::Kill { node: 5 });
     world.happen(Event::Rounds { count: 200, mask: u64::MAX });
-    assert_eq!(living_replicas(&world), [3; 10]);
+    assert_eq!(live_replicas(&world), [3; 10]);
     settled(world);
 }
 

@@ -13,7 +13,7 @@ use super::{
     KIND_CHUNKS, KIND_END, KIND_RECORD, KIND_ROLLUPS, KIND_SERIES, RECORD_ACTIVE, RECORD_APPLIED, RECORD_EXEMPLARS, RECORD_ROLLED_DAYS,
     RECORD_TOMBSTONES, Totals, open_frame,
 };
-use crate::chunk::{ChunkView, TimesPlace, TimesView};
+use crate::chunk::{ChunkView, TimesLocation, TimesView};
 use crate::disk::temporary_file::TemporaryFile;
 use crate::encoding::varint::Cursor;
 use crate::fault::{Result, StorageError};
@@ -217,8 +217,8 @@ impl SnapshotWriter {
                 let last_ms = match kind {
                     ChunkKind::Histograms => Some(histogram::chunk::last_ms(value, base_ms)?),
                     ChunkKind::Floats => match ChunkView::parse(value, base_ms)?.times() {
-                        TimesPlace::Inline { last_ms, .. } => Some(last_ms),
-                        TimesPlace::Shared(id) => open.times_last.get(&id).copied(),
+                        TimesLocation::Inline { last_ms, .. } => Some(last_ms),
+                        TimesLocation::Shared(id) => open.times_last.get(&id).copied(),
                     },
                 };
                 let known = self.times_max.get_mut(place.series as usize);

@@ -33,11 +33,11 @@ pub fn quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<Monoto
     if !sort_and_join(buckets) {
         return (f64::NAN, None);
     }
-    let mended = mend(buckets);
-    (quantile_of_mended(q, buckets), mended)
+    let fix = ensure_monotonic(buckets);
+    (quantile_of_monotonic(q, buckets), fix)
 }
 
-fn quantile_of_mended(q: f64, buckets: &[ClassicBucket]) -> f64 {
+fn quantile_of_monotonic(q: f64, buckets: &[ClassicBucket]) -> f64 {
     let highest = buckets.len() - 1;
     let observations = buckets[highest].count;
     if buckets.len() < 2 || observations == 0.0 {
@@ -110,8 +110,8 @@ fn sort_and_join(buckets: &mut Vec<ClassicBucket>) -> bool {
 }
 
 /// Ignores tiny differences and raises decreasing counts.
-fn mend(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
-    let mut mended: Option<MonotonicityFix> = None;
+fn ensure_monotonic(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
+    let mut fix: Option<MonotonicityFix> = None;
     let mut previous = buckets[0].count;
     for bucket in &mut buckets[1..] {
         if bucket.count == previous {
@@ -121,7 +121,7 @@ fn mend(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
             bucket.count = previous;
         } else if bucket.count < previous {
             let extent =
-                mended.get_or_insert(MonotonicityFix { bucket_min: f64::INFINITY, bucket_max: f64::NEG_INFINITY, difference_max: 0.0 });
+                fix.get_or_insert(MonotonicityFix { bucket_min: f64::INFINITY, bucket_max: f64::NEG_INFINITY, difference_max: 0.0 });
             extent.bucket_min = extent.bucket_min.min(bucket.upper);
             extent.bucket_max = extent.bucket_max.max(bucket.upper);
             extent.difference_max = extent.difference_max.max(previous - bucket.count);
@@ -130,7 +130,7 @@ fn mend(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
             previous = bucket.count;
         }
     }
-    mended
+    fix
 }
 
 fn almost_equal(left: f64, right: f64) -> bool {
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn falling_counts_are_raised() {
-        let (value, mended) = quantile(0.5, &mut buckets(&[(1.0, 4.0), (2.0, 3.0), (4.0, 8.0), (f64::INFINITY, 8.0)]));
+        let (value, fix) = quantile(0.5, &mut buckets(&[(1.0, 4.0), (2.0, 3.0), (4.0, 8.0), (f64::INFINITY, 8.0)]));
         assert_eq!(value, 1.0);
-        assert_eq!(mended, Some(MonotonicityFix { bucket_min: 2.0, bucket_max: 2.0, difference_max: 1.0 }));
+        assert_eq!(fix, Some(MonotonicityFix { bucket_min: 2.0, bucket_max: 2.0, difference_max: 1.0 }));
     }
 
     #[test]

@@ -157,10 +157,10 @@ impl<'a> Histograms<'a> {
         match question {
             HistogramFunction::Fraction { lower, upper } => classic_histogram::fraction(lower[step], upper[step], buckets),
             HistogramFunction::Quantile(quantiles) => {
-                let (value, mended) = classic_histogram::quantile(quantiles[step], buckets);
-                if let Some(mended) = mended {
+                let (value, fix) = classic_histogram::quantile(quantiles[step], buckets);
+                if let Some(fix) = fix {
                     let time_ms = grid.time_ms(step);
-                    let extent = ForcedMonotonicity::at(time_ms, mended.bucket_min, mended.bucket_max, mended.difference_max);
+                    let extent = ForcedMonotonicity::at(time_ms, fix.bucket_min, fix.bucket_max, fix.difference_max);
                     notes.push(AnnotationKind::ForcedMonotonicity { metric: self.metric(&series.labels), extent }, self.position);
                 }
                 value

@@ -234,12 +234,12 @@ mod tests {
         fingerprints.iter().copied().collect()
     }
 
-    fn told(firing: &[u64], resolved: &[u64]) -> NotificationLogEntry {
+    fn entry(firing: &[u64], resolved: &[u64]) -> NotificationLogEntry {
         NotificationLogEntry { at_ms: Some(1000), firing: set(firing), resolved: set(resolved), ..NotificationLogEntry::default() }
     }
 
-    fn decide(told: &NotificationLogEntry, firing: &[u64], resolved: &[u64], now_ms: i64) -> Option<Reason> {
-        told.decide(&UnmutedAlerts { firing: set(firing).0, resolved: set(resolved).0 }, true, 500, now_ms)
+    fn decide(entry: &NotificationLogEntry, firing: &[u64], resolved: &[u64], now_ms: i64) -> Option<Reason> {
+        entry.decide(&UnmutedAlerts { firing: set(firing).0, resolved: set(resolved).0 }, true, 500, now_ms)
     }
 
     #[test]
@@ -247,24 +247,24 @@ mod tests {
         let nobody = NotificationLogEntry::default();
         assert_eq!(decide(&nobody, &[1], &[], 0), Some(Reason::FirstNotification));
         assert_eq!(decide(&nobody, &[], &[1], 0), None, "an end of which nobody knows the beginning");
-        assert_eq!(decide(&told(&[1], &[]), &[1, 2], &[], 1100), Some(Reason::NewAlerts));
-        assert_eq!(decide(&told(&[], &[1]), &[1], &[], 1100), Some(Reason::FirstNotification));
-        assert_eq!(decide(&told(&[1], &[]), &[], &[1], 1100), Some(Reason::AllResolved));
-        assert_eq!(decide(&told(&[], &[1]), &[], &[1], 9999), None);
-        assert_eq!(decide(&told(&[1, 2], &[]), &[1], &[2], 1100), Some(Reason::SomeResolved));
-        assert_eq!(decide(&told(&[1], &[2]), &[1], &[2], 1500), None, "the repeat interval must be over, not just reached");
-        assert_eq!(decide(&told(&[1], &[2]), &[1], &[2], 1501), Some(Reason::Repeat));
+        assert_eq!(decide(&entry(&[1], &[]), &[1, 2], &[], 1100), Some(Reason::NewAlerts));
+        assert_eq!(decide(&entry(&[], &[1]), &[1], &[], 1100), Some(Reason::FirstNotification));
+        assert_eq!(decide(&entry(&[1], &[]), &[], &[1], 1100), Some(Reason::AllResolved));
+        assert_eq!(decide(&entry(&[], &[1]), &[], &[1], 9999), None);
+        assert_eq!(decide(&entry(&[1, 2], &[]), &[1], &[2], 1100), Some(Reason::SomeResolved));
+        assert_eq!(decide(&entry(&[1], &[2]), &[1], &[2], 1500), None, "the repeat interval must be over, not just reached");
+        assert_eq!(decide(&entry(&[1], &[2]), &[1], &[2], 1501), Some(Reason::Repeat));
     }
 
     #[test]
     fn an_end_is_owed_to_who_was_told_the_beginning() {
-        let mut told = told(&[1, 2], &[]);
+        let mut entry = entry(&[1, 2], &[]);
         // Alert 2 is muted while a repeat notification is sent.
-        told.succeed(set(&[1]), set(&[]), true, 2000);
-        assert_eq!(told.owed, set(&[2]));
-        assert_eq!(decide(&told, &[1], &[2], 2001), Some(Reason::SomeResolved));
-        told.succeed(set(&[1]), set(&[2]), true, 2002);
-        assert!(!told.awaits_end(2));
+        entry.succeed(set(&[1]), set(&[]), true, 2000);
+        assert_eq!(entry.owed, set(&[2]));
+        assert_eq!(decide(&entry, &[1], &[2], 2001), Some(Reason::SomeResolved));
+        entry.succeed(set(&[1]), set(&[2]), true, 2002);
+        assert!(!entry.awaits_end(2));
     }
 
     #[test]
@@ -280,10 +280,10 @@ mod tests {
             deadline_ms: 0,
             in_flight: false,
         };
-        let mut told = NotificationLogEntry { intent: Some(intent.clone()), ..NotificationLogEntry::default() };
-        told.give_up(true);
-        assert_eq!(decide(&told, &[], &[1], 0), Some(Reason::AllResolved));
-        assert_eq!(decide(&told, &[1], &[], 0), Some(Reason::FirstNotification));
+        let mut entry = NotificationLogEntry { intent: Some(intent.clone()), ..NotificationLogEntry::default() };
+        entry.give_up(true);
+        assert_eq!(decide(&entry, &[], &[1], 0), Some(Reason::AllResolved));
+        assert_eq!(decide(&entry, &[1], &[], 0), Some(Reason::FirstNotification));
         let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
@@ -291,17 +291,17 @@ mod tests {
 
     #[test]
     fn what_ended_while_muted_and_fires_again_is_new() {
-        let mut told = told(&[1], &[]);
-        assert!(told.note_muted_end(1) && !told.note_muted_end(1) && !told.note_muted_end(7));
-        assert_eq!(decide(&told, &[1], &[], 1100), Some(Reason::NewAlerts));
-        told.succeed(set(&[1]), set(&[]), true, 1100);
-        assert_eq!(decide(&told, &[1], &[], 1200), None);
+        let mut entry = entry(&[1], &[]);
+        assert!(entry.note_muted_end(1) && !entry.note_muted_end(1) && !entry.note_muted_end(7));
+        assert_eq!(decide(&entry, &[1], &[], 1100), Some(Reason::NewAlerts));
+        entry.succeed(set(&[1]), set(&[]), true, 1100);
+        assert_eq!(decide(&entry, &[1], &[], 1200), None);
     }
 
     #[test]
     fn entries_survive_the_store() {
-        let text = serde_json::to_string(&told(&[1, u64::MAX], &[3])).unwrap();
-        assert_eq!(serde_json::from_str::<NotificationLogEntry>(&text).unwrap(), told(&[1, u64::MAX], &[3]));
+        let text = serde_json::to_string(&entry(&[1, u64::MAX], &[3])).unwrap();
+        assert_eq!(serde_json::from_str::<NotificationLogEntry>(&text).unwrap(), entry(&[1, u64::MAX], &[3]));
         assert!(serde_json::from_str::<NotificationLogEntry>(r#"{"firing":"AAAA"}"#).is_err());
     }
 }
