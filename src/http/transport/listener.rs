@@ -152,7 +152,8 @@ where
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for = has_streams.then(|| PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies));
-        let turn = current_turn.lock().clone();
+        // A request of HTTP/1 runs only when its connection is polled, and that would wait for the turn that the request holds.
+        let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
             drop(turn);
@@ -226,9 +227,34 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::routing::get;
+    use futures::FutureExt;
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
     use crate::config::{Layers, Manual, Settings};
+
+    fn web(router: Router) -> Web {
+        let settings = Settings::read(&Layers::defaults(Manual::read())).unwrap().web;
+        Web { router: Arc::new(ArcSwap::from_pointee(router)), settings, tls: None, evictions: RateLimitedLog::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_http1_client_that_does_not_read_holds_no_turn() {
+        let (peer, turns, graceful) = (SocketAddr::from(([127, 0, 0, 1], 1)), FairSemaphore::new(1, usize::MAX), GracefulShutdown::new());
+        let accepted = Accepted { peer, watcher: graceful.watcher(), stop: CancellationToken::new(), turns: Arc::clone(&turns) };
+        let ((incoming, mut client), (_unread, outgoing)) = (tokio::io::simplex(4096), tokio::io::simplex(1));
+        let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
+        let web = Arc::new(web(Router::new()));
+        let serving = tokio::spawn(async move { converse(tokio::io::join(incoming, outgoing), accepted, &slot, &web).await });
+        // The first byte alone could be that of HTTP/2's preface.
+        let requests = "PUT / HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n".repeat(3);
+        for part in [&requests[..1], &requests[1..]] {
+            client.write_all(part.as_bytes()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(!serving.is_finished());
+        assert!(turns.acquire(peer.ip()).now_or_never().is_some());
+    }
 
     /// All requests have arrived before the only thread begins to serve.
     #[tokio::test]
@@ -249,9 +275,8 @@ mod tests {
         let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
         let last = move || std::future::ready(report.send(SERVED.load(Ordering::Relaxed)).unwrap());
         let other = || std::future::ready(SERVED.fetch_add(1, Ordering::Relaxed).to_string());
-        let router = Arc::new(ArcSwap::from_pointee(Router::new().route("/last", get(last)).route("/x", get(other))));
-        let settings = Settings::read(&Layers::defaults(Manual::read())).unwrap().web;
-        tokio::spawn(serve(listener, Web { router, settings, tls: None, evictions: RateLimitedLog::default() }, CancellationToken::new()));
+        let router = Router::new().route("/last", get(last)).route("/x", get(other));
+        tokio::spawn(serve(listener, web(router), CancellationToken::new()));
         let before = reports.recv().await.unwrap();
         assert!(before <= CONNECTIONS * 100 / 2, "{before} streams were served first");
     }
