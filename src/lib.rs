@@ -50,8 +50,9 @@ use admin_client::{AdminRequest, ClusterClient};
 use command_line::{AdminTarget, Invocation, Report};
 use operator::ClusterFolder;
 
-/// Runs the command that the process's arguments name. A server returns when it is asked to stop.
+/// Runs the command that the process's arguments name. A server returns when it is asked to stop. No other thread may be running yet.
 pub fn run() -> ExitCode {
+    system::stack::set_size_of_threads();
     match invoke() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

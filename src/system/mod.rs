@@ -5,6 +5,7 @@ pub mod open_files;
 pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
+pub mod stack;
 pub mod blocking;
 pub mod cpu_time;
 pub mod inline_pause;

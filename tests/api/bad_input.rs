@@ -1,7 +1,10 @@
 //! Invalid input gets a clear error, valid samples in the same request are stored, and the server keeps running.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tern_jepsen::client::Client;
+use tern_jepsen::wait;
 
 use crate::shared::Shared;
 use crate::support::*;
@@ -61,6 +64,36 @@ async fn broken_bodies_and_queries_leave_the_server_well() -> TestResult {
     assert!((400..500).contains(&client.post("/api/v1/write", &snappy, bomb.to_vec()).await?.status));
     assert_eq!(client.get("/no/such/path", &[]).await?.status, 404);
     expect_status(&client.get("/-/ready", &[]).await?, 200);
+    cluster.finish()?;
+    Ok(())
+}
+
+/// Each language limits its own depth, and here all are near their limits on one stack.
+#[tokio::test]
+async fn a_deep_template_with_a_deep_query_with_a_deep_pattern_is_evaluated() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    expect_status(&client.ingest(&json!([element("x", &[("a", "ax")], recent_second(), 7)])).await?, 204);
+    let nested = |depth: usize, open: &str, inner: &str, close: &str| format!("{}{inner}{}", open.repeat(depth), close.repeat(depth));
+    let pattern = nested(249, "(.x|.", &nested(500, "", "c", "?(?i)"), "d)");
+    let query = nested(247, "sum(", &format!("x{{a=~\"{pattern}\"}}"), ")");
+    for path in ["/api/v1/query", "/api/v1/parse_query", "/api/v1/format_query", "/api/v1/query_exemplars"] {
+        let status = client.send_form("POST", path, &[("query", &query)]).await?.status;
+        assert!(status < 500, "{path}: {status}");
+    }
+    // The text of one template may nest less deeply than its evaluation.
+    let call = |level: usize| format!("{{{{template \"t{level}\"}}}}");
+    let define = |level: usize, body: &str| format!("{{{{define \"t{level}\"}}}}{body}{{{{end}}}}");
+    let mut template: String = (0..49).map(|level| define(level, &nested(7, "{{range 1}}", &call(level + 1), "{{end}}"))).collect();
+    template += &(define(49, &format!("{{{{query `{query}` | first | value}}}}")) + &call(0));
+    let group = json!({"name": "g", "interval": "1s", "rules": [{"alert": "A", "expr": "vector(1)", "annotations": {"x": template}}]});
+    expect_status(&client.post("/config/v1/rules/deep", &[("content-type", "application/yaml")], group.to_string()).await?, 202);
+    let annotation = wait::until("the alert", Duration::from_secs(60), || async {
+        let answer = client.get("/api/v1/alerts", &[]).await.map_err(|error| error.to_string())?;
+        let data = answer.data().map_err(|error| error.to_string())?;
+        data["alerts"][0]["annotations"]["x"].as_str().map(str::to_owned).ok_or_else(|| data.to_string())
+    });
+    assert_eq!(annotation.await?, "7");
     cluster.finish()?;
     Ok(())
 }

@@ -12,7 +12,7 @@ use super::{PATTERN_BYTES_MAX, RegexError, class};
 const REPEAT_MAX: u32 = 1000;
 /// Limit on nested groups: the compiler recurses over them.
 const NESTING_MAX: usize = 250;
-/// Limit on the height of the tree, in repetitions and groups. Repetitions can nest without parentheses, as in `a*(?i)*`.
+/// Limit on the height of what is repeated, in repetitions and groups. Repetitions can nest without parentheses, as in `a*(?i)*`.
 const HEIGHT_MAX: usize = 2 * NESTING_MAX + 1;
 /// Limit on the character ranges in all named classes of a pattern. The three bytes of `\pL` expand to about 700 ranges.
 const CLASS_RANGES_MAX: usize = 1 << 20;
