@@ -61,7 +61,7 @@ impl Scope {
 impl Runner {
     /// All series in the scope; at most `limit` of them are collected for each selector from each shard.
     pub async fn series(&self, scope: Scope, admitted: &Admitted, limit: usize) -> Result<Found<SeriesList>, QueryFailure> {
-        self.look_up(scope, admitted, ("series", limit), move |lookup| lookup.series(limit)).await
+        self.query_index(scope, admitted, ("series", limit), move |lookup| lookup.series(limit)).await
     }
 
     /// Sorted names or values, the first `limit` of them.
@@ -78,17 +78,23 @@ impl Runner {
             texts.truncate(limit);
             Ok(texts)
         };
-        self.look_up(scope, admitted, asked, answer).await
+        self.query_index(scope, admitted, asked, answer).await
     }
 
     /// How many series there are in the scope. Its selectors must not overlap.
     pub async fn series_count(&self, scope: Scope, admitted: &Admitted) -> Result<Found<u64>, QueryFailure> {
-        self.look_up(scope, admitted, "series count", |lookup| lookup.series_count()).await
+        self.query_index(scope, admitted, "series count", |lookup| lookup.series_count()).await
     }
 
     /// Runs `answer` over the shards; it should stop soon after the client disconnects. `asked` and the scope identify the work for
     /// [`crate::query::inline_execution`].
-    pub async fn look_up<T, F>(&self, mut scope: Scope, admitted: &Admitted, asked: impl Hash, answer: F) -> Result<Found<T>, QueryFailure>
+    pub async fn query_index<T, F>(
+        &self,
+        mut scope: Scope,
+        admitted: &Admitted,
+        asked: impl Hash,
+        answer: F,
+    ) -> Result<Found<T>, QueryFailure>
     where
         T: Send + 'static,
         F: Fn(&LabelLookup<'_>) -> Result<T, SourceError> + Send + 'static,

@@ -50,7 +50,7 @@ impl Runner {
     ) -> Result<TopSeries, QueryFailure> {
         let asked = ("top series", focus.clone());
         let count = move |inquiry: &LabelLookup<'_>| TopSeries::count(inquiry, limit, focus.as_deref());
-        Ok(self.inquire(scope, admitted, asked, count).await?.answer)
+        Ok(self.query_index(scope, admitted, asked, count).await?.answer)
     }
 }
 

@@ -78,7 +78,7 @@ fn play(config: &str, events: &[(i64, Event)]) -> (Vec<String>, Vec<Value>) {
 #[test]
 fn a_fallback_receiver_hears_nothing_while_the_first_answers_in_time() {
     let (told, _) = play(LINE, &[(0, Fails("first", 503, 3)), (0, Fires("A", NEVER)), (50, Ends("A"))]);
-    assert!(told.len() == 2 && told.iter().all(|told| told.contains("first")), "{notification_log:?}");
+    assert!(told.len() == 2 && told.iter().all(|told| told.contains("first")), "{told:?}");
 }
 
 #[test]

@@ -251,7 +251,7 @@ fn who_may_have_been_told_the_beginning_is_told_the_end() {
     post(&mut world, 5.0, "A", true);
     at(&mut world, 60.0);
     let told = told(&world);
-    assert!(told.len() == 1 && told[0].ends_with(" -A"), "{notification_log:?}");
+    assert!(told.len() == 1 && told[0].ends_with(" -A"), "{told:?}");
 }
 
 #[test]
