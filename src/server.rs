@@ -1,7 +1,7 @@
 //! Starts and stops one node.
 //!
 //! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft, HTTP, scraping and rules run on
-//! separate tokio runtimes, so that parsing never delays a heartbeat, nor a scrape or a rule a request.
+//! separate tokio runtimes, so that parsing never delays heartbeats, and scrapes and rules never delay requests.
 //!
 //! Shutdown, on SIGTERM or SIGINT: not ready → running requests finish → leaderships are transferred → groups stop.
 
@@ -49,14 +49,14 @@ use crate::system::{blocking, priority, service_manager};
 use crate::trust::Trust;
 use crate::version;
 
-/// Handing leaders over and closing groups may take this long.
+/// The timeout for transferring leaderships and closing groups.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause between two requests for the members of the cluster to join.
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has joined before does not need the address it joined through, so it does not wait longer for it.
 const REJOIN_ATTEMPTS: usize = 3;
 
-/// Runs until told to stop; returns only when the start failed.
+/// Runs until shutdown, then exits the process. Returns only an error: the start failed, or a recovery excluded this node.
 pub fn run(layers: Layers) -> anyhow::Result<()> {
     let mut settings = Settings::read(&layers)?;
     logging::start(&settings.log);
@@ -64,13 +64,13 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     settings.web.connections = files.for_web(settings.web.connections);
     let raft_runtime = raft_runtime(settings.raft.threads)?;
     let http_runtime = service_runtime("tern-http", settings.web.threads)?;
-    // Every further worker is woken in vain most of the time, and large responses are parsed on blocking threads.
+    // Half the threads suffice: more would mostly wake up without work, and large responses are parsed on blocking threads.
     let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2))?;
     let rules_runtime = service_runtime("tern-rules", settings.web.threads)?;
     http_runtime.block_on(serve(layers, settings, files, [&raft_runtime, &scrape_runtime, &rules_runtime].map(Runtime::handle)))?;
     rules_runtime.shutdown_background();
     scrape_runtime.shutdown_background();
-    // Blocking queries that nobody waits for any more must not hold up the exit.
+    // Abandoned queries on blocking threads must not delay the exit.
     http_runtime.shutdown_timeout(Duration::from_secs(1));
     raft_runtime.shutdown_timeout(Duration::from_secs(1));
     exit::leave(0)
@@ -131,7 +131,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
     let scrubbing =
         tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
-    // Outlives the others: a stopping leader must still hand its own work over.
+    // Outlives the others: a stopping leader must still reassign its own work.
     let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
     let evaluating = rules_runtime.spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
@@ -158,7 +158,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     };
     tracing::info!("tern stops");
     service_manager::announce_stop();
-    app.notifications.add("Tern is shutting down and finishes what it has begun.");
+    app.notifications.add("Tern is shutting down and finishing running requests.");
     app.stopping.store(true, Ordering::Relaxed);
     app.closing.cancel();
     stop.cancel();
@@ -168,8 +168,8 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let ending = raft_runtime.spawn(async move { node.shutdown().await });
     match tokio::time::timeout(SHUTDOWN_TIMEOUT, ending).await {
         Ok(_) => tracing::info!("tern has stopped"),
-        // What was acknowledged is on a majority of disks already; nothing is lost by leaving now.
-        Err(_) => tracing::warn!("the node did not stop in time; leaving"),
+        // What was acknowledged is on a majority of disks already; nothing is lost by exiting now.
+        Err(_) => tracing::warn!("the node did not stop in time; exiting"),
     }
     outcome
 }
@@ -211,7 +211,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let writer = Arc::new(Writer::new(Arc::clone(&node), router, &settings.ingest, refusals, raft_runtime.clone()));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
-    // Nothing below waits, so scraping and rule evaluation begin in a moment.
+    // Reported early: nothing below waits, so scraping and rule evaluation are about to start.
     node.probes().work_status(|work| work.started = true);
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
@@ -292,7 +292,7 @@ fn rule_sources(settings: &Settings) -> RuleSources {
     RuleSources { patterns: settings.rules.files.clone(), prometheus_config: settings.scraping.prometheus_config.clone() }
 }
 
-/// What the node knows of the cluster's time.
+/// This node's estimate of the cluster's time.
 struct NodeClock(Arc<Node>);
 
 impl clock::ClusterClock for NodeClock {
@@ -309,7 +309,7 @@ impl clock::ClusterClock for NodeClock {
     }
 }
 
-/// How this node gets, or got, its id. `joined_as` is the one it has.
+/// Whether this node bootstraps a cluster or joins one. `joined_as` is its stored id, if it has one.
 async fn bootstrap(settings: &Settings, joined_as: Option<u64>) -> Bootstrap {
     let address = match &settings.join {
         None => return Bootstrap::Founder { id: settings.node_id.max(1), peers: grpc_by_id(&settings.peers) },
@@ -330,7 +330,7 @@ async fn bootstrap(settings: &Settings, joined_as: Option<u64>) -> Bootstrap {
     }
 }
 
-/// While there is no majority, asks the node that `join` names where the members are: all may have moved, and that one may start last.
+/// While there is no majority, polls the `join` address for the members' addresses: all may have changed, and that node may start last.
 async fn follow_join_address(app: Arc<App>) {
     let Some(Join::Ask(address)) = &app.settings.join else { return };
     loop {

@@ -6,7 +6,7 @@ use crate::value_type::ValueType::{self, Matrix, Scalar, String, Vector};
 
 use Maturity::{Experimental, Stable};
 
-/// What a function takes and gives.
+/// A function's argument and result types.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Signature {
     pub function: Function,

@@ -38,7 +38,7 @@ use crate::version;
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Requests up to this size are parsed without queueing, unless they have regular expressions.
 const SMALL_BYTES: usize = 64 << 10;
-/// Larger requests take turns from parsing to commit: each keeps a copy of its text, and has many parts.
+/// Larger requests run one at a time, from parsing to commit: each holds a copy of its body, and is applied in many parts.
 const LARGE_BYTES: usize = 512 << 10;
 /// How long a call waits for a leader. A failover takes one to two seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -125,7 +125,7 @@ impl AlertManager {
                 leadership.run(Arc::clone(&self.0.sender), stop.clone()).await;
                 self.0.leading.store(None);
             }
-            Err(error) if self.0.start_warnings.is_due() => tracing::warn!(%error, "begin to run the alert manager"),
+            Err(error) if self.0.start_warnings.is_due() => tracing::warn!(%error, "failed to start the alert manager"),
             Err(_) => {}
         }
     }
@@ -162,7 +162,7 @@ impl AlertManager {
         let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
         // It may wait in the queue as long as for a leader.
         let answer = tokio::time::timeout(2 * LEADER_WAIT, listing).await;
-        answer.unwrap_or_else(|_| Err("too many lists of alerts are asked for; try again later".to_string()))
+        answer.unwrap_or_else(|_| Err("too many requests to list alerts or silences; try again later".to_string()))
     }
 
     async fn call_leader(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
@@ -339,7 +339,7 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
     let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
     let sender = AlertSender::client(&sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
-    // The parser keeps the turn if the call times out.
+    // The parser holds the permit until it ends, even if the call times out.
     let (read, _turn) = read_on_blocking_thread(queue.as_deref(), move || (read(), turn)).await.map_err(Status::internal)?;
     let mut change = match read {
         Ok(change) => change,

@@ -231,7 +231,7 @@ impl Leadership {
             };
             if let Err(error) = self.epoch.write(&self.node, changes).await {
                 self.context.metrics.commits_failed.add(1);
-                tracing::warn!(%error, "commit the state of alerts; nobody is notified until that succeeds");
+                tracing::warn!(%error, "failed to commit the state of alerts; no notifications are sent until a commit succeeds");
                 return;
             }
             self.committed.send_replace(count);
@@ -270,7 +270,7 @@ impl Leadership {
         let _ = self.work(Queue::Outcomes, move |state, now_ms| state.note_outcome(&notification, outcome, now_ms)).await;
     }
 
-    /// True while this node leads and hears a majority; otherwise a new leader may already be sending.
+    /// True while this node leads and reaches a majority; otherwise a new leader may already be sending.
     fn may_send(&self) -> bool {
         !self.has_ended() && self.node.leads_meta() && self.node.hears_majority()
     }

@@ -25,13 +25,13 @@ pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destination
     match tokio::time::timeout(timeout, deliver(mail, tls, files, destinations)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(cause)) => ReceiverResponse::NoAnswer(cause),
-        Err(_) => ReceiverResponse::NoAnswer(format!("the mail server did not take the mail within {timeout:?}")),
+        Err(_) => ReceiverResponse::NoAnswer(format!("the mail server did not accept the mail within {timeout:?}")),
     }
 }
 
 async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations) -> Result<ReceiverResponse, String> {
     let envelope = envelope(mail)?;
-    let port = mail.port.parse().map_err(|_| format!("{:?} is no port of a mail server; write host:port with a number", mail.port))?;
+    let port = mail.port.parse().map_err(|_| format!("{:?} is not a valid SMTP port; write host:port with a number", mail.port))?;
     let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
     let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
     let tls = (mail.encryption != Encryption::None).then(|| files.tls_config(tls)).transpose()?;
@@ -39,11 +39,11 @@ async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations
     let mechanisms = session.mechanisms.clone();
     let connection = AsyncSmtpConnection::connect_with_transport(Box::new(session), &ClientId::Domain(mail.hello.clone())).await;
     let mut connection = connection.map_err(|error| described("greet the mail server", &error))?;
-    let mut deed = "hand the mail over";
+    let mut deed = "send the mail";
     if let Some(login) = &mail.login {
         // As in Alertmanager: if the relay offers no authentication, the message is sent without it.
         match mechanisms.as_str() {
-            "" => deed = "hand the mail over without a login, as the server offers none (many do only with require_tls: true)",
+            "" => deed = "send the mail without a login, as the server offers none (many do only with require_tls: true)",
             mechanisms => log_in(&mut connection, login, mechanisms).await?,
         }
     }
@@ -73,7 +73,7 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms:
             let challenge =
                 connection.command("AUTH CRAM-MD5\r\n").await.map_err(|error| described("log in at the mail server", &error))?;
             let challenge = STANDARD.decode(challenge.first_word().unwrap_or_default());
-            let challenge = challenge.map_err(|_| "the mail server's challenge for CRAM-MD5 is no base64")?;
+            let challenge = challenge.map_err(|_| "the mail server's challenge for CRAM-MD5 is not base64")?;
             connection.command(format!("{}\r\n", STANDARD.encode(login.cram_md5(&challenge)))).await
         }
     };

@@ -1,7 +1,7 @@
 //! Opens an SMTP session (RFC 5321): TLS, implicit or after STARTTLS (RFC 3207), and the greeting.
 //!
 //! The mail library does neither as Alertmanager does: its TLS rejects certificates that a webhook with the same `tls_config` accepts, and
-//! it gives up on a server that knows only HELO.
+//! it fails on a server that supports only HELO.
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,12 +45,12 @@ pub async fn open(mut stream: TcpStream, mail: &Mail, config: Option<&TlsConfig>
             let tls = files.current().await?.client;
             if mail.encryption == Encryption::Required {
                 let started = start_tls(&mut stream, &mail.hello).await;
-                started.map_err(|error| format!("encrypt with STARTTLS (require_tls: false does without): {error}"))?;
+                started.map_err(|error| format!("encrypt with STARTTLS (require_tls: false disables it): {error}"))?;
             }
             Box::new(tls.connect(stream, files.server_name(mail.host.trim_matches(['[', ']'])), &[]).await?)
         }
     };
-    // A server speaks first, but not again after STARTTLS.
+    // The server sends its 220 greeting on connect, but not again after STARTTLS.
     if mail.encryption != Encryption::Required {
         expect(&mut stream, "220").await.map_err(unreachable)?;
     }

@@ -6,7 +6,7 @@
 //! The path of an alert: [`AlertManager::post`] → the leader's `state` → commit → a flush is due → commit the intent → `sender` → commit
 //! the outcome, with an entry in the `history`.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod reading;
 mod keys;

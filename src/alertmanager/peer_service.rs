@@ -14,7 +14,7 @@ use super::handle::{AlertManager, MESSAGE_BYTES_MAX};
 #[derive(Clone)]
 pub struct AlertingService {
     manager: Arc<OnceCell<AlertManager>>,
-    /// The runtime for the work. The threads on which calls arrive carry Raft's heartbeats.
+    /// The runtime that handles calls, so that they do not delay heartbeats on Raft's threads, where they arrive.
     workers: Handle,
 }
 

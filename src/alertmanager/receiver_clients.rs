@@ -18,8 +18,9 @@ use crate::web_client::{Limits, WebClient};
 /// How much of a response is read. Receivers respond with a short message or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLIENTS_MAX: usize = 256;
-/// Shorter texts are not redacted in errors, because they would match ordinary words: a whole path, query or header, and a part of a URL.
+/// A shorter path, query or header value is not redacted in errors, because it would match ordinary words.
 const SECRET_BYTES_MIN: usize = 6;
+/// The same for one segment of a path or query.
 const TOKEN_BYTES_MIN: usize = 16;
 const SECRETS_MAX: usize = 16;
 /// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
@@ -90,7 +91,7 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-/// What an error page may repeat of a request, and readers of the history must not see. Longest first.
+/// The parts of a request to redact from an error response, which is shown in the history. Longest first.
 fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Vec<String> {
     let target = url.splitn(4, '/').nth(3).unwrap_or_default();
     let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
@@ -105,7 +106,7 @@ fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Vec
 async fn read(mut response: Response, secrets: &[String]) -> Result<HttpResponse, String> {
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
-    // The body of a failure is quoted in its error.
+    // The body of a failure is quoted in its error, so it is not read after a redirect.
     let bytes_max = if is_redirected(&response) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
     let mut body = read_beginning(&mut response, bytes_max).await?;
     if !status.is_success() {

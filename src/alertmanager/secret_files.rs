@@ -63,7 +63,7 @@ impl SecretFiles {
     }
 
     pub fn read_text(&self, file: &str) -> Result<String, String> {
-        String::from_utf8(self.read(file)?).map_err(|_| "it is no text".to_string())
+        String::from_utf8(self.read(file)?).map_err(|_| "it is not valid UTF-8".to_string())
     }
 }
 

@@ -65,7 +65,7 @@ impl Sender {
         }
     }
 
-    /// Sends a notification. `may_send` is checked before every request; if it is false there is no outcome, and another node takes over.
+    /// Sends a notification. `may_send` is checked before every request; if it is false, the result is `None`.
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
@@ -86,7 +86,7 @@ impl Sender {
                 return None;
             }
             let Ok(left_ms @ 1..) = u64::try_from(notification.deadline_ms - clock::now_ms()) else {
-                return Some(Outcome::Retry { cause: "the time of the flush is over".to_string(), after_ms: None });
+                return Some(Outcome::Retry { cause: "the flush deadline was exceeded".to_string(), after_ms: None });
             };
             let left = Duration::from_millis(left_ms);
             let answer = match next {

@@ -59,7 +59,7 @@ impl ManagerState {
         let configuration = match stored(kv) {
             Ok(configuration) => configuration,
             Err(error) => {
-                tracing::error!(error, "the alert manager's configuration can't be used; nobody is told but addresses that rules name");
+                tracing::error!(error, "the alert manager's configuration can't be used; only addresses in rules are notified");
                 Configuration::without_file()?
             }
         };
@@ -91,9 +91,9 @@ impl ManagerState {
                 (self.config, self.files) = (config, files);
                 self.setup.templates = Arc::new(templates);
                 self.reload(now_ms);
-                tracing::info!("the alert manager follows another configuration");
+                tracing::info!("the alert manager loaded a new configuration");
             }
-            Err(error) => tracing::error!(error, "a new configuration of the alert manager can't be used; the one before stays"),
+            Err(error) => tracing::error!(error, "a new configuration of the alert manager can't be used; keeping the previous one"),
         }
     }
 
@@ -208,7 +208,7 @@ fn fits(change: &KvChange) -> bool {
         tracing::error!(
             key,
             bytes,
-            "too many alerts in one group; after a failover they are told again; give their route more labels in group_by"
+            "too many alerts in one group; it is notified again after a failover; add more labels to its route's group_by"
         );
     }
     fits

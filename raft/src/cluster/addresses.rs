@@ -2,13 +2,13 @@
 //! (ARCHITECTURE.md, decision 23).
 //!
 //! - At a start, an address that was changed in the configuration replaces the remembered one.
-//! - Every second a node greets all members. The greeting carries the caller's address, and the answer all addresses that work for the callee.
+//! - Every second a node sends `Hello` with its address to all members. Each answers with the addresses at which it reaches the others.
 //! - When a member does not answer, those addresses and the configured one are tried. One is used only after the member has answered there with
 //!   its id, its cluster and its data directory, so a wrong hint or setting does no harm.
 //!
-//! So it is enough that each node knows the present address of one node that is connected with the rest, or is known by one.
+//! So each node only needs to reach, or be reached by, one node that is connected to the rest.
 //!
-//! The greeting is also how a node learns that `tern recover` has founded its cluster anew without it (`crate::cluster::recovery`).
+//! `Hello` is also how a node detects that `tern recover` has created a new cluster without it (`crate::cluster::recovery`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,9 +31,9 @@ use crate::types::NodeId;
 
 const GREETING_INTERVAL: Duration = Duration::from_secs(1);
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A fault is logged when it has lasted for so many rounds,
+/// A connection failure is logged after this many rounds.
 const ROUNDS_BEFORE_WARNING: u64 = 10;
-/// and again after so many more.
+/// The warning is repeated at this interval, in rounds.
 const ROUNDS_BETWEEN_WARNINGS: u64 = 300;
 
 /// gRPC addresses by node id.
@@ -63,13 +63,13 @@ pub async fn load_and_save(writer: &LogWriter, configured: &Addresses) -> io::Re
     Ok(addresses)
 }
 
-/// Greets the members until the node closes.
+/// Sends `Hello` to the members until the node closes.
 pub struct Greeter {
     context: Arc<NodeContext>,
     configured: Addresses,
     directory_id: u64,
     saved: Arc<Addresses>,
-    /// For how many rounds each member and this node have not reached each other.
+    /// For each member, the consecutive rounds without a connection in both directions.
     faulty_rounds: BTreeMap<NodeId, u64>,
 }
 
@@ -106,7 +106,7 @@ impl Greeter {
         self.save().await;
     }
 
-    /// Greets a node at its present address, and failing that at all others. The error is that of the present one.
+    /// Sends `Hello` to a node's current address, and if that fails to its other known ones. The error is that of the current address.
     async fn find(&self, node: NodeId) -> Result<wire::HelloAnswer, Status> {
         let peers = &self.context.common.peers;
         let present = peers.address(node).unwrap_or_default();
@@ -147,12 +147,12 @@ impl Greeter {
         }
     }
 
-    /// Two lost nodes that come back are a majority of the old cluster: they would take writes and notify beside the new one.
+    /// Two lost nodes that come back are a majority of the old cluster: they would accept writes and notify alongside the new one.
     fn stop_if_left_behind(&self, status: &Status) {
         let folder = self.context.common.writer.db().directory().and_then(Path::parent);
         let Some(folder) = folder.filter(|_| is_left_behind(status) && self.context.left_behind.borrow().is_none()) else { return };
         if let Err(error) = StartBlocker::LeftBehind.write(folder, status.message()) {
-            tracing::error!(%error, "note that this node was left behind");
+            tracing::error!(%error, "failed to record that this node was left behind");
         }
         self.context.left_behind.send_replace(Some(StartBlocker::LeftBehind.explain(folder, status.message())));
     }

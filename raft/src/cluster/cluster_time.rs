@@ -1,7 +1,7 @@
-//! The time that the cluster agrees on, as this node knows it.
+//! This node's estimate of the time that the cluster agrees on.
 //!
-//! Twice a second the meta leader asks all members for their clocks and sends them the time of the majority. In between, and while there is
-//! no leader, that time advances by this node's monotonic clock. A wall clock that is wrong, jumps or drifts therefore shifts the node's
+//! Twice a second the meta leader asks all members for their clocks and sends them the time of the majority. In between, for up to ten
+//! minutes, that time advances by this node's monotonic clock. A wall clock that is wrong, jumps or drifts therefore shifts the node's
 //! time by at most [`TOLERANCE_MS`] (ARCHITECTURE.md, decision 10). The tolerance is small because rules move between nodes: a new owner
 //! whose time is a minute behind would evaluate them in the past and resolve alerts too early.
 
@@ -21,7 +21,7 @@ const HEARD_AGE_MAX: Duration = Duration::from_millis(10 * STEP_MS as u64);
 /// A message can be delayed (when this process was paused, say) but is never early, so the latest time of the last few is used.
 const RECEIVED_MAX: usize = 4;
 
-/// A node that has heard no time for so long since its start goes by its own clock.
+/// A node that has received no time this long after its start uses its own clock.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The readings of the cluster's time that this node has received since it started.
@@ -61,7 +61,7 @@ impl ClusterTime {
         Self { begun: Instant::now(), heard: Mutex::default() }
     }
 
-    /// Whether this node may serve: it knows the cluster's time, or has waited for it long enough.
+    /// Whether this node may serve: it has received the cluster's time, or has waited for it long enough.
     pub fn is_settled(&self) -> bool {
         let heard = self.heard.lock();
         heard.written.is_some() || !heard.received.is_empty() || self.begun.elapsed() > WAIT_MAX
@@ -72,8 +72,8 @@ impl ClusterTime {
         !self.heard.lock().received.is_empty() || self.begun.elapsed() > WAIT_MAX
     }
 
-    /// Whether samples may be stored by [`ClusterTime::now_ms`]: the meta leader has told the time, or the cluster works and has none to
-    /// tell (one voter whose learner is down, say).
+    /// Whether writes may rely on [`ClusterTime::now_ms`]: the meta leader has sent the time recently, or this node has been ready for
+    /// `WAIT_MAX` without receiving one (for example, a single voter whose learner is down).
     pub fn is_confirmed(&self) -> bool {
         self.told_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > WAIT_MAX)
     }

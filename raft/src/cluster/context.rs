@@ -27,7 +27,7 @@ pub struct NodeContext {
     pub shard_map: watch::Receiver<Arc<ShardMap>>,
     pub closing: CancellationToken,
     pub ready: AtomicBool,
-    /// Why the node must stop, once it knows that the cluster was founded anew without it.
+    /// Why the node must stop; set when `tern recover` has created a new cluster without it.
     pub left_behind: watch::Sender<Option<String>>,
     /// By this node's clock, in milliseconds since 1970.
     pub started_ms: i64,
@@ -37,7 +37,7 @@ pub struct NodeContext {
     pub proposals: Proposals,
     pub barriers: Arc<ReadBarriers>,
     pub check_results: Mutex<CheckResults>,
-    /// When the data directory was last copied before a replica was replaced; locked while it is.
+    /// When the data directory was last copied before a replica was replaced. Locked during the copy.
     pub copy_kept_at: tokio::sync::Mutex<Option<tokio::time::Instant>>,
 }
 

@@ -45,7 +45,7 @@ pub struct Controller {
     pub balanced_at: Instant,
 }
 
-/// When a node answered.
+/// When a node last answered, and since when it has answered continuously.
 pub struct Liveness {
     answering_since: Option<Instant>,
     last_answer: Instant,
@@ -74,7 +74,7 @@ impl Controller {
 
     /// One round as the leader.
     async fn lead(&mut self) {
-        // A new leader may not have applied its whole log, and a deposed one does not know that it was deposed.
+        // A new leader may not have applied its whole log, and a deposed one may not have stepped down yet.
         if self.context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT).await.is_err() {
             return;
         }
@@ -93,7 +93,7 @@ impl Controller {
 
     async fn found_cluster(&self) {
         if !self.founders.is_empty() {
-            tracing::info!(founders = ?self.founders, "found the cluster");
+            tracing::info!(founders = ?self.founders, "bootstrapping the cluster");
             self.write(founding::bootstrap_command(&self.context, &self.founders)).await;
         }
     }
@@ -113,7 +113,7 @@ impl Controller {
         let members = state.members.values().filter(|member| !member.is_removed()).count();
         let clocks: Vec<i64> = statuses.values().filter_map(|status| status.clock_ms).collect();
         let term = self.context.groups.get(META_GROUP).map(|meta| meta.view().term);
-        // A leader that has just started was told no time yet, but others may remember it. If none does, the committed time helps.
+        // A leader that has just started has no cluster time yet. Use that of another member, or else the committed time.
         let before_ms = self.context.time.told_ms().or_else(|| statuses.values().filter_map(|status| status.cluster_time_ms).max());
         let before_ms = before_ms.or_else(|| AgreedTime::of(state)?.earliest_since(&clocks));
         let Some((now_ms, term)) = majority_time(clocks, members, before_ms).zip(term) else { return };
@@ -188,7 +188,7 @@ impl Controller {
             Ok(Err(status)) => status.to_string(),
             Err(_) => "no answer in time".into(),
         };
-        tracing::info!(group, leader, problem, "the change is tried again");
+        tracing::info!(group, leader, problem, "the change failed and will be retried");
     }
 
     async fn write(&self, command: MetaCommand) {

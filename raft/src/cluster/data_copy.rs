@@ -54,7 +54,7 @@ pub async fn write(context: &NodeContext, folder: &Path) -> io::Result<()> {
 }
 
 /// Keeps a copy in `damaged-*` before a replica that differs is replaced: it may hold samples that no other has. Once a day at most,
-/// so that a fault that comes back does not fill the disk.
+/// so that a recurring fault does not fill the disk.
 pub async fn keep_before_replacing(context: &NodeContext) -> io::Result<()> {
     let mut kept_at = context.copy_kept_at.lock().await;
     let is_due = kept_at.is_none_or(|at| at.elapsed() >= COPY_INTERVAL);

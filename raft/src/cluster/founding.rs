@@ -1,13 +1,13 @@
 //! Bootstraps a cluster from a static list of peers (the *founders*). It may be interrupted at any point.
 //!
 //! 1. Every founder persists its identity before it answers any request.
-//! 2. A founder with a new data directory asks all others. If one says that the cluster knows another directory under this id, the node
-//!    stops: its disk was wiped, and it may have forgotten a vote. If one knows this directory, or all say that there is no cluster yet, it
+//! 2. A founder with a new data directory queries all others. If one has a different directory id on record for this node id, the node
+//!    stops: its disk was wiped, and it may have lost a vote. If one has this directory id on record, or all report no cluster yet, it
 //!    continues.
 //! 3. The founder with the lowest id, and no other, persists the directory ids of all founders and starts the meta group with all of them
 //!    as voters.
 //! 4. The meta leader proposes the bootstrap command (only the first one counts) and stores the directory ids under [`DIRECTORIES_KEY`], so
-//!    that from then on every node can answer the question of step 2.
+//!    that from then on every node can answer the query of step 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::types::{META_GROUP, NodeId};
 
-/// The key of the founders' directory ids: JSON, node id → token.
+/// The key of the founders' directory ids: JSON, node id → directory id.
 pub const DIRECTORIES_KEY: &str = "tern/directories";
 
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A data directory that asks a cluster for a node id.
+/// A node that requests a node id from a cluster.
 pub struct JoiningNode<'a> {
     pub grpc: &'a str,
     pub http: &'a str,
@@ -71,8 +71,8 @@ pub async fn join(
                 Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
                     return Err(NodeError::Refused(status.message().to_owned()));
                 }
-                Ok(Err(status)) => tracing::warn!(address, %status, "join the cluster"),
-                Err(_) => tracing::warn!(address, "no answer; join the cluster"),
+                Ok(Err(status)) => tracing::warn!(address, %status, "failed to join the cluster; retrying"),
+                Err(_) => tracing::warn!(address, "timed out joining the cluster; retrying"),
             }
         }
         tokio::time::sleep(JOIN_INTERVAL).await;
@@ -178,7 +178,7 @@ pub fn bootstrap_command(context: &NodeContext, founders: &BTreeSet<NodeId>) -> 
     }
 }
 
-/// Whether every member knows the directories of the founders. Until then a founder that loses its log cannot prove who it was.
+/// Whether the founders' directory ids are in the meta store. Until then a founder that loses its log cannot prove its identity.
 pub fn are_directories_filed(state: &MetaState) -> bool {
     state.kv.get(DIRECTORIES_KEY).is_some()
 }
@@ -193,7 +193,7 @@ pub fn directories_command(state: &MetaState, founders: &wire::Founders) -> Opti
     Some(MetaCommand::put(DIRECTORIES_KEY, serde_json::to_vec(&tokens).ok()?))
 }
 
-/// Whether the cluster knows this directory under this id.
+/// Compares a directory id with the one on record for this node id.
 pub fn verdict(context: &NodeContext, founders: Option<&wire::Founders>, node: NodeId, directory_id: u64) -> Verdict {
     let state = context.state();
     let filed = state

@@ -8,7 +8,7 @@
 //! 3. The group is closed, the marker of the received image is written, and the image replaces the old data in one durable step, like any
 //!    installed snapshot.
 //! 4. The received image holds only committed entries. If the log has a different entry where the image ends, that entry and all later ones
-//!    were never committed and are truncated. Then the group is opened and the log after the image is applied.
+//!    were never committed, and the whole log is truncated. Then the group is opened and any log after the image is applied.
 //!
 //! A log that was never purged needs no image: it is replayed from the beginning.
 //!
@@ -78,7 +78,7 @@ pub async fn run(context: Arc<NodeContext>, group: GroupId, fault: Fault, reason
                 tracing::info!(node, group, "the replica is healed");
                 return;
             }
-            Some(Err(error)) => tracing::warn!(node, group, %error, "heal the replica; trying again"),
+            Some(Err(error)) => tracing::warn!(node, group, %error, "failed to repair the replica; retrying"),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -143,7 +143,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> 
     let Some(shard) = shard_of(id) else { return Ok(()) };
     let engine = Arc::clone(&context.common.engine);
     if context.groups.get(id).is_some() && !engine.is_damaged(shard) {
-        // A snapshot of the leader came first.
+        // A snapshot from the leader has already repaired it.
         return Ok(());
     }
     let log = match context.groups.get(id) {
@@ -214,7 +214,7 @@ async fn receive_from_any(context: &Arc<NodeContext>, group: GroupId, at_least: 
     Err(last)
 }
 
-/// Receives a donor's image beside the shard's content.
+/// Receives a donor's image without replacing the local data.
 pub async fn receive(peers: &Peers, engine: &Arc<Engine>, donor: NodeId, group: GroupId, at_least: u64) -> Result<Received, NodeError> {
     let failed = |what: &str| {
         let what = format!("{what} from node {donor}");
@@ -224,7 +224,7 @@ pub async fn receive(peers: &Peers, engine: &Arc<Engine>, donor: NodeId, group: 
     let answer = client.fetch_image(wire::FetchImageRequest { group, at_least }).await;
     let mut frames = answer.map_err(|e| failed("fetch an image")(e.to_string()))?.into_inner();
     let first = frames.next().await.and_then(|frame| frame.ok()?.head);
-    let head = first.ok_or_else(|| failed("read an image")("it has no head".into()))?;
+    let head = first.ok_or_else(|| failed("read an image")("it has no header".into()))?;
     let head = Head::parse(head).map_err(failed("read an image"))?;
     if head.group != group || head.marker.meta.last_log_id.map(|id| id.index()) < Some(at_least) {
         return Err(failed("use an image")("it is not the one that was asked for".into()));
@@ -252,5 +252,5 @@ pub async fn image_of(context: &NodeContext, group: &Group, at_least: u64) -> Re
         tokio::time::sleep(SEAL_POLL_INTERVAL).await;
     }
     let sealed = group.raft.get_snapshot().await.map_err(|e| e.to_string())?;
-    sealed.filter(reaches).ok_or_else(|| "this replica has not applied so much yet".to_owned())
+    sealed.filter(reaches).ok_or_else(|| "this replica has no image up to that index yet".to_owned())
 }

@@ -13,7 +13,7 @@ use crate::groups::group::Group;
 use crate::meta::observed::CATCH_UP_ENTRIES_MAX;
 use crate::types::NodeId;
 
-/// Carries out one change; a group that this node does not lead, or that is busy with another change, refuses.
+/// Applies one change. Fails if this node does not lead the group, or if another change is in progress.
 pub async fn change(context: &NodeContext, request: wire::ChangeGroupRequest) -> wire::ChangeGroupAnswer {
     let Some(group) = context.groups.get(request.group) else {
         return refusal(None, format!("this node does not hold group {}", request.group));

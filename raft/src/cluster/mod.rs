@@ -1,6 +1,6 @@
 //! This node's part in the cluster: bootstrap, joining, membership changes, and the repair of damaged replicas.
 //!
-//! [`controller`] changes the cluster while this node leads the meta group, and [`replicas`] follows what was decided.
+//! [`controller`] changes the cluster while this node leads the meta group, and [`replicas`] applies the changes on each node.
 
 pub mod cluster_time;
 pub mod check_results;

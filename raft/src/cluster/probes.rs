@@ -1,5 +1,5 @@
-//! The leader of the meta group probes all members twice a second ([`super::status::of_members`]). This shares the rounds with the server,
-//! so that it needs no probes of its own.
+//! The leader of the meta group probes all members twice a second ([`super::status::of_members`]). The results are published here,
+//! so that the server needs no probes of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Probes {
         self.contact.subscribe()
     }
 
-    /// Reads or changes what this node reports in its answers.
+    /// Reads or changes the work status that this node reports when probed.
     pub fn work_status<T>(&self, access: impl FnOnce(&mut wire::WorkStatus) -> T) -> T {
         access(&mut self.work.lock())
     }

@@ -7,7 +7,7 @@
 //! 1. Writes [`StartBlocker::Recovering`] with the id of the new cluster. The node does not start while it is there.
 //! 2. Seals or fetches each shard, and replaces its log by an empty one whose only voter is this node. A shard without a replica begins empty.
 //! 3. Does the same for the meta group, whose state gets the new cluster id and has all other members removed.
-//! 4. Writes the new identity and removes the notice.
+//! 4. Writes the new identity and removes the start blocker.
 //!
 //! Each step may be repeated, so an interrupted recovery is finished by running it again.
 //!
@@ -53,9 +53,9 @@ use crate::types::{
     GroupId, LeaderId, LogId, META_GROUP, Marker, Membership, NodeId, ShardId, SnapshotMeta, StoredMembership, Vote, group_of,
 };
 
-/// Terms are raised by this much,
+/// Terms are raised by this much.
 const TERM_STEP: u64 = 1_000_000;
-/// and logs go on at the next multiple of this index.
+/// The new logs start at the next multiple of this index.
 const INDEX_STEP: u64 = 1_000_000_000_000;
 /// A member that has not answered after this time counts as lost.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ pub enum Origin {
     Lost,
 }
 
-/// What another member said when it was asked.
+/// The result of a status request to another member.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// It runs, and its replicas can be fetched.
@@ -80,7 +80,7 @@ pub enum Reply {
     Recovered,
     /// Something runs at its address and refuses this node, for this reason. It may be part of a healthy majority.
     Refuses(String),
-    /// Why it cannot be asked.
+    /// It is unreachable or has no data of this cluster, with the reason.
     Silent(String),
 }
 
@@ -129,7 +129,7 @@ impl Recovery {
         recovery.ask_others().await;
         if let Some((survivor, applied)) = recovery.newest_elsewhere(META_GROUP).filter(|(_, applied)| *applied > meta_last) {
             recovery.fetch_meta(survivor, applied).await?;
-            // It may know members that this node has not heard of.
+            // The fetched state may list more members.
             recovery.ask_others().await;
         }
         recovery.engine.set_hash_key(HashKey(recovery.state.hash_key)).map_err(|e| NodeError::storage("set hash key", e))?;
@@ -156,7 +156,7 @@ impl Recovery {
         })
     }
 
-    /// When the meta group last wrote down the time, which it does every minute while it has a majority. In milliseconds since 1970.
+    /// When the meta group last committed the time, which it does every minute while it has a majority. In milliseconds since 1970.
     pub fn last_majority_ms(&self) -> Option<i64> {
         AgreedTime::of(&self.state).map(|time| time.now_ms)
     }
@@ -272,7 +272,7 @@ impl Recovery {
         let marker = read_marker(&self.writer, group).map_err(failed("read marker"))?;
         let last = log.last_id().max(marker.meta.last_log_id);
         let is_stored = self.engine.stored_shards().map_err(|e| NodeError::storage("list shards", e))?.contains(&shard);
-        // The second is a shard that an interrupted recovery has begun empty.
+        // The second condition matches a shard that an interrupted recovery has reset to empty.
         if last.is_none() || (!is_stored && marker.image == 0 && log.last_index() == log.purged_index()) {
             return Ok(None);
         }
@@ -290,7 +290,7 @@ impl Recovery {
         Ok(content)
     }
 
-    /// Puts another survivor's replica in the place of the local one. Returns it and its last entry.
+    /// Replaces the local replica with that of another survivor. Returns it and its last entry.
     async fn fetch_shard(&self, shard: ShardId, node: NodeId) -> Result<(Arc<Shard>, Option<LogId>), NodeError> {
         let at_least = self.newest_elsewhere(group_of(shard)).map_or(0, |(_, applied)| applied.index());
         let Received { marker, image } = heal::receive(&self.peers, &self.engine, node, group_of(shard), at_least).await?;
@@ -330,7 +330,7 @@ impl Recovery {
     }
 }
 
-/// Errors with `Refused` when the node of this data directory must not start: it is half recovered, or was left behind by a recovery.
+/// Errors with `Refused` when the node of this data directory must not start: its recovery is incomplete, or a recovery excluded it.
 pub fn check_start(folder: &Path) -> Result<(), NodeError> {
     for notice in [StartBlocker::Recovering, StartBlocker::LeftBehind] {
         if let Some(text) = notice.read(folder).map_err(failed("read the data directory"))? {
@@ -355,7 +355,7 @@ async fn replay_meta(writer: &LogWriter) -> io::Result<(MetaState, Option<LogId>
     Ok((state, last))
 }
 
-/// Applies all entries behind the marker. Those not known to be committed may have been acknowledged all the same.
+/// Applies all entries after the marker. Even those not known to be committed may have been acknowledged.
 async fn replay(writer: &LogWriter, group: GroupId, machine: Machine, marker: Marker) -> io::Result<StateMachine> {
     let mut log = open_log(writer, group)?;
     let range = unsealed(&marker, &log);
@@ -366,7 +366,7 @@ async fn replay(writer: &LogWriter, group: GroupId, machine: Machine, marker: Ma
     Ok(machine)
 }
 
-/// The newest timestamp in the entries behind the marker. A batch that cannot be decoded has none: `apply` refuses it too.
+/// The newest timestamp in the entries after the marker. A batch that cannot be decoded has none: `apply` refuses it too.
 async fn newest_logged_ms(writer: &LogWriter, group: GroupId) -> io::Result<Option<i64>> {
     let mut log = open_log(writer, group)?;
     let range = unsealed(&read_marker(writer, group)?, &log);
@@ -383,7 +383,7 @@ async fn newest_logged_ms(writer: &LogWriter, group: GroupId) -> io::Result<Opti
     Ok(newest_ms)
 }
 
-/// The indexes of the entries behind the marker.
+/// The indexes of the entries after the marker.
 fn unsealed(marker: &Marker, log: &LogStore) -> Range<u64> {
     let next = |id: Option<LogId>| id.map_or(0, |id| id.index() + 1);
     next(marker.meta.last_log_id)..next(log.last_id())

@@ -4,8 +4,8 @@
 //! (ARCHITECTURE.md, decision 8). Instead it takes these steps:
 //!
 //! 1. Generate the id of a new directory and persist it, so that a retry makes the same request.
-//! 2. Ask any other node for a node id, naming the cluster, the old node id and the old directory's id, which only that directory knew. The
-//!    meta group admits the new id and drains the old one in its favour. Both need a majority without this node, and a shard changes its
+//! 2. Ask any other node for a node id, naming the cluster, the old node id and the old directory's id, as proof of its identity. The
+//!    meta group adds the new id and moves the old one's replicas to it. Both need a majority without this node, and a shard changes its
 //!    members only where a majority is left. Until then no local file is touched.
 //! 3. Move log and state aside. The node never deletes what it moved aside: it might be the last copy of some data.
 //! 4. Start an empty log with the new identity, and continue like any new node.
@@ -39,17 +39,17 @@ pub(super) const STATE: &str = "state";
 const DONOR_INTERVAL: Duration = Duration::from_secs(1);
 const DONOR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a replacement was begun and has to be finished, whatever the log looks like now.
+/// Whether a replacement is in progress. It must be finished, whatever the state of the log.
 pub fn is_pending(folder: &Path) -> std::io::Result<bool> {
     folder.join(TOKEN_FILE).try_exists()
 }
 
-/// Why the node in this folder cannot continue, if its log opens but is not the one that it had. A read error is returned as an error.
+/// The reason why this node cannot continue, if the folder has an `identity` file but its log has no identity.
 pub fn lost_identity(folder: &Path, log: &LogDb) -> std::io::Result<Option<String>> {
     let Some(identity) = IdentityFile::read(folder)? else { return Ok(None) };
     Ok(match identity::load(log)? {
         Some(_) => None,
-        None => Some(format!("it does not know that it belongs to node {}", identity.node_id)),
+        None => Some(format!("it lacks the identity record of node {}", identity.node_id)),
     })
 }
 
@@ -64,10 +64,10 @@ pub async fn replace(
     let identity = read_identity(folder, reason)?;
     let token = token(folder)?;
     if identity.directory_id == token {
-        // Only the last step was left.
+        // The replacement was complete except for removing this file.
         return std::fs::remove_file(folder.join(TOKEN_FILE)).map_err(|e| NodeError::storage("end a replacement", e));
     }
-    tracing::error!(node = identity.node_id, reason, "the log is damaged; this node asks the others to go on under a new id");
+    tracing::error!(node = identity.node_id, reason, "the log is damaged; requesting a new node id from the cluster");
     let others = identity.nodes.iter().filter(|(node, _)| **node != identity.node_id);
     let others = others.map(|(&node, grpc)| (node, grpc.clone())).collect();
     let replaces =
@@ -76,7 +76,7 @@ pub async fn replace(
     let answer = join(&joining, &others, tls, connect_timeout).await?;
     set_aside(folder, identity.node_id).map_err(|e| NodeError::storage("put the damaged files aside", e))?;
     begin(folder, &identity, token, &answer).await?;
-    tracing::warn!(old = identity.node_id, new = answer.node_id, "this node goes on under a new id; the damaged files are kept beside");
+    tracing::warn!(old = identity.node_id, new = answer.node_id, "rejoined under a new node id; the damaged files were moved aside");
     Ok(())
 }
 
@@ -99,7 +99,7 @@ pub async fn set_state_aside(
             break;
         }
         if warnings.is_due() {
-            tracing::error!(groups = ?missing, reason, "the state is damaged, and no other node that answers has these groups whole; nothing is touched");
+            tracing::error!(groups = ?missing, reason, "the state is damaged; waiting for a node with intact replicas of these groups");
         }
         tokio::time::sleep(DONOR_INTERVAL).await;
     }
@@ -107,7 +107,7 @@ pub async fn set_state_aside(
     move_into(&aside, folder, STATE).map_err(|e| NodeError::storage("put the damaged files aside", e))
 }
 
-/// Shards' groups whose log does not begin with its first entry, and where it begins. The others need no image.
+/// The shard groups whose log was purged, with the last purged index. The others can be replayed without an image.
 fn purged_groups(log: &LogDb) -> Result<BTreeMap<GroupId, u64>, storage::StorageError> {
     let groups = log.groups()?.into_iter().filter(|group| *group != GroupId::MAX && shard_of(*group).is_some());
     let purged = groups.map(|group| Ok(log.purged(group)?.map(|purged| (group, purged))));
@@ -140,7 +140,7 @@ fn read_identity(folder: &Path, reason: &str) -> Result<IdentityFile, NodeError>
     let identity = IdentityFile::read(folder).map_err(|e| NodeError::storage("read the file identity", e))?;
     let Some(identity) = identity else {
         return Err(NodeError::Refused(format!(
-            "{place} is damaged ({reason}), and its file `identity` does not tell which node it was; nothing was changed. Restore it, or \
+            "{place} is damaged ({reason}), and its file `identity` is missing or invalid; nothing was changed. Restore it, or \
              start an empty folder with --join and have it replace this node"
         )));
     };
@@ -157,7 +157,7 @@ fn token(folder: &Path) -> Result<u64, NodeError> {
     let known = match std::fs::read(&path) {
         Ok(bytes) => u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16).ok(),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(NodeError::storage("read the begun replacement", error)),
+        Err(error) => return Err(NodeError::storage("read the replacement file", error)),
     };
     if let Some(token) = known {
         return Ok(token);
@@ -180,7 +180,7 @@ pub(super) fn aside(folder: &Path, node: NodeId) -> std::io::Result<PathBuf> {
         let aside = folder.join(format!("{ASIDE_PREFIX}{node}-{number}"));
         match std::fs::create_dir(&aside) {
             Ok(()) => {
-                tracing::warn!(folder = %aside.display(), "the damaged files are kept here; remove them when nothing is missed");
+                tracing::warn!(folder = %aside.display(), "the damaged files are kept here; remove them once no data is missing");
                 return Ok(aside);
             }
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => number += 1,

@@ -44,7 +44,7 @@ pub struct ReplicaManager {
     pub context: Arc<NodeContext>,
     pub announcement: Announcement,
     pub stopped: mpsc::UnboundedReceiver<Stopped>,
-    /// This node knows the founders' directories, which every member must know.
+    /// This node has the founders' directory ids, and is not ready until they are in the meta store.
     pub has_directories: bool,
     /// When a group without a vote or a log was first seen.
     pub pristine_since: HashMap<GroupId, Instant>,
@@ -84,7 +84,7 @@ impl ReplicaManager {
             match self.keep().await {
                 Ok(()) => {}
                 Err(NodeError::ShuttingDown) => return,
-                Err(error) => tracing::warn!(%error, "keep replicas"),
+                Err(error) => tracing::warn!(%error, "failed to reconcile replicas"),
             }
             let interval = self.context.common.settings.reconcile_interval;
             tokio::select! {
@@ -130,8 +130,8 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Starts to repair newly found damage. A database that is damaged as a whole is recreated at the next start, once other nodes have all
-    /// shards of this one. Until then the node serves what it can read.
+    /// Starts to repair newly found damage. A database that is damaged as a whole is recreated at the next start, once other nodes have
+    /// intact replicas of all its shards. Until then the node serves what it can read.
     async fn look_for_damage(&self, wanted: &BTreeSet<GroupId>) {
         let engine = &self.context.common.engine;
         if let Some(reason) = engine.damage() {
@@ -141,7 +141,7 @@ impl ReplicaManager {
                 return end_with_damage(engine, &reason);
             }
             if self.warnings.is_due() {
-                tracing::error!(groups = ?missing, reason, "the state database is damaged, and no other node has these groups whole; it is kept");
+                tracing::error!(groups = ?missing, reason, "the state database is damaged; waiting for intact replicas of these groups");
             }
         }
         for (shard, reason) in engine.damaged_shards() {
@@ -189,12 +189,12 @@ impl ReplicaManager {
         }
         peers.set_cluster(&state.cluster_id);
         peers.set_former_clusters(&state.former_cluster_ids);
-        // Only of new members: `crate::cluster::addresses` follows those that move.
+        // Only for new members: `crate::cluster::addresses` handles address changes.
         peers.learn_missing(state.members.values().filter(|member| !member.is_removed()).map(|member| (member.id, member.grpc.clone())));
         self.save_identity(state);
     }
 
-    /// So that after the next start the first call already names the cluster.
+    /// Persists the cluster id, so that calls carry it immediately after a restart.
     async fn save_cluster_id(&self, state: &MetaState) -> std::io::Result<()> {
         let writer = &self.context.common.writer;
         let Some(mut identity) = identity::load(writer.db())? else { return Ok(()) };
@@ -223,12 +223,12 @@ impl ReplicaManager {
         let Err(error) = written else { return };
         // The old file stays, and the next round tries again.
         if self.warnings.is_due() {
-            tracing::error!(%error, "the file identity, by which this node is known when its log is damaged, could not be brought up to date");
+            tracing::error!(%error, "failed to update the file `identity`, which is needed to rejoin if the log is damaged");
         }
     }
 
-    /// Initialises a group that no replica has initialised yet. Only the group's initial replicas may do so: later ones are added by its
-    /// leader.
+    /// Initialises a group that no replica has initialised yet. Only its voters may do so, and not during a membership change:
+    /// later replicas are added by its leader.
     async fn start_group(&mut self, state: &MetaState, group: GroupId) -> Result<(), NodeError> {
         let Some(placement) = state.placement(group).filter(|placement| is_founding(placement)) else { return Ok(()) };
         if !placement.replicas.contains(&self.context.local()) {
@@ -289,7 +289,7 @@ impl ReplicaManager {
         dropped.map_err(|e| NodeError::storage("drop shard", e))?.map_err(|e| NodeError::storage("drop shard", e))
     }
 
-    /// Announces this node's addresses if the meta state has other ones.
+    /// Announces this node's addresses and format version if the meta state has other ones.
     async fn announce(&self, state: &MetaState) {
         let local = self.context.local();
         let Announcement { grpc, http } = &self.announcement;
@@ -335,7 +335,7 @@ impl ReplicaManager {
                 match self.context.groups.open(group).await {
                     Ok(_) | Err(NodeError::ShuttingDown) => {}
                     Err(error) => {
-                        tracing::error!(group, %error, "open group again; the process ends");
+                        tracing::error!(group, %error, "failed to reopen the group; the process ends");
                         runtime::end_process(&error.to_string());
                     }
                 }
@@ -344,16 +344,16 @@ impl ReplicaManager {
     }
 }
 
-/// The next start finds the note and begins with an empty state.
+/// Marks the state database as damaged and exits. The next start begins with an empty one.
 fn end_with_damage(engine: &Engine, reason: &str) {
     tracing::error!(reason, "the state database is damaged; the process ends, and its next start fetches the shards from other nodes");
     if let Err(error) = engine.condemn(reason) {
-        tracing::error!(%error, "note the damage");
+        tracing::error!(%error, "failed to mark the state database as damaged");
     }
     runtime::end_process(reason);
 }
 
-/// The placement has never changed.
+/// No replica is being moved, and there are no learners.
 fn is_founding(placement: &Placement) -> bool {
     placement.moving.is_none() && placement.learners.is_empty()
 }

@@ -163,7 +163,7 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
     answers
 }
 
-/// With a damaged database nothing is certain of any group.
+/// If the database as a whole is damaged, all groups count as damaged.
 fn damaged_groups(context: &NodeContext) -> Vec<GroupId> {
     match context.common.engine.damage() {
         Some(_) => context.groups.all().iter().map(|group| group.id).collect(),

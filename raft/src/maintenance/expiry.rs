@@ -13,7 +13,7 @@ use crate::runtime;
 use crate::types::META_GROUP;
 
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that has just started looks this often for the cluster's time.
+/// How often a node that has just started polls for the cluster's time.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Follows the cluster's time until the node closes.

@@ -14,7 +14,7 @@ use crate::space::Space;
 use crate::types::NodeId;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long a transfer may take before another target is tried.
+/// How long a transfer may take before it is retried.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the node closes.
@@ -38,7 +38,7 @@ async fn hand_over(context: &NodeContext, group: &Group, with_space: &BTreeMap<N
     let Some((transferee, _)) = transferee.filter(|(_, lag)| *lag <= CATCH_UP_ENTRIES_MAX) else { return };
     tracing::warn!(group = group.id, transferee, "the disk is nearly full; transferring leadership");
     if let Err(error) = group.raft.trigger().transfer_leader(transferee).await {
-        tracing::debug!(group = group.id, %error, "hand over");
+        tracing::debug!(group = group.id, %error, "failed to transfer leadership");
         return;
     }
     let local = context.local();

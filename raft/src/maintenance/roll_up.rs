@@ -1,11 +1,11 @@
 //! Proposes the rollup of old days. The leader of a shard names the days in a log entry, so that all replicas aggregate the same samples,
 //! and each does the work in the background (`storage/src/shard/roll_up.rs`).
 //!
-//! Aggregates are written before the samples go, and those over five minutes can be larger than samples a minute apart. So on a full disk:
+//! Aggregates are written before the samples are deleted, and five-minute ones can be larger than one-minute samples. So on a full disk:
 //!
-//! - A replica puts off a day whose aggregates do not fit.
-//! - Days that became too old *because the operator shortened the retention* get only the aggregates that fit and free room: all, the hourly
-//!   ones, or none. The leader decides, so that replicas stay equal. A full disk alone never costs aggregates.
+//! - A replica postpones a day whose aggregates do not fit.
+//! - Days that became too old *because the operator shortened the retention* get only the aggregates that fit and free space: all, the
+//!   hourly ones, or none. The leader decides, so that replicas stay equal. A full disk alone never drops aggregates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,18 +33,18 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A day is rolled up once all of it has been past the retention for this long, so that the last writes accepted for it are applied.
 const SETTLED_MS: i64 = 3_600_000;
-/// The days of one entry have raw samples of at most this part of the smallest free room. The disk may be full before the next are ordered.
+/// One entry covers raw samples of at most the replicas' least free space divided by this, because a disk may fill up before the next.
 const ORDERED_PART: u64 = 8;
-/// After the retention was shortened, a replica that does not answer is waited for so long: it is being restarted, and may be the full one.
+/// How long to wait for an unreachable replica after the retention was shortened: it may be restarting, and its disk may be full.
 /// A start with ten million series takes a fifth of this.
 const RESTART_MS: i64 = 60_000;
 
 /// What this process has seen of a shard's replicas.
 #[derive(Default)]
 struct SeenReplicas {
-    /// Whether one had a full disk. It stays set, or the later days would use up the room that the first have freed.
+    /// Whether one had a full disk. It stays set, or later days would use up the space that earlier ones freed.
     was_full: bool,
-    /// Since when old days have been waiting for one that does not answer, in Unix milliseconds.
+    /// Since when the rollup has been waiting for an unreachable replica, in Unix milliseconds.
     absent_since_ms: Option<i64>,
 }
 
@@ -141,14 +141,14 @@ fn first_kept(now_ms: i64, age_ms: i64) -> i64 {
     now_ms.saturating_sub(age_ms).saturating_sub(SETTLED_MS).div_euclid(DAY_MS)
 }
 
-/// Whether a new entry would reach this replica. One whose disk is nearly used up stays behind, and giving up aggregates would not help it.
+/// Whether a new entry would reach this replica. One whose disk is almost exhausted lags, and dropping aggregates would not help it.
 fn follows(group: &Group, status: &wire::NodeStatus) -> bool {
     let last = group.applied().unwrap_or(0);
     status.groups.iter().any(|own| own.group == group.id && last.saturating_sub(own.last_index) <= CATCH_UP_ENTRIES_MAX)
 }
 
-/// Aggregates over five minutes have to free half of the day's room, hourly ones any of it. They may take a third of the `free` bytes, which is
-/// less than a replica allows ([`room`]), so that it does not put the day off.
+/// Five-minute aggregates may take half the size of the day's raw samples, hourly ones all of it. Either may take a third of the `free`
+/// bytes, which is less than a replica allows ([`room`]), so that it does not postpone the day.
 fn finest_that_frees_room(bytes: DayBytes, free: u64) -> Option<Resolution> {
     let limits = [(Resolution::FiveMinutes, bytes.raw / 2), (Resolution::Hour, bytes.raw)];
     limits.into_iter().find(|(finest, limit)| bytes.rollups_from(Some(*finest)) <= (free / 3).min(*limit)).map(|(finest, _)| finest)

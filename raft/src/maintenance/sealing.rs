@@ -1,8 +1,8 @@
 //! Decides when a replica's head is written to disk (*sealed*), and when its log is purged.
 //!
-//! One task of the node looks at all groups now and then and seals them one after the other, so that one node never
-//! writes two images at once. The log is purged behind an image, but not right behind it: a follower that was away for a
-//! while should find its place in the log and not need a snapshot. Once every replica has applied all that an image holds, that log goes too.
+//! One task checks all groups periodically and seals them one at a time, so that a node never writes two images at once.
+//! Some sealed entries stay in the log, so that a follower that was down briefly can catch up without a snapshot. They are purged
+//! once every replica has applied them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -27,9 +27,9 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// At most this much log is kept for consumers such as `remote_write`.
 const READERS_BYTES_MAX: u64 = 2 << 30;
 const SEAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Writes have paused while the log that is not sealed grows by less than one part in so many.
+/// Writes count as paused while the log grows by less than its unsealed size divided by this.
 const QUIET_SHARE: u64 = 256;
-/// It was a backfill if it left so much log, and so many samples a series that a seal writes chunks of a good length.
+/// Writes count as a backfill from this much unsealed log and this many samples per series, enough for well-filled chunks.
 const BACKFILL_LOG_BYTES: u64 = 1 << 20;
 const BACKFILL_SERIES_SAMPLES: u64 = 120;
 /// How often to check whether other replicas need sealed log, and whether purged entries take much disk space.
@@ -46,7 +46,7 @@ struct History {
     images: VecDeque<(u64, u64)>,
     /// The last entry of the newest image that was seen, and when that was.
     newest_image: (Option<u64>, Instant),
-    /// When the log last grew by more than a trickle, and the bytes it had taken in by then.
+    /// When the log last grew significantly (see [`QUIET_SHARE`]), and its appended bytes at that time.
     grown: (Instant, u64),
 }
 
@@ -82,13 +82,13 @@ pub async fn run(context: Arc<NodeContext>) {
             {
                 tracing::warn!(%error, "seal");
             }
-            // With little room nobody may wait for log.
+            // When disk space is low, purge without waiting for the log's consumers.
             if context.common.space.get() != Space::Ample {
                 purge(&context, &group, history, None).await;
             }
         }
         histories.retain(|id, _| context.groups.get(*id).is_some());
-        // It may take minutes, and seals cannot wait for it.
+        // Reclaiming may take minutes, so it runs in its own task and does not delay seals.
         if reclaimed_at.elapsed() >= RECLAIM_INTERVAL && reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
             purge_what_all_have(&context, &mut histories).await;
             reclaiming = Some(runtime::spawn(reclaim(Arc::clone(&context))));
@@ -109,7 +109,7 @@ impl History {
         }
     }
 
-    /// Notes an image up to the entry `upto`, unless it is known. By then the log had taken in at most `appended` bytes.
+    /// Records an image up to the entry `upto`, if it is new. At most `appended` bytes had been appended to the log by then.
     fn note_image(&mut self, upto: Option<u64>, appended: u64) {
         if upto > self.newest_image.0 {
             self.newest_image = (upto, Instant::now());
@@ -117,7 +117,7 @@ impl History {
         }
     }
 
-    /// Notes how many bytes the log has taken in by now.
+    /// Updates `grown` from the bytes appended to the log so far.
     fn watch(&mut self, appended: u64) {
         if appended.saturating_sub(self.grown.1) * QUIET_SHARE > appended.saturating_sub(self.sealed_bytes) {
             self.grown = (Instant::now(), appended);
@@ -125,7 +125,7 @@ impl History {
     }
 }
 
-/// Purges the sealed log that every replica has applied. Consumers such as `remote_write` get `quiet_time` to say how far they have come.
+/// Purges the sealed log that every replica has applied. Consumers such as `remote_write` get `quiet_time` to report their position.
 async fn purge_what_all_have(context: &NodeContext, histories: &mut HashMap<GroupId, History>) {
     let is_waiting =
         |history: &History| !history.images.is_empty() && history.newest_image.1.elapsed() >= context.common.settings.quiet_time;
@@ -216,7 +216,7 @@ fn take_purgeable(images: &mut VecDeque<(u64, u64)>, appended: u64, retain: u64,
     images.drain(..count).next_back().map(|(index, _)| index)
 }
 
-/// Purges up to the newest image that leaves enough log for followers that lag. If all have applied the newest image, that is no log.
+/// Purges up to the newest image that leaves enough log for followers that lag. If all have applied the newest image, none is left.
 async fn purge(context: &NodeContext, group: &Group, history: &mut History, applied_by_all: Option<u64>) {
     if context.groups.is_healing(group.id) {
         return;
@@ -230,7 +230,7 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History, appl
     let for_readers = if context.common.space.get() == Space::Ample { READERS_BYTES_MAX } else { 0 };
     let forced = take_purgeable(&mut history.images, appended, retain.max(for_readers), snapshots);
     let Some(upto) = forced.or(purgeable) else { return };
-    // A group that was reopened with another image may reach less far than before.
+    // A group that was reopened with another image may have a lower durable index than before.
     let Some(upto) = group.durable.index().map(|durable| upto.min(durable)) else { return };
     if let Some(shard) = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard)) {
         shard.purge_journal(upto);

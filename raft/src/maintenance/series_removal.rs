@@ -57,7 +57,7 @@ async fn keeps_longest(context: &Arc<NodeContext>) -> bool {
         let command = MetaCommand::put_if(format!("{HISTORY}{}", context.local()), expect, own_ms.to_string());
         let written = context.proposals.propose(META_GROUP, command.encode().into(), Instant::now() + PATIENCE).await;
         if let Err(error) = written {
-            tracing::debug!(%error, "write down for how long this node keeps samples");
+            tracing::debug!(%error, "failed to publish this node's retention");
         }
     }
     // A joining node has no data yet.

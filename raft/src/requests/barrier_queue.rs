@@ -92,7 +92,7 @@ impl BarrierRound {
         self.callers.iter().map(|caller| caller.group).collect()
     }
 
-    /// Whether everybody has been served.
+    /// Whether all callers have been served.
     pub fn is_empty(&self) -> bool {
         self.callers.is_empty()
     }

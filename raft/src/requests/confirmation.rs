@@ -1,11 +1,11 @@
 //! Confirms a leader from the reader's side: ReadIndex (Ongaro's thesis, 6.4) without a heartbeat (ARCHITECTURE.md, decision 6).
 //!
 //! A reader collects *views*, all taken after it began: a node's vote in a group and, from a leader, the index that it has
-//! committed in its own term and who has a vote. The leader of vote V is confirmed when, in each of its voter sets, a majority
+//! committed in its own term and the voters. The leader of vote V is confirmed when, in each of its voter sets, a majority
 //! has no vote above V. Why that suffices: had a newer leader V′ > V acknowledged anything before the reader began, a majority
-//! would have voted for V′ before that; it shares a node with the majority that the reader heard, and that node would have
+//! would have voted for V′ before that; it shares a node with the majority that answered the reader, and that node would have
 //! shown V′ or more, because votes only grow. (Votes are read inside Raft's own task, so a vote that was answered is seen.)
-//! No clock takes part.
+//! No clock is involved.
 //!
 //! On the leader's followers the reader is itself one of the majority: with three nodes one request to the leader suffices,
 //! and that one request serves all groups.
@@ -30,7 +30,7 @@ use crate::types::{EntryAt, GroupId, LeaderId, NodeId};
 
 /// A healthy peer answers much sooner, even under load. Callers that still wait then are served group by group.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(50);
-/// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many, further ones are separate calls.
+/// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many unanswered, separate calls are used.
 const UNANSWERED_MAX: usize = 64;
 /// How long a search for the leader of a group without a local replica waits for a majority of its members.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,30 +38,30 @@ const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// One node's view of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteView {
-    /// For whom it voted last.
+    /// Its latest vote.
     pub vote: LeaderId,
-    /// If it leads and has committed an entry of its own term.
+    /// Set if it leads and has committed an entry of its own term.
     pub claim: Option<Claim>,
 }
 
-/// What a leader claims.
+/// A leader's commit index and voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Committed up to here.
+    /// The commit index.
     pub index: u64,
     /// One set of voters, or two while the membership changes.
     pub voters: Vec<BTreeSet<NodeId>>,
 }
 
-/// What all nodes say, by group.
+/// The views of all nodes, by group.
 type Views = BTreeMap<GroupId, BTreeMap<NodeId, VoteView>>;
 
 /// Serves a round: asks all peers that vote in any of its groups at once, and confirms each group as soon as the answers
-/// suffice. Answers the callers that could not be served in time. `groups` are those of the round that this node holds.
+/// suffice. Returns the callers that could not be served in time. `groups` are those of the round that this node holds.
 pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRound) -> BarrierRound {
     let peers: BTreeSet<NodeId> = groups.iter().flat_map(|group| group.voters()).filter(|node| *node != common.node).collect();
     let asked: Vec<GroupId> = round.groups().into_iter().collect();
-    // At once: this node's own Raft tasks answer while the question is on its way.
+    // The local views are read concurrently with the requests to peers.
     let own = async { (common.node, own_views(common.node, groups).await) };
     let ask = |peer| Either::Right(ask_views(&common.peers, peer, asked.clone()));
     let mut answers: FuturesUnordered<_> = peers.into_iter().map(ask).chain([Either::Left(own)]).collect();
@@ -121,7 +121,7 @@ async fn ask_views(peers: &Arc<Peers>, peer: NodeId, groups: Vec<GroupId>) -> (N
         .to(peer, peers.address(peer), |requests| async move { peer_client(&channel, peer, Lane::Control)?.views_stream(requests).await });
     let answer = match stream.unanswered() < UNANSWERED_MAX {
         true => stream.call(|id| wire::ViewsRequest { groups, id }).await,
-        // A group that was asked for earlier hangs there.
+        // The stream is blocked by an earlier request for a group that hangs.
         false => ask_once(peers, peer, groups).await,
     };
     (peer, answer.map_or_else(|_| Vec::new(), |answer| answer.groups.into_iter().map(view_from_proto).collect()))
@@ -158,7 +158,7 @@ pub struct Confirmed {
     pub index: u64,
 }
 
-/// The leader of the group whose views these are, once they suffice.
+/// The group's leader, if these views confirm one.
 pub fn confirmed(views: &BTreeMap<NodeId, VoteView>) -> Option<Confirmed> {
     let (vote, claim) = views.values().filter_map(|view| Some((view.vote, view.claim.as_ref()?))).max_by_key(|(vote, _)| *vote)?;
     let stands_by = |node: &NodeId| views.get(node).is_some_and(|view| view.vote <= vote);
@@ -243,12 +243,12 @@ mod tests {
         assert_eq!(view_from_proto(empty).1.claim, None);
     }
 
-    /// Elections and writes in a group of five, in random order; some leaders never hear that they were replaced.
+    /// Elections and writes in a group of five, in random order; some deposed leaders never step down.
     #[derive(Clone, Debug)]
     enum Event {
-        /// Node asks these for their votes.
+        /// The node requests votes from `asked`.
         Stand { node: u64, asked: Vec<u64> },
-        /// The node, if it believes it leads, writes through those who still accept it.
+        /// The node, if it acts as leader, replicates a write to those of `reached` that still accept its vote.
         Write { node: u64, reached: Vec<u64> },
     }
 
@@ -263,7 +263,7 @@ mod tests {
     #[derive(Default)]
     struct Model {
         votes: BTreeMap<NodeId, LeaderId>,
-        /// What each node believes to lead with, and its committed index.
+        /// The vote and commit index of each node that acts as leader.
         leading: BTreeMap<NodeId, (LeaderId, u64)>,
         acknowledged: u64,
     }

@@ -1,4 +1,4 @@
-//! Proposals on their way to a leader on another node: one long-lived stream per peer carries those of all groups, and
+//! Forwards proposals to a leader on another node: one long-lived stream per peer carries those of all groups, and
 //! answers come back in any order.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, NodeId, Proposed};
 /// The streams to all peers.
 pub struct Forwarder {
     peers: Arc<Peers>,
-    /// The node's budget of bytes in flight bounds them.
+    /// Bounded by the node's budget of bytes in flight.
     streams: CallStreams<wire::ProposeRequest, wire::ProposeAnswer>,
 }
 

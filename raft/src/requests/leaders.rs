@@ -1,6 +1,6 @@
 //! Finds the leader of a group, and detects a lost quorum.
 //!
-//! A local replica knows the leader of its group; the leaders of other groups are cached here. When none is known, or the known one has not
+//! The leader of a local group comes from its replica; those of other groups are cached here. When none is known, or the known one has not
 //! answered for a moment, all members are asked at once, and the leader that a majority confirms is used
 //! ([`crate::requests::confirmation`]). So a member that hangs delays one write by [`SEARCH_INTERVAL`] and later ones not at all.
 //!
@@ -19,14 +19,14 @@ use crate::groups::open_groups::OpenGroups;
 use crate::requests::confirmation;
 use crate::types::{GroupId, NodeId};
 
-/// When a leader has not answered for this long, the members are asked who leads. Their answer is cached for the same time.
+/// When a leader has not answered for this long, the members are asked for the leader. The result is cached as long.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// If two searches that found no leader are further apart than this, there may have been one in between.
 const SEARCH_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// How many times within [`crate::Settings::quorum_wait`] a waiting caller checks for a leader.
 const QUORUM_CHECKS: u32 = 32;
-/// The first checks are skipped, so that a node that was paused itself has time to hear from its leader.
+/// The first checks are skipped, so that a node that was itself paused has time to receive a heartbeat.
 const QUORUM_CHECKS_SKIPPED: u32 = 2;
 
 /// The known leaders of all groups.
@@ -57,7 +57,7 @@ impl Leaders {
         Self { common, open_groups, remote: Mutex::default() }
     }
 
-    /// The leader, as far as this node knows or can learn now.
+    /// The leader according to the local replica, the cache, or a new search.
     pub async fn find(&self, group: GroupId) -> Option<NodeId> {
         if let Some(local) = self.open_groups.get(group) {
             return local.view().leader;
@@ -85,7 +85,7 @@ impl Leaders {
         }
     }
 
-    /// Returns when another node than `node` leads the group, as far as this one can learn, or when its own replica was closed.
+    /// Returns when a leader other than `node` is found, or when the local replica is closed.
     pub async fn another_leads(&self, group: GroupId, node: NodeId) {
         if let Some(local) = self.open_groups.get(group) {
             let mut view = local.watch_view();
@@ -100,7 +100,7 @@ impl Leaders {
         }
     }
 
-    /// Waits for a change of leadership, but not for long.
+    /// Waits for a change of leadership, for at most the retry interval.
     pub async fn wait_for_change(&self, group: GroupId, deadline: Instant) {
         let until = (Instant::now() + self.common.settings.retry_interval).min(deadline);
         let change = async {
@@ -139,7 +139,7 @@ impl Leaders {
         }
     }
 
-    /// Asks the members of a group who leads it, unless they were asked a moment ago.
+    /// Asks the members of a group for its leader, at most once per [`SEARCH_INTERVAL`].
     async fn search(&self, group: GroupId) -> Option<NodeId> {
         let remote = self.remote(group);
         let _one_at_a_time = remote.searching.lock().await;

@@ -1,4 +1,4 @@
-//! Proposals on their way to the leader of their group, wherever it is.
+//! Routes proposals to the leader of their group, local or remote.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Sha
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
-/// The pause before a batch is tried again whose shard waits for a seal.
+/// The pause before retrying a batch whose shard is waiting for a seal.
 const SEAL_WAIT: Duration = Duration::from_millis(200);
 
 /// Routes proposals to leaders and retries them.
@@ -53,7 +53,7 @@ impl Proposals {
         Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings: RateLimitedLog::default(), closing }
     }
 
-    /// Proposes on this node, without looking elsewhere.
+    /// Proposes on this node, without forwarding.
     pub async fn propose_here(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
         // A malformed payload must not enter the log, where every replica would have to handle it.
         let grows = match group {
@@ -153,7 +153,7 @@ impl Proposals {
         }
         match identity::count_start(&self.common.writer, forgotten.start).await {
             Ok(start) => drop(self.batch_ids.start.fetch_max(start, Ordering::AcqRel)),
-            Err(error) => tracing::warn!(%error, "count this start anew"),
+            Err(error) => tracing::warn!(%error, "failed to raise this node's start number"),
         }
     }
 
@@ -203,7 +203,7 @@ impl Proposals {
     }
 }
 
-/// Whether applying the batch takes room: deletions and the leader's commands only give some back.
+/// Whether applying the batch needs disk space. Deletions, series removals and commands do not count.
 fn grows(batch: &BatchReader<'_>) -> bool {
     let is_empty = batch.is_empty() && batch.definitions().is_empty() && batch.exemplars().is_empty() && batch.metadata().is_empty();
     !is_empty || (batch.deletions().is_empty() && batch.removal().is_none() && batch.command().is_none())

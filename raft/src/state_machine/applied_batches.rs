@@ -6,7 +6,7 @@
 //! batches, and every replica remembers, in log order, its answers to the last [`ANSWERS_MAX`] batches of each node.
 //!
 //! A batch that may have been applied but is no longer remembered is refused ([`Forgotten`]), never applied: one that is older than the
-//! oldest remembered one, or from an earlier start of the node. So forgetting can fail a write, but never applies it twice.
+//! oldest remembered one, or from an earlier start of the node. So eviction can fail a write, but never applies it twice.
 //!
 //! This table is part of the replicated state and depends only on the log. It is persisted in the marker, because it must match exactly the
 //! point from which the log is replayed.

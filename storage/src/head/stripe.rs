@@ -1,9 +1,9 @@
 //! One stripe of the head: 4096 neighbouring series under one lock.
 //!
 //! A stripe has an open generation, which `append` fills, and the frozen generations that are being
-//! persisted. Per series it knows the newest time ever applied: a sample after it is new without any
+//! persisted. Per series it stores the newest time ever applied: a sample after it is new without any
 //! search, which is the path nearly every sample takes. Any other sample is first looked up in memory
-//! and on disk, so all replicas decide alike, whenever each of them sealed.
+//! and on disk, so the outcome is the same on all replicas, regardless of when each sealed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -28,9 +28,9 @@ const HISTOGRAM_ENTRY_BYTES: usize = 64;
 /// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendOutcome {
-    /// It is there now and was not before.
+    /// The sample was added.
     Accepted,
-    /// It is there now, in the place of another value.
+    /// The sample replaced another value.
     Replaced,
     /// The same value was there already.
     Duplicate,
@@ -42,7 +42,7 @@ pub(crate) enum AppendOutcome {
     Unknown,
 }
 
-/// What the head alone knows about the time of a sample.
+/// How a sample's timestamp relates to the samples in the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SampleOrder {
     /// It is newer than everything of its series.
@@ -135,7 +135,7 @@ impl Stripe {
         entries.for_each(|entry| self.open.arena.prefetch(&entry.chain));
     }
 
-    /// Appends samples from `from` on while they need no decision: floats of `series`, in order, whose series already has a sample of
+    /// Appends samples from `from` on while the fast path applies: floats of `series`, in order, whose series already has a sample of
     /// `today`. Returns their number.
     #[inline(always)]
     pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, today: Range<i64>) -> usize {

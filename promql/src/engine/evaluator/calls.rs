@@ -182,7 +182,7 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Vector<'a>, QueryError> {
         let given = self.vector(&vector.node, grid, notes)?;
         let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), notes);
-        // What `gather` made stays while the quantiles are evaluated.
+        // The result of `gather` stays in memory while the quantiles are evaluated.
         let mut gathered = self.budget.charge();
         gathered.add_bytes(given.columns.iter().map(|column| series_bytes(&column.labels)).sum())?;
         let (mut answers, mut charge) = (Vec::new(), self.budget.charge());

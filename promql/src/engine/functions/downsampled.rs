@@ -23,7 +23,7 @@ pub struct SlidingBuckets<'a> {
     is_counter: bool,
     buckets: Bounds,
     floats: Bounds,
-    /// The samples in `buckets`.
+    /// The number of samples in `buckets`.
     count: u64,
     /// The resets in and between `buckets`, with the value that each took from the counter. Position 2n is the one before bucket n, and
     /// 2n + 1 those in it.
@@ -123,7 +123,7 @@ impl Downsampled<'_> {
         Some(self.growth(kind))
     }
 
-    /// The value of a window that has samples.
+    /// `value()`, or `None` if the window has no samples.
     fn of_some(&self, value: impl FnOnce() -> f64) -> Option<f64> {
         (!self.samples.is_empty() || self.samples_within().any(|(_, samples)| samples > 0.0)).then(value)
     }
@@ -273,8 +273,8 @@ impl Downsampled<'_> {
     }
 }
 
-/// In Prometheus an increase is the last value minus the first, plus the value before each reset, so a NaN in between does no harm. To
-/// cancel out in a sum of steps as well, it counts as 0 there.
+/// In Prometheus an increase is the last value minus the first, plus the value before each reset, so a NaN in between has no effect.
+/// Here increases are summed piecewise, so a value that is not finite counts as 0 to cancel out.
 fn finite(value: f64) -> f64 {
     if value.is_finite() { value } else { 0.0 }
 }
@@ -292,7 +292,7 @@ fn counter_step(before: f64, after: f64) -> f64 {
     if after < before { finite(after) + (before - finite(before)) } else { finite(after) - finite(before) }
 }
 
-/// Makes samples of the buckets' first and last ones, for functions that look at single samples.
+/// Returns the series with each bucket replaced by its first and last sample, for functions that need individual samples.
 pub fn add_ends(series: &SplitSeries) -> SplitSeries {
     let ends = |bucket: &RollupBucket| {
         let last = (bucket.count > 1).then_some((bucket.last_ms, bucket.last));

@@ -270,7 +270,7 @@ impl<'a> RangeFunction<'a> {
         })
     }
 
-    /// Functions that ignore histograms and need one float.
+    /// Functions that ignore histograms and need at least one float.
     fn of_floats_only(&self, window: &Window, scalar: f64, subject: Subject, notes: &mut Notes) -> Option<SampleValue> {
         let values = window.floats.values;
         if values.is_empty() {

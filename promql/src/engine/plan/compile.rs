@@ -23,7 +23,7 @@ pub fn compile(expr: &Expr, times: EvaluationTimes) -> Result<Node, QueryError> 
     Ok(Compiler { times }.compile(expr, &ExprContext::default())?.wrapped())
 }
 
-/// What a function of a range vector needs to know of floats.
+/// Which float samples of a window a range function needs.
 fn needs_of(function: Function) -> Needs {
     use Function::*;
     match function {
@@ -85,7 +85,7 @@ struct Compiled {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Variance {
     Varying,
-    /// The same at every step, but not worth a mark of its own (constants, or ranges, which only functions evaluate).
+    /// The same at every step, but not wrapped in `StepInvariant` (constants, or ranges, which only functions evaluate).
     Constant,
     /// The same at every step: evaluate once.
     Invariant,

@@ -11,7 +11,7 @@ use super::super::plan::{max_of, min_of};
 use crate::function_signatures::Function;
 use civil_time::part_of;
 
-/// Whether `apply` knows the function.
+/// Whether `apply` implements the function.
 pub fn is_elementwise(function: Function) -> bool {
     math(function).is_some()
         || of_histogram(function).is_some()
@@ -42,7 +42,7 @@ pub fn apply(function: Function, column: &mut Column, scalars: &[Vec<f64>]) {
     }
 }
 
-/// A date function without an argument: of the time of each step.
+/// Evaluates a date function without an argument, on the time of each step.
 pub fn part_of_step_times(function: Function, grid: &Grid) -> Column {
     let mut column = Column::empty(Labels::empty(), grid.steps);
     for (value, time_ms) in column.floats.iter_mut().zip(grid.times_ms()) {
