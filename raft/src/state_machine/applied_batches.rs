@@ -163,7 +163,8 @@ impl AppliedBatches {
         if row.answers.len() > ANSWERS_MAX
             && let Some((oldest, _)) = row.answers.pop_first()
         {
-            row.floor = oldest;
+            // An earlier batch of the same entry may have raised the floor above this one.
+            row.floor = row.floor.max(oldest);
         }
         if was_silent {
             self.limit_rows(name.node);
@@ -378,6 +379,17 @@ mod tests {
         assert!(replica.apply(5001, &entry(&[batch_id(1, 11)]))[0].is_ok(), "the oldest that is remembered");
         assert_eq!(replica.applied.len() as u64, sent);
         assert_eq!(replica.memory.rows[&1].answers.len(), ANSWERS_MAX);
+    }
+
+    #[test]
+    fn a_delayed_batch_does_not_let_an_evicted_one_be_applied_again() {
+        let mut replica = Replica::default();
+        let last = ANSWERS_MAX as u64 + 1;
+        for sequence in 2..=last {
+            replica.apply(sequence as usize, &entry(&[batch_id(1, sequence)]));
+        }
+        assert!(replica.apply(5000, &entry(&[batch_id(1, last + 1), batch_id(1, 1)])).iter().all(Result::is_ok));
+        assert_eq!(replica.apply(5001, &entry(&[batch_id(1, 2)])), [Err(Forgotten { start: 1 })]);
     }
 
     #[test]
