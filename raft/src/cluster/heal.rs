@@ -195,7 +195,8 @@ async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received
     if applied.map(|id| id.index()) < purged {
         return Err(NodeError::Refused(format!("the log was purged up to {purged:?} while an image up to {applied:?} was fetched")));
     }
-    if applied.is_some_and(|applied| log.contradicts(&applied).unwrap_or(true)) {
+    // An unreadable log is no conflict: it may hold acknowledged entries after the image.
+    if applied.map_or(Ok(false), |applied| log.contradicts(&applied)).map_err(|e| NodeError::storage("read log", e))? {
         context.common.writer.submit(Request::Truncate { group, from: purged.map_or(0, |purged| purged + 1) });
     }
     let marker = Marker { image: import.stamp(), ..marker };

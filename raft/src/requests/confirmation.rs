@@ -77,7 +77,6 @@ pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRou
                 confirm_all(&views, &mut round);
             }
             () = &mut timeout => break,
-            else => break,
         }
     }
     round
