@@ -19,6 +19,7 @@ use crate::web_client::destinations::Destinations;
 
 /// Reply codes for a message that is too large or rejected by a content filter.
 const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delivers one mail.
 pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations, timeout: Duration) -> ReceiverResponse {
@@ -39,20 +40,24 @@ async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations
     let mechanisms = session.mechanisms.clone();
     let connection = AsyncSmtpConnection::connect_with_transport(Box::new(session), &ClientId::Domain(mail.hello.clone())).await;
     let mut connection = connection.map_err(|error| described("greet the mail server", &error))?;
-    let mut deed = "send the mail";
+    let mut action = "send the mail";
     if let Some(login) = &mail.login {
         // As in Alertmanager: if the relay offers no authentication, the message is sent without it.
         match mechanisms.as_str() {
-            "" => deed = "send the mail without a login, as the server offers none (many do only with require_tls: true)",
+            "" => action = "send the mail without a login, as the server offers none (many do only with require_tls: true)",
             mechanisms => log_in(&mut connection, login, mechanisms).await?,
         }
     }
     if let Err(error) = connection.send(&envelope, &mail.message).await {
         let is_about_content = error.status().is_some_and(|code| CONTENT_CODES.contains(&code.to_string().as_str()));
-        return if is_about_content { Ok(ReceiverResponse::MailRefused(described(deed, &error))) } else { Err(described(deed, &error)) };
+        return if is_about_content {
+            Ok(ReceiverResponse::MailRefused(described(action, &error)))
+        } else {
+            Err(described(action, &error))
+        };
     }
-    // The message is accepted, so the reply to QUIT does not matter.
-    let _ = connection.quit().await;
+    // The message is accepted. A timeout while waiting for the reply to QUIT would send it again.
+    tokio::spawn(tokio::time::timeout(QUIT_TIMEOUT, async move { connection.quit().await }));
     Ok(ReceiverResponse::MailTaken)
 }
 
@@ -80,8 +85,8 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms:
     answer.map(drop).map_err(|error| described("log in at the mail server", &error))
 }
 
-fn described(deed: &str, error: &lettre::transport::smtp::Error) -> String {
-    format!("{deed}: {error}")
+fn described(action: &str, error: &lettre::transport::smtp::Error) -> String {
+    format!("{action}: {error}")
 }
 
 #[cfg(test)]
@@ -105,6 +110,7 @@ mod tests {
                 (false, "MAIL") if greeting.starts_with('5') && !commands.iter().any(|command| command == "HELO") => "503 greet first",
                 (false, "AUTH") => "235 welcome",
                 (false, "DATA") => "354 go on",
+                (false, "QUIT") if verdict.ends_with("now silent") => continue,
                 (false, _) => "250 fine",
             };
             is_in_mail = word == "DATA";
@@ -139,6 +145,11 @@ mod tests {
         assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (ReceiverResponse::MailTaken, false));
         let (answer, _) = send_with_password("250-relay\r\n250 AUTH NTLM", "250 taken").await;
         assert!(matches!(&answer, ReceiverResponse::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn a_mail_is_delivered_although_quit_gets_no_reply() {
+        assert_eq!(send_with_password("250 relay", "250 taken, now silent").await, (ReceiverResponse::MailTaken, false));
     }
 
     #[tokio::test]
