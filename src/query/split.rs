@@ -131,7 +131,10 @@ fn constant_ms(span: &TimeSpan) -> Option<i64> {
 /// Functions that depend on the query's range, compare series across all steps, or change labels.
 fn prevents_splitting(function: Function) -> bool {
     use Function::*;
-    matches!(function, Start | End | Range | Step | Info | LabelReplace | LabelJoin | Sort | SortDesc | SortByLabel | SortByLabelDesc)
+    matches!(
+        function,
+        Start | End | Range | Step | Info | LabelReplace | LabelJoin | HistogramQuantiles | Sort | SortDesc | SortByLabel | SortByLabelDesc
+    )
 }
 
 /// Counts the `or` operators at the top of the expression. Below an operation that drops the metric name, series from both sides could
@@ -171,6 +174,7 @@ mod tests {
             ("a - end()", None),
             ("info(a)", None),
             ("sort(a)", None),
+            ("histogram_quantiles(a, \"q\", 0.5)", None),
             ("limitk(1, sum by (x) (a))", None),
             ("-count_values(\"__name__\", a)", None),
             ("label_replace(a, \"x\", \"$1\", \"y\", \"(.*)\")", None),
