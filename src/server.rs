@@ -135,7 +135,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
     let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
     let evaluating = rules_runtime.spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
-    let telling = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
+    let sending_alerts = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
     let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
     let scraping = scrape_runtime.spawn(Arc::clone(&app.scraper).run(stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
@@ -162,7 +162,8 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     app.stopping.store(true, Ordering::Relaxed);
     app.closing.cancel();
     stop.cancel();
-    let _ = tokio::join!(serving, watching, housekeeping, scrubbing, reloading, notifying, evaluating, telling, forwarding, scraping);
+    let _ =
+        tokio::join!(serving, watching, housekeeping, scrubbing, reloading, notifying, evaluating, sending_alerts, forwarding, scraping);
     listing.abort();
     let node = Arc::clone(&app.node);
     let ending = raft_runtime.spawn(async move { node.shutdown().await });

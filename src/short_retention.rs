@@ -31,7 +31,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// written.
 const MARGIN_MS: i64 = 60_000;
 /// A day must have been due for this long: hours of samples are at stake, and a wrong clock is often corrected soon.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The progress of each rule. A rule with a different retention counts as a new one.
 type Progress = BTreeMap<String, Reached>;
@@ -94,7 +94,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
     }
     // A new rule is applied without that delay, since its author is waiting.
     let is_new = reached.keys().any(|name| !progress.contains_key(name));
-    if !deletions.is_empty() && !is_new && due_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
+    if !deletions.is_empty() && !is_new && due_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX {
         return Ok(());
     }
     if !deletions.is_empty() {

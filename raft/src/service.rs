@@ -300,7 +300,7 @@ impl RaftPeer for RaftService {
             self.context.probes.record_contact();
         }
         if let Some(clock_ms) = request.into_inner().cluster_time_ms {
-            self.context.time.be_told(clock_ms);
+            self.context.time.record_leader_time(clock_ms);
         }
         Ok(Response::new(status::node_status(&self.context)))
     }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A node without a quorum reports its start after this time anyway: the other nodes may be waiting to be started after it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Sends `READY=1` when the node is ready for requests, so that a rolling restart never loses the quorum; or when the other nodes are
 /// missing.
@@ -22,7 +22,7 @@ pub async fn announce(node: Arc<Node>, stop: CancellationToken) {
 async fn announce_start(node: &Node) {
     let mut alone = Duration::ZERO;
     while !node.is_ready() {
-        if alone >= PATIENCE {
+        if alone >= WAIT_MAX {
             return tell("READY=1\nSTATUS=Serves eventual reads; hears nothing from a majority of the nodes");
         }
         tokio::time::sleep(LOOK_INTERVAL).await;

@@ -75,7 +75,7 @@ impl ClusterTime {
     /// Whether writes may rely on [`ClusterTime::now_ms`]: the meta leader has sent the time recently, or this node has been ready for
     /// `WAIT_MAX` without receiving one (for example, a single voter whose learner is down).
     pub fn is_confirmed(&self) -> bool {
-        self.told_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > WAIT_MAX)
+        self.leader_time_ms().is_some() || self.heard.lock().ready_since.is_some_and(|since| since.elapsed() > WAIT_MAX)
     }
 
     /// Records a change of this node's readiness.
@@ -111,14 +111,14 @@ impl ClusterTime {
     }
 
     /// The majority's present time according to the meta leader; `None` without a recent message from it.
-    pub fn told_ms(&self) -> Option<i64> {
+    pub fn leader_time_ms(&self) -> Option<i64> {
         self.heard.lock().received.iter().filter_map(|reading| reading.now_ms()).max()
     }
 
     /// Lower and upper bound of the majority's present time.
     fn bounds_ms(&self) -> Option<(i64, i64)> {
-        if let Some(told_ms) = self.told_ms() {
-            return Some((told_ms, told_ms));
+        if let Some(leader_time_ms) = self.leader_time_ms() {
+            return Some((leader_time_ms, leader_time_ms));
         }
         let written_ms = self.heard.lock().written?.now_ms()?;
         Some((written_ms, written_ms.saturating_add(STEP_MS)))
@@ -130,7 +130,7 @@ impl ClusterTime {
     }
 
     /// Records the majority's present time as sent by the meta leader, in milliseconds since 1970.
-    pub fn be_told(&self, clock_ms: i64) {
+    pub fn record_leader_time(&self, clock_ms: i64) {
         let mut heard = self.heard.lock();
         heard.received.push_back(Reading { clock_ms, at: Instant::now() });
         if heard.received.len() > RECEIVED_MAX {
@@ -159,7 +159,7 @@ mod tests {
         assert!(time.earliest_now_ms(None) >= clock_ms, "nothing was ever written");
 
         let right = written(clock_ms - 40 * DAY_MS, clock_ms - 40 * DAY_MS, None);
-        time.be_told(clock_ms);
+        time.record_leader_time(clock_ms);
         assert_eq!(time.earliest_now_ms(Some(right)), right.expiry_ms(), "a jump that nobody has written down yet");
 
         let time = ClusterTime::begin();
@@ -177,13 +177,13 @@ mod tests {
         for ahead_ms in [90_000, 5_000, -5_000, -90_000] {
             let time = ClusterTime::begin();
             let right_ms = runtime::clock_ms() - ahead_ms;
-            time.be_told(right_ms);
+            time.record_leader_time(right_ms);
             let off_ms = time.now_ms() - right_ms;
             assert!((-TOLERANCE_MS..=TOLERANCE_MS + 1000).contains(&off_ms), "{off_ms} ms off with a clock {ahead_ms} ms ahead");
             assert!((time.clock_ahead_ms().unwrap() - ahead_ms).abs() < 1000);
         }
         let time = ClusterTime::begin();
-        time.be_told(runtime::clock_ms() - 100);
+        time.record_leader_time(runtime::clock_ms() - 100);
         assert!(time.now_ms() >= runtime::clock_ms() - 1, "a clock that is nearly right is taken as it is");
     }
 
@@ -191,16 +191,16 @@ mod tests {
     async fn a_late_message_turns_no_time_back() {
         let time = ClusterTime::begin();
         let clock_ms = 1_700_000_000_000;
-        time.be_told(clock_ms);
+        time.record_leader_time(clock_ms);
         tokio::time::advance(Duration::from_secs(15)).await;
-        time.be_told(clock_ms + 500);
-        assert_eq!(time.told_ms(), Some(clock_ms + 15_000), "the process stood still, and found an old message");
+        time.record_leader_time(clock_ms + 500);
+        assert_eq!(time.leader_time_ms(), Some(clock_ms + 15_000), "the process stood still, and found an old message");
         for _ in 0..RECEIVED_MAX {
-            time.be_told(clock_ms);
+            time.record_leader_time(clock_ms);
         }
-        assert_eq!(time.told_ms(), Some(clock_ms), "the clocks were really set back");
+        assert_eq!(time.leader_time_ms(), Some(clock_ms), "the clocks were really set back");
         tokio::time::advance(HEARD_AGE_MAX + Duration::from_secs(1)).await;
-        assert_eq!(time.told_ms(), None);
+        assert_eq!(time.leader_time_ms(), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -208,7 +208,7 @@ mod tests {
         let time = ClusterTime::begin();
         tokio::time::advance(2 * WAIT_MAX).await;
         assert!(!time.is_confirmed(), "alone since the start");
-        time.be_told(1_700_000_000_000);
+        time.record_leader_time(1_700_000_000_000);
         assert!(time.is_confirmed());
         tokio::time::advance(2 * HEARD_AGE_MAX).await;
         time.set_ready(true);

@@ -23,7 +23,7 @@ use crate::transport::peers::Lane;
 use crate::types::{GroupId, META_GROUP, NodeId};
 
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
-const DEED_TIMEOUT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const FOUNDING_INTERVAL: Duration = Duration::from_millis(50);
 /// A node that has answered continuously for this long is live.
 const LIVE_AFTER: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ pub struct Liveness {
 impl Controller {
     pub async fn run(mut self) {
         while self.context.closing.run_until_cancelled(tokio::time::sleep(self.interval())).await.is_some() {
-            self.file_directories().await;
+            self.store_directory_ids().await;
             match self.context.groups.get(META_GROUP) {
                 Some(meta) if meta.leads() => self.lead().await,
                 _ => self.liveness_by_node.clear(),
@@ -80,7 +80,7 @@ impl Controller {
         }
         let state = self.context.state();
         if !state.is_bootstrapped() {
-            self.found_cluster().await;
+            self.bootstrap_cluster().await;
             return;
         }
         let statuses = status::of_members(&self.context).await;
@@ -91,14 +91,14 @@ impl Controller {
         futures::future::join_all(running).await;
     }
 
-    async fn found_cluster(&self) {
+    async fn bootstrap_cluster(&self) {
         if !self.founders.is_empty() {
             tracing::info!(founders = ?self.founders, "bootstrapping the cluster");
             self.write(founding::bootstrap_command(&self.context, &self.founders)).await;
         }
     }
 
-    async fn file_directories(&self) {
+    async fn store_directory_ids(&self) {
         let state = self.context.state();
         if let Some(founders) = &self.founders_written
             && state.is_bootstrapped()
@@ -114,10 +114,10 @@ impl Controller {
         let clocks: Vec<i64> = statuses.values().filter_map(|status| status.clock_ms).collect();
         let term = self.context.groups.get(META_GROUP).map(|meta| meta.view().term);
         // A leader that has just started has no cluster time yet. Use that of another member, or else the committed time.
-        let before_ms = self.context.time.told_ms().or_else(|| statuses.values().filter_map(|status| status.cluster_time_ms).max());
+        let before_ms = self.context.time.leader_time_ms().or_else(|| statuses.values().filter_map(|status| status.cluster_time_ms).max());
         let before_ms = before_ms.or_else(|| AgreedTime::of(state)?.earliest_since(&clocks));
         let Some((now_ms, term)) = majority_time(clocks, members, before_ms).zip(term) else { return };
-        self.context.time.be_told(now_ms);
+        self.context.time.record_leader_time(now_ms);
         if let Some(command) = agreed_time::next_command(state, now_ms, term) {
             self.write(command).await;
         }
@@ -182,7 +182,7 @@ impl Controller {
         };
         let Some((leader, _)) = observed.led(request.group) else { return };
         let group = request.group;
-        let problem = match tokio::time::timeout(DEED_TIMEOUT, change_group(&self.context, leader, request)).await {
+        let problem = match tokio::time::timeout(CHANGE_TIMEOUT, change_group(&self.context, leader, request)).await {
             Ok(Ok(answer)) if answer.done => return,
             Ok(Ok(answer)) => answer.problem,
             Ok(Err(status)) => status.to_string(),

@@ -136,7 +136,7 @@ pub async fn without_donor(context: &NodeContext, groups: impl Iterator<Item = G
     let mut answers = status::of_members(context).await;
     answers.remove(&context.local());
     let purged = |group| context.common.writer.db().purged(group).ok().flatten().unwrap_or(0);
-    groups.filter(|&group| !answers.values().any(|status| status::has_whole(status, group, purged(group)))).collect()
+    groups.filter(|&group| !answers.values().any(|status| status::has_intact_replica(status, group, purged(group)))).collect()
 }
 
 async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> {

@@ -128,8 +128,9 @@ async fn without_donor(
         Some(answer.ok()?.ok()?.into_inner())
     });
     let answers: Vec<wire::NodeStatus> = futures::future::join_all(asks).await.into_iter().flatten().collect();
-    let has =
-        |status: &wire::NodeStatus, group, purged| status.cluster_id == identity.cluster_id && status::has_whole(status, group, purged);
+    let has = |status: &wire::NodeStatus, group, purged| {
+        status.cluster_id == identity.cluster_id && status::has_intact_replica(status, group, purged)
+    };
     let is_missing = |(&group, &purged): (&GroupId, &u64)| !answers.iter().any(|status| has(status, group, purged));
     needed.iter().filter(|entry| is_missing(*entry)).map(|(&group, _)| group).collect()
 }

@@ -46,7 +46,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
         clock_ms: Some(runtime::clock_ms()),
-        cluster_time_ms: context.time.told_ms(),
+        cluster_time_ms: context.time.leader_time_ms(),
         damaged_groups: damaged_groups(context),
         disk_free_bytes: room.map(|room| room.free),
         disk_bytes: room.map(|room| room.total),
@@ -140,7 +140,7 @@ pub async fn of_members(context: &NodeContext) -> BTreeMap<NodeId, wire::NodeSta
         }
         let mut client = peer_client(&context.common.peers, node, Lane::Control).ok()?;
         let asked = Instant::now();
-        let question = wire::StatusRequest { cluster_time_ms: context.time.told_ms().filter(|_| leads_meta), is_probe: leads_meta };
+        let question = wire::StatusRequest { cluster_time_ms: context.time.leader_time_ms().filter(|_| leads_meta), is_probe: leads_meta };
         let mut status = tokio::time::timeout(ASK_TIMEOUT, client.peer_status(question)).await.ok()?.ok()?.into_inner();
         // If this process was paused meanwhile, it is unknown when the answer was given.
         let took = asked.elapsed();
@@ -172,7 +172,7 @@ fn damaged_groups(context: &NodeContext) -> Vec<GroupId> {
 }
 
 /// Whether a node reports an undamaged replica of a group that has all entries up to this one.
-pub fn has_whole(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
+pub fn has_intact_replica(status: &wire::NodeStatus, group: GroupId, upto: u64) -> bool {
     !status.damaged_groups.contains(&group) && status.groups.iter().any(|it| it.group == group && it.applied_index >= upto)
 }
 

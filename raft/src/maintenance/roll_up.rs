@@ -34,7 +34,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A day is rolled up once all of it has been past the retention for this long, so that the last writes accepted for it are applied.
 const SETTLED_MS: i64 = 3_600_000;
 /// One entry covers raw samples of at most the replicas' least free space divided by this, because a disk may fill up before the next.
-const ORDERED_PART: u64 = 8;
+const FREE_SPACE_DIVISOR: u64 = 8;
 /// How long to wait for an unreachable replica after the retention was shortened: it may be restarting, and its disk may be full.
 /// A start with ten million series takes a fifth of this.
 const RESTART_MS: i64 = 60_000;
@@ -127,7 +127,7 @@ async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, seen: 
         let mut bytes = 0;
         let fitting = days.iter().take_while(|day| {
             bytes += shard.raw_bytes(**day);
-            bytes <= free / ORDERED_PART
+            bytes <= free / FREE_SPACE_DIVISOR
         });
         let count = fitting.count();
         days.truncate(count.max(1));

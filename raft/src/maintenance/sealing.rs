@@ -101,7 +101,7 @@ impl History {
     fn begin(group: &Group) -> Self {
         Self {
             sealed_at: Instant::now(),
-            replayed: behind_image(group, group.log.last_index()),
+            replayed: entries_after_image(group, group.log.last_index()),
             sealed_bytes: group.log.appended_bytes(),
             images: VecDeque::new(),
             newest_image: (None, Instant::now()),
@@ -147,7 +147,7 @@ fn applied_by_all(group: GroupId, replicas: &[NodeId], statuses: &BTreeMap<NodeI
 }
 
 /// Entries up to an index that are not in the image.
-fn behind_image(group: &Group, index: Option<u64>) -> u64 {
+fn entries_after_image(group: &Group, index: Option<u64>) -> u64 {
     index.unwrap_or(0).saturating_sub(group.durable.index().unwrap_or(0))
 }
 
@@ -173,7 +173,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
         // The image is the whole store. Small writes must not write a large one again and again.
         None => {
             let is_worth_it = || log_bytes >= context.meta.borrow().kv.bytes() as u64 / 2;
-            group.id == META_GROUP && behind_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()
+            group.id == META_GROUP && entries_after_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()
         }
     }
 }

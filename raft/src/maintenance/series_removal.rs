@@ -20,7 +20,7 @@ use crate::types::{META_GROUP, group_of};
 
 /// Series removed at a time; the index is locked for about 10 ms.
 const SERIES_AT_ONCE: usize = 20_000;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The key prefix under which every node stores its longest retention, in milliseconds.
 const HISTORY: &str = "tern/history/";
 
@@ -55,7 +55,7 @@ async fn keeps_longest(context: &Arc<NodeContext>) -> bool {
     if before.is_none_or(|(_, said_ms)| said_ms != own_ms) {
         let expect = before.map_or(Expect::Absent, |(version, _)| Expect::Version(version));
         let command = MetaCommand::put_if(format!("{HISTORY}{}", context.local()), expect, own_ms.to_string());
-        let written = context.proposals.propose(META_GROUP, command.encode().into(), Instant::now() + PATIENCE).await;
+        let written = context.proposals.propose(META_GROUP, command.encode().into(), Instant::now() + TIMEOUT).await;
         if let Err(error) = written {
             tracing::debug!(%error, "failed to publish this node's retention");
         }
@@ -87,7 +87,7 @@ async fn remove(context: &Arc<NodeContext>, shard: ShardId) -> Result<usize, Nod
 
 /// The series without samples, as of everything that is in the log now.
 async fn without_samples(context: &Arc<NodeContext>, shard: ShardId, among: Option<Vec<u32>>) -> Result<Vec<u32>, NodeError> {
-    let passed = context.barriers.pass(group_of(shard), Instant::now() + PATIENCE).await;
+    let passed = context.barriers.pass(group_of(shard), Instant::now() + TIMEOUT).await;
     passed.map_err(|error| NodeError::Refused(error.to_string()))?;
     let replica = context.common.engine.shard(shard).ok_or(NodeError::ShuttingDown)?;
     let found = runtime::blocking(move || replica.series_without_samples(among.as_deref(), SERIES_AT_ONCE)).await;
@@ -97,6 +97,6 @@ async fn without_samples(context: &Arc<NodeContext>, shard: ShardId, among: Opti
 async fn propose(context: &Arc<NodeContext>, shard: ShardId, removal: &SeriesRemoval) -> Result<(), NodeError> {
     let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
     batch.set_removal(removal);
-    let proposed = context.proposals.propose(group_of(shard), batch.encode().into(), Instant::now() + PATIENCE).await;
+    let proposed = context.proposals.propose(group_of(shard), batch.encode().into(), Instant::now() + TIMEOUT).await;
     proposed.map(drop).map_err(|error| NodeError::Refused(error.to_string()))
 }

@@ -14,12 +14,12 @@ use crate::types::{EntryAt, GroupId};
 /// The waiting callers.
 #[derive(Default)]
 pub struct BarrierQueues {
-    round: Mutex<WaitingReader>,
-    groups: Mutex<HashMap<GroupId, WaitingReader>>,
+    round: Mutex<WaiterQueue>,
+    groups: Mutex<HashMap<GroupId, WaiterQueue>>,
 }
 
 #[derive(Default)]
-struct WaitingReader {
+struct WaiterQueue {
     /// A task serves this queue; new callers wait for its next round.
     served: bool,
     callers: Vec<Waiter>,
@@ -45,7 +45,7 @@ pub enum RoundRole {
     Lead(oneshot::Receiver<EntryAt>),
 }
 
-impl WaitingReader {
+impl WaiterQueue {
     /// Returns true if the caller has to start serving the queue.
     fn add(&mut self, callers: impl IntoIterator<Item = Waiter>) -> bool {
         self.callers.extend(callers);

@@ -125,7 +125,7 @@ impl Proposals {
                 Ok(Ok(applied)) => return Ok(applied),
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
-                    self.outgrow(forgotten).await;
+                    self.raise_start_number(forgotten).await;
                     return Err(WriteError::Forgotten { what: name_of(group) });
                 }
                 Ok(Err(Rejected::NotLeader(Some(leader)))) if Some(leader) != target => {
@@ -147,7 +147,7 @@ impl Proposals {
 
     /// A group that has seen a later start of this node refuses all its batches: the directory was restored from an older copy. The node
     /// continues under a new, higher start number.
-    async fn outgrow(&self, forgotten: Forgotten) {
+    async fn raise_start_number(&self, forgotten: Forgotten) {
         if forgotten.start <= self.batch_ids.start.load(Ordering::Acquire) {
             return;
         }

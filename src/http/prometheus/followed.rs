@@ -25,7 +25,7 @@ use crate::query::progress::Progress;
 
 const LINES: &str = "application/x-ndjson";
 /// Queries that finish within this time get no progress reports.
-const PATIENCE: Duration = Duration::from_millis(300);
+const WAIT_MAX: Duration = Duration::from_millis(300);
 const EVERY: Duration = Duration::from_millis(250);
 
 type Task = AbortOnDropHandle<Response>;
@@ -41,7 +41,7 @@ pub async fn follow(
     answer: impl Future<Output = Result<Response, Failure>> + Send + 'static,
 ) -> Response {
     let mut answer = Box::pin(async move { answer.await.into_response() });
-    if let Ok(response) = tokio::time::timeout(PATIENCE, &mut answer).await {
+    if let Ok(response) = tokio::time::timeout(WAIT_MAX, &mut answer).await {
         return response;
     }
     // In its own task the query finishes and releases its slot even if the client does not read.

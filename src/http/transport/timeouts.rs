@@ -182,12 +182,12 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-    const PATIENCE: Timeouts = Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(100), write: Duration::from_secs(60) };
+    const TIMEOUTS: Timeouts = Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(100), write: Duration::from_secs(60) };
 
     fn connection() -> (DuplexStream, TimedStream<DuplexStream>, Arc<Activity>) {
         let (far, near) = tokio::io::duplex(16);
         let activity = Activity::begin();
-        (far, TimedStream::new(near, Arc::clone(&activity), PATIENCE), activity)
+        (far, TimedStream::new(near, Arc::clone(&activity), TIMEOUTS), activity)
     }
 
     /// Reads until an error, and returns how long that took.
@@ -216,7 +216,7 @@ mod tests {
         });
         let took = given_up(&mut near).await;
         trickle.abort();
-        assert!((PATIENCE.head..PATIENCE.head + Duration::from_millis(10)).contains(&took), "{took:?}");
+        assert!((TIMEOUTS.head..TIMEOUTS.head + Duration::from_millis(10)).contains(&took), "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -226,11 +226,11 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_secs(1000), given_up(&mut near)).await.is_err(), "while it runs");
         drop(running);
         let took = given_up(&mut near).await;
-        assert!((PATIENCE.idle..PATIENCE.idle + Duration::from_millis(10)).contains(&took), "{took:?}");
+        assert!((TIMEOUTS.idle..TIMEOUTS.idle + Duration::from_millis(10)).contains(&took), "{took:?}");
         drop(activity.request(false));
         far.write_all(b"GET").await.unwrap();
         let took = given_up(&mut near).await;
-        assert!((PATIENCE.head..PATIENCE.head + Duration::from_millis(10)).contains(&took), "{took:?}");
+        assert!((TIMEOUTS.head..TIMEOUTS.head + Duration::from_millis(10)).contains(&took), "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -241,7 +241,7 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(1000)).await;
         drop(running);
         let took = waiting.await.unwrap().saturating_sub(Duration::from_secs(1000));
-        assert!((PATIENCE.idle..PATIENCE.idle + Duration::from_millis(10)).contains(&took), "{took:?}");
+        assert!((TIMEOUTS.idle..TIMEOUTS.idle + Duration::from_millis(10)).contains(&took), "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -250,7 +250,7 @@ mod tests {
         drop(activity.request(true));
         far.write_all(b"PING").await.unwrap();
         let took = given_up(&mut near).await;
-        assert!(took >= PATIENCE.idle, "{took:?}");
+        assert!(took >= TIMEOUTS.idle, "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -259,6 +259,6 @@ mod tests {
         let _running = activity.request(false);
         let begun = Instant::now();
         let error = near.write_all(&[0; 100]).await.expect_err("nobody reads");
-        assert_eq!((error.kind(), begun.elapsed().as_secs()), (io::ErrorKind::TimedOut, PATIENCE.write.as_secs()));
+        assert_eq!((error.kind(), begun.elapsed().as_secs()), (io::ErrorKind::TimedOut, TIMEOUTS.write.as_secs()));
     }
 }
