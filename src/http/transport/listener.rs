@@ -273,7 +273,7 @@ mod tests {
 
         static SERVED: AtomicUsize = AtomicUsize::new(0);
         let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
-        let last = move || std::future::ready(report.send(SERVED.load(Ordering::Relaxed)).unwrap());
+        let last = move || std::future::ready(report.send(SERVED.load(Ordering::Relaxed)).is_ok().to_string());
         let other = || std::future::ready(SERVED.fetch_add(1, Ordering::Relaxed).to_string());
         let router = Router::new().route("/last", get(last)).route("/x", get(other));
         tokio::spawn(serve(listener, web(router), CancellationToken::new()));
