@@ -4,12 +4,12 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A clock that was off by no more than this counts as right. After a restart of all nodes the first time that the cluster tells may
-/// itself come from a clock that is a little behind, and samples that are slightly misdated are better than none.
+/// A clock that was off by no more than this counts as right. After a restart of all nodes, the cluster's first time may itself come
+/// from a clock that is a little behind, and samples with slightly wrong timestamps are better than none.
 const ERROR_MS_MAX: u64 = 90_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The cluster's time as this process knows it, in milliseconds since the Unix epoch.
+/// This process's estimate of the cluster's time, in milliseconds since the Unix epoch.
 pub trait ClusterClock: Send + Sync {
     /// The present time.
     fn now_ms(&self) -> i64;

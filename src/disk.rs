@@ -54,7 +54,7 @@ pub async fn open_unmended(settings: &Settings, files: OpenFiles) -> anyhow::Res
     Ok(opened.map_err(|reason| anyhow::anyhow!("the data directory is damaged ({reason}): use another node, or restore a backup")))
 }
 
-/// A part of the disk, or why it cannot be trusted.
+/// An open database, or a description of its damage.
 type Opened<T> = Result<T, String>;
 
 async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogDb>> {

@@ -117,7 +117,7 @@ fn wait_for<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) -> anyhow::Result<()> {
     let cluster = reach(target)?;
     let mut answer = wait_for(admin_client::run(&cluster, request))?;
-    // An account that may see only some series is not shown them.
+    // An error is ignored, because an account that is restricted to some series may not list rejected samples.
     if matches!((request, &report), (AdminRequest::Status, Report::Status | Report::Json))
         && let Ok(mut refused) = wait_for(admin_client::run(&cluster, &AdminRequest::RefusedSamples))
     {

@@ -1,5 +1,5 @@
-//! Housekeeping that the clock starts: merging the small pieces of past hours and days into long ones, and reading everything for its checksums.
-//! Merging takes one thread, so that it never takes more than one core from writes and queries.
+//! Periodic maintenance: compacts the small tables of past hours and days, and verifies the checksums of all data.
+//! Compaction uses one thread, so that it never takes more than one core from writes and queries.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -17,17 +17,17 @@ use crate::system::disk_space;
 
 /// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
-/// The copy of a day may take one part in so many of the free space.
+/// Compaction copies a day, so it skips one that is larger than the free space divided by this.
 const FREE_SHARE_OF_A_DAY: u64 = 4;
 
-/// Works until `stop` is cancelled; answers when it has stopped. `folder` is the data directory.
+/// Compacts until `stop` is cancelled, and returns once compaction has stopped. `folder` is the data directory.
 pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(COMPACTION_INTERVAL)).await.is_some() {
         let job = {
             let (node, engine, folder, stop) = (Arc::clone(&node), Arc::clone(&engine), folder.clone(), stop.clone());
             spawn_blocking(move || {
                 // Compaction needs free space before it frees any. Once false, this stays false until the next round, because
-                // `compact_day` asks again to learn why a merge has ended.
+                // `compact_day` calls it again to check whether a merge was interrupted.
                 let has_ended = Cell::new(false);
                 let goes_on = || {
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
@@ -43,7 +43,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
     }
 }
 
-/// Before the buckets, which a day's merge would write once more.
+/// Runs before [`compact`], whose output the compaction of a day would only rewrite.
 fn compact_days(engine: &Engine, folder: &Path, goes_on: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX) {

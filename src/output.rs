@@ -1,4 +1,4 @@
-//! `print!`, `println!` and `eprintln!` for the whole crate, in place of the standard ones, which panic when nobody reads any more.
+//! `print!`, `println!` and `eprintln!` for the whole crate, in place of the standard ones, which panic on a closed pipe.
 //!
 //! After `tern … | head`, a command does its work to the end and keeps its exit code. The default action of SIGPIPE would stop a backup or
 //! a recovery halfway, and would also end a command whose connection to a node breaks.

@@ -82,7 +82,7 @@ pub struct HttpFamily {
 impl HttpFamily {
     /// `route` must come from the router's table, never from a request's text, so that the number of series is bounded.
     pub fn observe(&self, route: &str, code: u16, duration: Duration) {
-        // Looking up by reference needs an owned key in a BTreeMap of tuples; a request affords one small string.
+        // A lookup in a BTreeMap of tuples needs an owned key; one small allocation per request is acceptable.
         let key = (route.to_string(), code);
         if let Some(histogram) = self.series.read().get(&key) {
             return histogram.observe(duration);

@@ -53,7 +53,7 @@ use crate::version;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause between two requests for the members of the cluster to join.
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
-/// A node that has joined before does not need the address it joined through, so it does not wait longer for it.
+/// A node that has joined before does not need the `join` address, so it starts without it after this many attempts.
 const REJOIN_ATTEMPTS: usize = 3;
 
 /// Runs until shutdown, then exits the process. Returns only an error: the start failed, or a recovery excluded this node.
@@ -212,7 +212,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let writer = Arc::new(Writer::new(Arc::clone(&node), router, &settings.ingest, refusals, raft_runtime.clone()));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
-    // Reported early: nothing below waits, so scraping and rule evaluation are about to start.
+    // Reported early: nothing below blocks, so scraping and rule evaluation are about to start.
     node.probes().work_status(|work| work.started = true);
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));

@@ -30,7 +30,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before an expired day is deleted. By then all nodes drop its new samples (`ingest::router`), and those accepted earlier are
 /// written.
 const MARGIN_MS: i64 = 60_000;
-/// A day must have been due for this long: hours of samples are at stake, and a wrong clock is often corrected soon.
+/// How long a deletion must have been due before it runs. It cannot be undone, and a wrong clock is often corrected soon.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The progress of each rule. A rule with a different retention counts as a new one.
@@ -43,7 +43,7 @@ struct Reached {
     /// The first deletion of a new rule is repeated once in full: nodes that did not have the rule yet may have accepted old samples
     /// meanwhile.
     is_complete: bool,
-    /// When that was deleted.
+    /// The time of the last deletion.
     #[serde(default)]
     at_ms: i64,
 }
@@ -62,7 +62,7 @@ pub async fn run(node: Arc<Node>, writer: Arc<Writer>, engine: Arc<Engine>, rule
             && Instant::now() >= may_delete_from
             && let Err(error) = delete_due(&node, &writer, &rules, &mut due_since).await
         {
-            tracing::warn!(%error, "delete series that are kept for a shorter time");
+            tracing::warn!(%error, "failed to apply storage.retention_by_selector");
             may_delete_from = Instant::now() + PAUSE_AFTER_FAILURE;
         }
         // Once a day, each node removes the deleted samples from its own disk.
@@ -92,7 +92,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
         *due_since = None;
         return Ok(());
     }
-    // A new rule is applied without that delay, since its author is waiting.
+    // If a rule is new, all due deletions run without that delay, so that the operator sees its effect.
     let is_new = reached.keys().any(|name| !progress.contains_key(name));
     if !deletions.is_empty() && !is_new && due_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX {
         return Ok(());
@@ -106,7 +106,7 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
     Ok(())
 }
 
-/// What is to be deleted now, and how far that reaches.
+/// The deletions that are due, and the progress after them.
 fn due(rules: &[BySelector<Duration>], progress: &Progress, now_ms: i64) -> (Vec<Deletion>, Progress) {
     let mut reached = Progress::new();
     let mut deletions = Vec::new();

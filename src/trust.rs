@@ -13,9 +13,9 @@ use crate::clock;
 use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
 
-/// From so long before a certificate expires, the log, `tern admin status` and the alert `TernCertificateExpires` warn of it.
+/// Starting this long before a certificate expires, the log, `tern admin status` and the alert `TernCertificateExpires` warn of it.
 pub const EXPIRY_WARNING_MS: i64 = 30 * 86_400_000;
-/// What an operator does then.
+/// The advice in those warnings.
 pub const RENEWAL: &str = "Run `tern init --renew` and the commands that it prints, or replace the file; no restart is needed.";
 const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -63,7 +63,7 @@ impl Trust {
         all.into_iter().filter_map(|(setting, end)| Some(Certificate { setting: setting.to_owned(), expires_ms: end? * 1000 })).collect()
     }
 
-    /// Looks at the files until told to stop, and logs certificates that expire: every hour, and at once when one has.
+    /// Reloads changed files until `stop` is cancelled. Logs expiring certificates every hour, and at once when one has expired.
     pub async fn keep_fresh(self, interval: Duration, stop: CancellationToken) {
         let mut logged: Option<(Instant, Vec<(Certificate, bool)>)> = None;
         loop {

@@ -1,7 +1,7 @@
 //! Whether this node can trust its copy of the list of [`super::members`].
 //!
-//! A node that gets no probes from the leader of the meta group may have lost its work without knowing it. Writes that are not conditional on
-//! an epoch, such as `up == 0` and stale markers, must check this first.
+//! A node that gets no probes from the leader of the meta group may have had its work reassigned. Writes that are not conditional
+//! on an epoch, such as `up == 0` and stale markers, must check this first.
 
 use std::time::{Duration, Instant};
 

@@ -3,8 +3,8 @@
 //! The leader of the meta group derives one list from Raft's rounds of probes ([`raft::Probes`]) and commits it to the store. Every node
 //! computes the owner of any work from that list alone, so all nodes agree on it.
 //!
-//! Answering is not enough. A node whose disk is nearly full refuses the samples of its targets and rules, and one that does not apply the
-//! meta group's log never learns what it owns. Such a node has work only while no other node can take it.
+//! A node must also be healthy. With a nearly full disk it rejects the samples of its targets and rules, and if it does not apply the meta
+//! group's log it does not see its assignments. An unhealthy node gets work only while no healthy one can take it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -110,7 +110,7 @@ struct FailureDetector {
     nodes: BTreeMap<NodeId, LiveNode>,
     /// The meta group's commit index at each round of the last [`LAG_MAX`], oldest first.
     committed: VecDeque<(Instant, u64)>,
-    /// Its commit index before that. `None` until this node has led for that long.
+    /// The commit index of [`LAG_MAX`] ago, which a healthy node has applied. `None` until this node has led for that long.
     due_index: Option<u64>,
 }
 
@@ -148,7 +148,7 @@ impl FailureDetector {
             let since = self.nodes.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
             if work.started && !work.stopping {
                 let can_scrape_since = (!work.targets_unreachable).then_some(since);
-                // The last leader may have removed the node for its lag: it must have applied what this one first saw committed.
+                // The previous leader may have removed the node for lagging, so require the first commit index that this leader saw.
                 let was_removed = !listed.evaluators.is_empty() && !listed.evaluators.contains(id);
                 let due_index = self.due_index.unwrap_or_else(|| if was_removed { self.committed[0].1 } else { 0 });
                 let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= due_index);

@@ -2,7 +2,7 @@
 //!
 //! Work has one of three kinds of owner: the leader of the meta group ([`while_leader`]), the node that rendezvous hashing selects among
 //! the live members ([`owner`]), or the node that holds a lease (`remote_write`). In all three cases the owner's writes are conditional on an
-//! [`Epoch`]. A node that has lost its work, and does not know it yet, gets a conflict.
+//! [`Epoch`]. A write by a former owner fails with a conflict.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Epoch {
         self.0.clone()
     }
 
-    /// Follows a write of the key that the owner has made itself.
+    /// Moves to the version that the owner's own write of the key has created.
     pub fn set_version(&mut self, version: u64) {
         self.0.expect = Expect::Version(version);
     }

@@ -2,8 +2,8 @@
 //!
 //! `tern/published/NAME` records a digest of what each node published last, and a node publishes only files that differ from its own record.
 //! So the files that were edited last are in force, and a node that restarts with old files does not roll them back.
-//! Nor does a node that joins: its first files are only recorded, until it is reloaded. Otherwise replacing a node would remove every rule and scrape job that
-//! its files lack.
+//! If the cluster has a configuration, the files of a joining node are only recorded until they change or the node is reloaded. Otherwise
+//! replacing a node would remove every rule and scrape job that its files lack.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ impl Publisher {
         match &result {
             Ok(()) => last.succeeded_ms = Some(clock::now_ms()),
             Err(error) => {
-                tracing::error!(files = self.name, error, "the configuration is not in force as written; what ran before goes on")
+                tracing::error!(files = self.name, error, "the configuration is not in force as written; the last valid version is used")
             }
         }
         result
@@ -159,10 +159,10 @@ enum PublishTrigger {
     Reload,
 }
 
-/// Stands before the digest of the files with which a node has joined. A restart leaves them unpublished; a reload publishes them.
+/// The prefix of the digest of the files that a node joined with. A restart leaves them unpublished; a reload publishes them.
 const NOT_PUBLISHED: &str = "joined:";
 
-/// The changes of `files` without those that change nothing: a new version of a key restarts whatever follows it.
+/// The changes of `files` without no-ops, because a new version of a key restarts the tasks that watch it.
 fn real_changes(files: &impl ConfigFiles, kv: &Kv) -> Result<Vec<KvChange>, String> {
     let mut changes = files.changes(kv)?;
     changes.retain(|change| match change {

@@ -19,11 +19,11 @@ use crate::web_client::answer::read_whole;
 
 /// Alerts in one request.
 const BATCH_MAX: usize = 256;
-/// A request takes no further alert from this size on.
+/// No more alerts are added to a request once it has this size.
 const BATCH_BYTES: usize = 4 << 20;
 /// The pause after a failure. The queue is sent again, so that a resolved alert is delivered even if the next evaluation is far away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// What is read of an answer, for the log.
+/// How much of a response is read for the log.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// An external Alertmanager and its queue.
@@ -41,7 +41,7 @@ pub struct Alertmanager {
 
 /// Why a request failed.
 enum Failure {
-    /// It would be refused again.
+    /// Not recoverable: the alerts are dropped.
     Refused(String),
     Failed(String),
 }
@@ -75,11 +75,11 @@ impl Alertmanager {
                 Ok(()) => self.sent.add(count),
                 Err(Failure::Refused(answer)) => {
                     self.dropped.add(count);
-                    tracing::error!(url = self.url, answer, "an Alertmanager refuses alerts");
+                    tracing::error!(url = self.url, answer, "an Alertmanager rejected alerts; they are dropped");
                 }
                 Err(Failure::Failed(error)) => {
                     self.errors.add(count);
-                    tracing::warn!(url = self.url, error, "an Alertmanager does not take alerts; trying again");
+                    tracing::warn!(url = self.url, error, "failed to send alerts to an Alertmanager; retrying");
                     // Put back at the front, because a later message about the same alert must arrive later.
                     self.dropped.add(self.queue.lock().put_back(batch) as u64);
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -109,7 +109,7 @@ impl Alertmanager {
         let answer = read_whole(response, ANSWER_BYTES_MAX).await.unwrap_or_default();
         let text = format!("{status}: {}", String::from_utf8_lossy(&answer).trim_end());
         match status.as_u16() {
-            // Perhaps it is busy, or its passwords are being changed.
+            // Recoverable: it may be overloaded, or its credentials may be being rotated.
             401 | 403 | 429 | 500.. => Err(Failure::Failed(text)),
             _ => Err(Failure::Refused(text)),
         }

@@ -5,8 +5,8 @@
 //!
 //! Modules stand bottom-up: each imports only those above it.
 //!
-//! Every node discovers them itself and sends the alerts of the rules that it evaluates. `alert_relabel_configs` and `external_labels`
-//! apply to the built-in alert manager too, so that a dropped alert is not delivered another way.
+//! Every node discovers the Alertmanagers itself and sends the alerts of the rules that it evaluates. `alert_relabel_configs` and
+//! `external_labels` apply to the built-in alert manager too, so that a dropped alert is not delivered another way.
 
 mod queue;
 mod alertmanager;

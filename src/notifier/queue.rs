@@ -62,7 +62,7 @@ impl<T> Queue<T> {
         self.trim()
     }
 
-    /// Takes alerts from the front for as long as they are wanted.
+    /// Removes alerts from the front while `is_wanted` returns true.
     pub fn take_while(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Vec<Queued<T>> {
         let count = self.alerts.iter().take_while(|queued| is_wanted(&queued.alert)).count();
         let taken: Vec<_> = self.alerts.drain(..count).collect();

@@ -19,7 +19,7 @@ use super::queue::{Queue, Queued};
 use crate::scrape::{Discoverer, Provider, providers};
 use crate::web_client::WebClient;
 
-/// Ends with all its tasks when it is dropped.
+/// One running section. Dropping it stops its tasks and discards its queues.
 pub struct Section {
     pub config: AlertmanagerConfig,
     client: Arc<WebClient>,
@@ -33,7 +33,7 @@ struct Found {
     groups: Vec<Option<Arc<Vec<TargetGroup>>>>,
     told: BTreeMap<String, SendLoop>,
     dropped: BTreeSet<String>,
-    /// Alerts queued before discovery has answered. Alertmanagers that it finds get them too; otherwise they would get them a minute late.
+    /// Alerts queued before discovery has a result. Discovered Alertmanagers get them at once, not at the resend a minute later.
     early: Queue<Bytes>,
 }
 
@@ -121,7 +121,7 @@ impl Section {
         self.found.lock().told.values().map(|told| Arc::clone(&told.alertmanager)).collect()
     }
 
-    /// URLs of those that relabelling dropped.
+    /// The URLs of the Alertmanagers that relabeling dropped.
     pub fn dropped(&self) -> BTreeSet<String> {
         self.found.lock().dropped.clone()
     }

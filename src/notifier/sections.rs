@@ -1,4 +1,4 @@
-//! All sections together, as the settings and the cluster's Prometheus configuration have them now.
+//! Runs the `alertmanagers` sections of the settings and of the cluster's current Prometheus configuration.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,11 +68,11 @@ impl Notifier {
     fn follow(&self, config: &Config) {
         let alerting = config.alerting.clone().unwrap_or_default();
         let before = self.sections.load_full();
-        // Nothing is queued meanwhile, or it would reach neither the old sections nor the new ones.
+        // The lock blocks `queue` until the sections are replaced. Otherwise the new sections could miss an alert.
         let recent = self.recent.lock();
         let told: Vec<PostedAlert> =
             recent.iter().map(|queued| &queued.alert).filter(|(at, _)| at.elapsed() < REPEATED).map(|(_, alert)| alert.clone()).collect();
-        // Signed requests are not made; the log says so when the configuration comes into force.
+        // sigv4 is not supported; a warning is logged when the configuration is applied.
         let written = alerting.alertmanagers.into_iter().filter(|section| section.sigv4.is_none());
         let section = |config: AlertmanagerConfig| {
             let same = before.iter().find(|section| section.config == config);
@@ -94,7 +94,7 @@ impl Notifier {
         if rules.is_empty() { alerts } else { relabelled(alerts, rules) }
     }
 
-    /// Takes alerts into the queues.
+    /// Queues alerts for all Alertmanagers.
     pub fn queue(&self, alerts: &[PostedAlert]) {
         let mut recent = self.recent.lock();
         let now = Instant::now();

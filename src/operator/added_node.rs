@@ -79,7 +79,7 @@ fn target_step(new: &Member, dead: Option<&Member>) -> String {
     )
 }
 
-/// Copies the folder of `model`, and tells from its settings where nodes run.
+/// Copies the folder of `model`, and returns the layout that its settings use.
 fn copy_node(folder: &ClusterFolder, model: &Member, new: &Member) -> anyhow::Result<FileLayout> {
     let path = |member: &Member| std::path::absolute(folder.path().join(format!("node-{}", member.id)));
     let (from, to) = (path(model)?, path(new)?);

@@ -1,8 +1,8 @@
 //! `tern backup`: the samples of a cluster as files, one a day.
 //!
-//! A file `2026-12-20.jsonl.gz` holds one day (UTC) as `/api/v1/export` answers it: a strong read, so everything that was acknowledged before,
-//! of all shards. A day is fetched again when its digest differs from that in the manifest, or its file is missing or damaged. The digest is
-//! computed from the samples, so it needs no state on the nodes and sees every kind of change: late samples, imports, overwrites, deletions.
+//! A file `2026-12-20.jsonl.gz` holds one day (UTC) from `/api/v1/export`. That is a strong read, so it has all acknowledged samples of all
+//! shards. A day is fetched again when its digest differs from that in the manifest, or its file is missing or damaged. The digest is
+//! computed from the samples, so it needs no state on the nodes and detects every change: late samples, imports, overwrites, deletions.
 //!
 //! A backup that runs after an accident must not destroy the copy that would repair it:
 //!
@@ -82,7 +82,7 @@ struct Run<'a> {
 }
 
 impl Backup {
-    /// Prints each file when it is there. Errs at the end if a file is lost that the cluster cannot replace; the other days are backed up then.
+    /// Prints each file once it is written. If a damaged file cannot be fetched again, backs up the other days and then fails.
     pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         match place_without_majority(cluster, &self.place, &date(clock::now_ms().div_euclid(DAY_MS))).await {
             None => self.write(cluster, "strong").await,
@@ -123,7 +123,7 @@ impl Run<'_> {
     /// Brings one day up to date. False if its file is damaged and stays so.
     async fn back_up(&mut self, day: i64) -> anyhow::Result<bool> {
         let name = date(day) + SAMPLES;
-        // A year of such days is read neither here nor by the cluster, which tells their age without any series.
+        // Skip complete files of days past the retention without reading them. A digest of no series is enough to get `aged`.
         let is_complete =
             |entry: &Entry| self.files.get(&name) == Some(&entry.bytes) && !entry.is_partial && entry.cluster == self.cluster_id;
         if self.manifest.files.get(&name).is_some_and(is_complete) {
@@ -168,7 +168,7 @@ impl Run<'_> {
         let ask = ApiRequest::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
-        // Retention may have thinned the day while it was fetched.
+        // Retention may have rolled up or truncated the day while it was fetched.
         if was_raw && self.digest(day, NO_SERIES).await?.aged {
             aside = Some(earlier);
         }
@@ -183,7 +183,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// A folder's files are read. A bucket has checksums of its own and charges for downloads: there the size has to do.
+    /// Verifies a file. In a bucket a matching size is enough, because a bucket has its own checksums and charges for downloads.
     async fn find(&self, name: &str) -> anyhow::Result<Found> {
         let entry = self.manifest.files.get(name);
         let Some(&bytes) = self.files.get(name) else { return Ok(if entry.is_some() { Found::Lost } else { Found::Nothing }) };
@@ -222,7 +222,7 @@ impl Run<'_> {
         self.manifest.write(&self.place).await
     }
 
-    /// By bisection in the index, so that a young cluster is not asked about a year of empty days. `last` if there is none.
+    /// A binary search on the index, which avoids a request for each empty day of a new cluster. `last` if there is none.
     async fn first_day_with_series(&self, mut first: i64, mut last: i64) -> anyhow::Result<i64> {
         while first < last {
             let middle = first + (last - first) / 2;
@@ -250,7 +250,7 @@ async fn data(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice::<Value>(&body)?["data"].take())
 }
 
-/// A node that ends takes its answers along; another one goes on.
+/// Retries a request, because a node may stop in the middle of a response. The retry can go to another node.
 async fn retrying<T>(cluster: &ClusterClient, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     for _ in 1..cluster.addresses.len().max(3) {
         match attempt().await {

@@ -111,7 +111,7 @@ impl OpenLocation {
         }
     }
 
-    /// Gives a file a second name, in the place of what had it. The file of the first name may then be replaced.
+    /// Copies the file `name` to `copy`, overwriting it. Replacing `name` afterwards does not affect the copy.
     pub async fn copy(&self, name: &str, copy: &str) -> anyhow::Result<()> {
         let (source, unfinished) = (self.fetch(name).await?, self.unfinished(copy)?);
         let _ = fs::remove_file(&unfinished);

@@ -37,7 +37,7 @@ pub struct S3Bucket {
 }
 
 impl S3Bucket {
-    /// `location` is what follows `s3://`; `environment` answers the variables.
+    /// `location` is what follows `s3://`; `environment` looks up environment variables.
     pub fn new(location: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::Result<S3Bucket> {
         let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         ensure!(!name.is_empty(), "write s3://BUCKET or s3://BUCKET/PREFIX");

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! members              ID=GRPC_ADDRESS/HTTP_ADDRESS, one a line
-//! admin.yml            how `tern admin` shows who it is, in the form of promtool's --http.config.file
+//! admin.yml            the credentials of `tern admin`, in the format of promtool's --http.config.file
 //! ca.pem               the authority that users' programs have to trust
 //! passwords            of all accounts, in the clear
 //! prometheus.yml       what a Prometheus needs in order to write here
@@ -22,7 +22,7 @@ use anyhow::{Context, ensure};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     Owner,
-    /// Keeps this when it is copied to a node's host, where the service is in the folder's group.
+    /// The mode survives the copy to a node's host, where the service reads the file through its group.
     Group,
     Everybody,
 }

@@ -29,13 +29,13 @@ use crate::operator::part::{Part, ResolvedPart};
 
 /// A day counts as complete this long after its end, to allow for late samples.
 const LATE_MS: i64 = 3_600_000;
-/// Samples of a line that VictoriaMetrics exports: longer lines are refused.
+/// The `max_rows_per_line` of an export from VictoriaMetrics, because Tern rejects very long lines.
 const ROWS_MAX: usize = 50_000;
 /// The bytes of one series that are buffered before they are sent.
 const SERIES_BYTES_MAX: usize = 32 << 20;
 /// The bytes of a chunk file that are read at once; most chunks have a few hundred.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Longer than any chunk: one of histograms with very many buckets.
+/// Larger than any chunk, even one of histograms with very many buckets.
 const CHUNK_BYTES_MAX: usize = 64 << 20;
 
 /// `tern import`
@@ -365,7 +365,7 @@ impl ChunkFiles {
         Ok(())
     }
 
-    /// What is in the window from there on.
+    /// The buffered bytes from this chunk's offset on; empty if it is outside the window.
     fn read_from(&self, place: ChunkMeta) -> &[u8] {
         let (file, start, window) = &self.window;
         let at = place.offset.checked_sub(*start).filter(|_| place.file == *file);

@@ -1,6 +1,6 @@
-//! `manifest.json` of a backup: for each day's file, what it was made from and how to tell that it is whole.
+//! `manifest.json` of a backup: the source cluster, digest and checksum of each day's file.
 //!
-//! It only saves work and notices missing files. Without it a backup can be restored all the same, and the next `tern backup` writes it anew.
+//! It only avoids repeated exports and detects missing files. A restore works without it, and the next `tern backup` recreates it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::operator::backup_place::OpenLocation;
 
 const NAME: &str = "manifest.json";
-/// The end of the names of all files that are restored.
+/// The suffix of the files that are restored.
 pub const SAMPLES: &str = ".jsonl.gz";
 
 /// Entries by the name of their file.
@@ -27,12 +27,12 @@ pub struct Manifest {
 pub struct Entry {
     /// The id of the cluster that it came from.
     pub cluster: String,
-    /// Of `/api/v1/export/digest`, asked just before the export. What came in between makes the next backup fetch the day again.
+    /// From `/api/v1/export/digest`, requested just before the export. A write in between makes the next backup fetch the day again.
     pub samples: u64,
     pub hash: String,
     /// Whether it was fetched before the day's end.
     pub is_partial: bool,
-    /// Of such a day: a time in milliseconds, and the number of samples up to it. It reveals a deletion even if the day has grown since.
+    /// For a partial day: a time in milliseconds, and the number of samples up to it. Detects a deletion even if the day has grown since.
     #[serde(default)]
     pub arrived: Option<(i64, u64)>,
     pub bytes: u64,
@@ -49,7 +49,7 @@ impl Manifest {
         Ok(serde_json::from_slice(&bytes).inspect_err(|error| eprintln!("{NAME} is damaged and is not used: {error}")).unwrap_or_default())
     }
 
-    /// Replaces the one that is there, as a whole.
+    /// Replaces the stored manifest atomically.
     pub async fn write(&self, place: &OpenLocation) -> anyhow::Result<()> {
         let unfinished = place.unfinished(NAME)?;
         let mut file = File::create(&unfinished)?;
@@ -73,7 +73,7 @@ pub fn checksum(path: &Path) -> io::Result<u32> {
     }
 }
 
-/// Uncompresses a file, for gzip's own checksum; answers the bytes of its content. Errs if it is damaged.
+/// Decompresses a file to verify gzip's checksum, and returns its uncompressed size. Fails if it is damaged.
 pub fn verify(path: &Path) -> io::Result<u64> {
     io::copy(&mut MultiGzDecoder::new(BufReader::new(File::open(path)?)), &mut io::sink())
 }

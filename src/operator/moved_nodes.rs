@@ -37,7 +37,7 @@ impl MoveNodes {
         Self { folder: texts("folder").concat().into(), moves: texts("moves"), aliases: texts("alias") }
     }
 
-    /// Changes the folder, and answers what to do with it.
+    /// Changes the folder, and returns instructions for using it.
     pub fn run(&self) -> anyhow::Result<String> {
         let folder = ClusterFolder::new(self.folder.clone());
         let before = folder.members()?;

@@ -90,7 +90,7 @@ impl ResolvedPart {
         self.start_ms() > self.part.start_ms.max(start_ms)
     }
 
-    /// To be fed with samples.
+    /// Returns a writer that sends the selected samples to the cluster.
     pub fn store<'a>(&'a self, cluster: &'a ClusterClient) -> ImportWriter<'a> {
         ImportWriter { wanted: self, cluster, block: Vec::new(), samples: 0, refused: Vec::new(), refused_count: 0 }
     }
@@ -135,13 +135,13 @@ pub struct ImportWriter<'a> {
     /// Lines that are not sent yet.
     block: Vec<u8>,
     samples: usize,
-    /// The first of what could not be stored, each with its reason.
+    /// The first [`REFUSED_SHOWN`] errors.
     refused: Vec<String>,
     refused_count: usize,
 }
 
 impl ImportWriter<'_> {
-    /// A line of an export; only what is wanted of it is sent.
+    /// Adds the selected samples of one line of an export.
     pub async fn push_line(&mut self, line: &str) -> anyhow::Result<()> {
         if let Some((part, count)) = self.wanted.part_of(line, self.wanted.start_ms())? {
             self.samples += count;
@@ -152,7 +152,7 @@ impl ImportWriter<'_> {
         Ok(())
     }
 
-    /// All of its samples are wanted.
+    /// Adds a series that the caller has already filtered.
     pub async fn push_series(&mut self, series: &StoredSeries) -> anyhow::Result<()> {
         self.samples += series.timestamps.len() + series.histograms.len();
         write_series(&mut self.block, series, ROWS_DEFAULT)?;
@@ -171,7 +171,7 @@ impl ImportWriter<'_> {
         if self.block.len() >= BLOCK_BYTES { self.send().await } else { Ok(()) }
     }
 
-    /// When the cluster refuses a block, its halves are sent, down to the lines that are wrong.
+    /// Sends the buffered lines. A rejected block is bisected, down to the invalid lines.
     async fn send(&mut self) -> anyhow::Result<()> {
         let mut blocks = vec![std::mem::take(&mut self.block)];
         while let Some(mut block) = blocks.pop().filter(|block| !block.is_empty()) {

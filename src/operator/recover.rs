@@ -1,4 +1,4 @@
-//! `tern recover`: founds a new cluster from what the survivors of an old one have, and tells the operator what may be missing.
+//! `tern recover`: creates a new cluster from the data of the surviving nodes, and prints what may be missing.
 //! [`raft::recovery`] does the work.
 
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ impl Recover {
         Self { layers: Box::new(layers), is_dry_run: flags.get_flag("dry-run"), lost }
     }
 
-    /// Prints the plan, then each shard when it is done. Errors while the node runs, and when the cluster has a majority.
+    /// Prints the plan, then each shard when it is done. Fails if the node is running or the cluster has a majority.
     pub async fn run(&self) -> anyhow::Result<()> {
         let settings = Settings::read(&self.layers)?;
         check_folder(&settings.data_dir)?;
@@ -85,7 +85,7 @@ impl Recover {
     }
 }
 
-/// Errors while a member runs that the plan cannot take into account.
+/// Fails if a running member rejects this node or has not opened a replica yet, because the plan would omit its data.
 fn check_survivors(recovery: &Recovery) -> anyhow::Result<()> {
     if let Some((node, _)) = recovery.others.iter().find(|(_, (_, reply))| matches!(reply, Reply::Refuses(_))) {
         bail!(
@@ -102,7 +102,7 @@ fn check_survivors(recovery: &Recovery) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// From here a lost member looks like one that this node is cut off from, so the operator has to name the lost ones.
+/// This node cannot distinguish a lost member from a network partition, so the operator has to name the lost ones.
 fn how_to_confirm(silent: &BTreeSet<u64>) -> String {
     if silent.is_empty() {
         return "No member is silent: to recover, run this without --lost.".to_owned();

@@ -1,7 +1,7 @@
 //! `tern init --renew`: new certificates for all nodes of a cluster's folder, and for its two authorities.
 //!
-//! The authorities keep their names and keys. So old and new certificates accept each other, the nodes may get theirs in any order, and nothing is
-//! restarted. A certificate keeps the names that it had. No configuration is written: that on the hosts may have been edited.
+//! The authorities keep their names and keys. So old and new certificates are compatible, and nodes can get theirs in any order, without a
+//! restart. A certificate keeps its names. No node configuration is written, because it may have been edited on the hosts.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tls::Authority;
 use super::cluster_folder::{Access, ClusterFolder, Member};
 use super::new_cluster::{NODE_AUTHORITY, SPARE_IDS, USER_AUTHORITY, host_of, now};
 
-/// What is new in a node's folder.
+/// The files that are replaced in a node's folder.
 const FILES: [&str; 6] = ["node-ca.pem", "node.key", "node.pem", "ca.pem", "web.key", "web.pem"];
 
 /// `tern init --renew`
@@ -24,7 +24,7 @@ pub struct RenewCertificates {
 }
 
 impl RenewCertificates {
-    /// Writes the files, and answers what to do with them. Nothing is written if a file of the folder cannot be used.
+    /// Writes the files, and returns instructions for using them. Nothing is written if a file of the folder cannot be used.
     pub fn run(&self) -> anyhow::Result<String> {
         let folder = ClusterFolder::new(self.folder.clone());
         let members = folder.members()?;

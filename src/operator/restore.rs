@@ -1,4 +1,4 @@
-//! `tern restore`: the files of a backup into any cluster. Restoring the same twice changes nothing, so what broke off is just begun again.
+//! `tern restore`: writes the files of a backup into any cluster. It is idempotent, so an interrupted restore can be run again.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,7 +22,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Prints each file when it is restored. Errs at the end if one is missing or damaged, or the cluster refused some of it.
+    /// Prints each file when it is restored. Fails at the end if one is missing or damaged, or the cluster rejected some of it.
     pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         let wanted = self.part.wanted(cluster).await?;
         let place = self.place.open()?;
@@ -30,7 +30,7 @@ impl Restore {
         let listed = Manifest::read(&place, &files).await?.files;
         let (first, last) = (date(self.part.start_ms.div_euclid(DAY_MS)), date(self.part.end_ms.div_euclid(DAY_MS)));
         let is_wanted = |name: &&String| name.ends_with(SAMPLES) && name.get(..10).is_some_and(|day| (&*first..=&*last).contains(&day));
-        // Files that were removed for their age are not missed.
+        // A missing file is not an error if its day is past the retention.
         let taken_from = date(wanted.start_ms().div_euclid(DAY_MS));
         let names: BTreeSet<&String> = files.keys().chain(listed.keys().filter(|name| **name >= taken_from)).filter(is_wanted).collect();
         ensure!(!names.is_empty(), "{} has no files of `tern backup`", self.place);
@@ -51,7 +51,7 @@ impl Restore {
 
 async fn restore(cluster: &ClusterClient, wanted: &ResolvedPart, place: &OpenLocation, name: &str) -> anyhow::Result<usize> {
     let file = place.fetch(name).await?;
-    // The checksum stands at the end, and wrong values must not be stored before it is met.
+    // gzip's checksum is at the end of the file, so verify it before any sample is sent.
     manifest::verify(&file).context("the file is missing or damaged, and nothing of it was restored")?;
     let mut storing = wanted.store(cluster);
     for line in BufReader::new(MultiGzDecoder::new(BufReader::new(File::open(file)?))).lines() {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::operator::table::table;
 use crate::trust::{EXPIRY_WARNING_MS, RENEWAL};
 
-/// A replica lags when it is this many entries behind the newest that any node knows.
+/// A replica lags when it is this many entries behind the highest commit index of any node.
 const LAG_MAX: u64 = 10_000;
 /// The minimum free fraction of a disk.
 const FREE_SHARE_MIN: f64 = 0.1;
@@ -172,7 +172,7 @@ struct NodeView<'a> {
 
 struct Cluster<'a> {
     nodes: Vec<NodeView<'a>>,
-    /// The newest entry of each group that any node knows.
+    /// The highest commit index of each group on any node.
     newest: BTreeMap<u64, u64>,
     replication_factor: usize,
 }
@@ -310,7 +310,7 @@ impl<'a> Cluster<'a> {
         expiring.map(problem).collect()
     }
 
-    /// What frees room on this node's full disk, and nothing that does not.
+    /// The remedies for this node's full disk. Those that would not help are omitted.
     fn disk_remedy(&self, node: &NodeView) -> String {
         let usage = &node.json["diskUse"];
         let bytes = |name: &str| usage[name].as_f64().unwrap_or(0.0);

@@ -23,7 +23,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 #[derive(Clone, Debug)]
 pub struct Top {
     pub interval: Duration,
-    /// How many times; none: until it is ended.
+    /// The number of refreshes. `None`: until interrupted.
     pub rounds: Option<u64>,
 }
 
@@ -34,11 +34,11 @@ type Counters = BTreeMap<String, f64>;
 struct Reading {
     at: Instant,
     counters: Counters,
-    /// As `/api/v1/status/active_queries` tells them.
+    /// From `/api/v1/status/active_queries`.
     queries: Vec<Value>,
 }
 
-/// By id: the address, and nothing where the node does not answer.
+/// By node id: the address, and the reading if the node responded.
 type Readings = BTreeMap<u64, (String, Option<Reading>)>;
 
 impl Top {
@@ -66,7 +66,7 @@ async fn json(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice::<Value>(&answer).with_context(|| format!("read the answer to {path}"))?["data"].take())
 }
 
-/// Asks every node that the cluster knows.
+/// Reads the counters and active queries of every member.
 async fn read(cluster: &ClusterClient) -> anyhow::Result<Readings> {
     let status = json(cluster, "/api/v1/status/cluster?nodes=all").await?;
     let scheme = if cluster.addresses.iter().any(|address| address.starts_with("https://")) { "https://" } else { "" };

@@ -7,7 +7,7 @@ use crate::operator::backup_place::BackupLocation;
 
 /// A strong read that selects nothing.
 const PROBE: &str = "/api/v1/export?match[]=tern_backup_probe&start=0&end=0&consistency=strong";
-/// So often, because an election may take longer than one read waits.
+/// Several attempts, because an election may outlast the timeout of one read.
 const PROBES: usize = 3;
 
 /// Where to write the backup instead of `place`, if no node can answer a strong read for want of a majority. `today` is part of the name.

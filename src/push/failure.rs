@@ -14,7 +14,7 @@ pub enum PushFailure {
     /// The body cannot be uncompressed, or is too large: 400, 413 or 415.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The body has timestamps and the caller has asked to import such a body itself. Nothing was changed.
+    /// The body has timestamps and `may_be_import` is set, so the caller handles it as an import. Nothing was changed.
     #[error("the body has timestamps")]
     IsImport,
     /// No quorum, or too many requests in flight: 503. The push may have been applied; retrying is safe.

@@ -33,7 +33,7 @@ const CONCURRENCY: usize = 16;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
 const LOCKS: usize = 256;
-/// The maximum wait for this node's clock to reach a timestamp that a faster clock has forced on the push.
+/// The maximum wait for this node's clock to reach a push's timestamp, which is ahead if another node's clock dated an earlier write.
 const CLOCK_WAIT_MS_MAX: i64 = 1000;
 /// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;
@@ -118,7 +118,7 @@ impl Gateway {
         .await?;
         let (report, earlier_push_time) = self.apply(&request, pushed, deadline).await?;
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
-        // Only the writer knows the series limits. The group keeps the rejected series, and every round retries them.
+        // The writer checks series limits after the commit. The group keeps the rejected series, and every round retries them.
         let failure = PushFailure::Invalid(refused.to_string());
         self.apply(&request, Pushed { earlier_push_time: Some(earlier_push_time), ..Pushed::failed(0, failure) }, deadline).await.map(drop)
     }
@@ -208,7 +208,7 @@ impl Gateway {
         let (KvChange::Put { key, .. } | KvChange::Delete { key }) = &change;
         let condition = KvCondition { key: key.clone(), expect: Expect::Version(version) };
         if let Err(error) = store::write(&self.node, vec![condition], vec![change], deadline).await {
-            tracing::debug!(%error, "forget pushed series that have ended");
+            tracing::debug!(%error, "failed to remove stale pushed series from the store");
         }
     }
 }

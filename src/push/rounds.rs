@@ -64,7 +64,7 @@ async fn write_rounds(gateway: &Gateway) {
         if let Err(error) = write_round(gateway, if is_due { Scope::All } else { Scope::Expired }).await
             && warnings.is_due()
         {
-            tracing::warn!(%error, "write pushed groups again");
+            tracing::warn!(%error, "failed to write the periodic samples of pushed groups");
         }
     }
 }
@@ -102,11 +102,11 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
 /// What is left to write at one timestamp.
 struct Round {
     at_ms: i64,
-    /// With their keys, the expired ones first, then by the time of their last change. They are written from the last on.
+    /// The groups with their keys, popped from the end: the most recently changed first, the expired ones last.
     groups: Vec<(String, Arc<KvEntry>)>,
     /// The size of all groups of the round.
     bytes: usize,
-    /// Hashes of the series so far. Where two groups have the same series, the later push counts, and the other is recorded.
+    /// Hashes of the series so far. Where two groups have the same series, the later push wins, and the other is recorded as a conflict.
     written: HashSet<u128>,
 }
 

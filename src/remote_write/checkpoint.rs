@@ -42,7 +42,7 @@ pub struct Checkpoint {
     /// No entry that was read has a later term. Nodes that are restored from copies may reuse indexes, but only in later terms.
     #[serde(default)]
     pub term: Option<u64>,
-    /// The round that starts there, while some of its requests must be retried.
+    /// The round that starts at `sent`, while some of its requests must be retried.
     pub round: Option<Round>,
     /// While there is a backlog: the timestamp that the sender has reached, in Unix milliseconds. Other shards do not run far ahead of it.
     pub backlog_ms: Option<i64>,
@@ -66,8 +66,8 @@ impl Checkpoint {
 
     /// The last entry that may be purged from a log that has reached `term`.
     ///
-    /// After a restore from copies, entries of later terms may have indexes before `sent`. So the log is kept until the next owner has
-    /// looked for them, which brings the checkpoint's term up to date.
+    /// After a restore from copies, entries of later terms may have indexes before `sent`. So the whole log is kept until an owner
+    /// writes the checkpoint in that term; a new owner first moves `sent` back before such entries.
     pub fn purge_limit(&self, term: Option<u64>) -> u64 {
         if self.term.is_some() && self.term < term { 0 } else { self.sent.index }
     }

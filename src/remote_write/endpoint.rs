@@ -194,7 +194,7 @@ impl Endpoint {
             )
             .await;
             if !matches!(sent, Ok(Ok(()))) {
-                tracing::debug!(store = self.name, "remote write: the store has not taken metadata");
+                tracing::debug!(store = self.name, "remote write: failed to send metadata");
             }
         }
     }
@@ -225,7 +225,7 @@ impl Endpoint {
         if may_be_taken_later {
             return Err(Failure::Failed(text, wait));
         }
-        // Other statuses concern authentication or rate limits.
+        // Other statuses, such as 401, 404 or 429, do not depend on the samples, so bisecting would not help.
         Err(Failure::Refused(Rejection { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
     }
 }

@@ -78,7 +78,7 @@ impl EntryReader {
         self.queue.len()
     }
 
-    /// Reads some or all of the entries after [`Self::position`]. Fails if the shard no longer knows which samples of an entry it stored.
+    /// Reads some or all of the entries after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
         if self.known.len() > KNOWN_MAX {
             self.known.clear();
@@ -147,7 +147,7 @@ impl EntryReader {
         Round { end: too_much.map_or(self.read, |(position, ..)| *position), done: vec![false; requests] }
     }
 
-    /// Returns the samples of each request of a round, or none if it is done. The result is the same on every replica.
+    /// Returns the samples of each request of a round; a request that is done gets none. The result is the same on every replica.
     pub fn take(&mut self, round: &Round) -> Vec<Vec<OutgoingSample>> {
         assert!(round.end <= self.read, "invariant: a round ends at {:?}, and the log was read up to {:?}", round.end, self.read);
         let mut requests = vec![Vec::new(); round.done.len()];

@@ -47,7 +47,7 @@ pub struct Sender {
     pub shard: ShardId,
     /// An endpoint without a checkpoint gets the samples after this entry.
     pub start: u64,
-    /// Requests in flight are finished and committed first.
+    /// Stops the sender, after the requests in flight are finished and committed.
     pub stop: CancellationToken,
 }
 
@@ -83,7 +83,7 @@ impl Sender {
             let log_start = replica.as_ref().map(|replica| self.log_start(self.shard, replica));
             let first = Position::after(log_start.unwrap_or(0));
             let mut checkpoint = found.unwrap_or(Checkpoint { sent: first.max(Position::after(self.start)), ..Checkpoint::default() });
-            // Entries that stored nothing are not missed, such as the gap that `tern recover` leaves.
+            // Missing entries that stored no samples can be skipped, such as the gap that `tern recover` leaves.
             if replica.is_some_and(|replica| replica.oldest_stored_after(checkpoint.sent.index).is_none()) {
                 empty_until = first;
             }
@@ -195,7 +195,7 @@ impl Sender {
         }
     }
 
-    /// Where a shard's sender will begin if the log does not reach back to its checkpoint. It may have died before it committed that.
+    /// The timestamp at which a shard's sender will start if the log does not reach back to its checkpoint. It may not be committed yet.
     fn backlog_without_log_ms(&self, shard: ShardId, checkpoint: &Checkpoint) -> Option<i64> {
         let replica = self.node.replica(shard).filter(|replica| self.log_start(shard, replica) > checkpoint.sent.index)?;
         replica.oldest_stored_after(checkpoint.sent.index)
@@ -213,7 +213,7 @@ impl Sender {
     }
 
     /// The fallback if no log reaches back to the checkpoint: sends all samples from the oldest timestamp that was written since then,
-    /// a span of time after the other, in step with the other shards.
+    /// one time span at a time, without running far ahead of the other shards.
     async fn send_by_time(&self, lease: &mut Lease, replica: &Arc<Shard>) -> anyhow::Result<()> {
         let upto = self.applied();
         let start_ms = replica.oldest_stored_after(lease.checkpoint.sent.index);

@@ -73,7 +73,7 @@ impl Catalog {
         Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
     }
 
-    /// The writer has validated the group, but possibly with other feature flags.
+    /// Parsing can fail here: the node that stored the group has validated it, but possibly with other feature flags.
     fn read(&self, key: &str, entry: &KvEntry) -> Option<Arc<RuleGroup>> {
         let id = RuleGroupId::of_path(key.strip_prefix(RULES)?)?;
         let read = std::str::from_utf8(&entry.value).map_err(|error| error.to_string()).and_then(|text| self.parse(&id, text));
@@ -103,7 +103,7 @@ impl Catalog {
         match group {
             Ok((text, group)) => Some(Arc::new(RuleGroup { id, version, definition, text, bytes: group.memory_bytes(), group, native })),
             Err(error) => {
-                tracing::error!(group = id.name, %error, "this node cannot ready a rule group");
+                tracing::error!(group = id.name, %error, "failed to load a rule group on this node");
                 None
             }
         }

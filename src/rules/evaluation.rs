@@ -145,7 +145,7 @@ impl Evaluator {
         }
         let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
         if let Err(error) = self.end_series(ended).await {
-            tracing::warn!(group = group.id.name, error, "end the series of rules that are gone");
+            tracing::warn!(group = group.id.name, error, "failed to write stale markers for removed rules");
         }
         outcome
     }
@@ -222,7 +222,7 @@ impl Evaluator {
         outcome.is_complete
     }
 
-    /// Processes a query result and returns the allowance. Templates can be slow and run queries, so they get a blocking thread.
+    /// Processes a query result and returns the budget too. Templates can be slow and run queries, so they get a blocking thread.
     async fn step(
         self: &Arc<Self>,
         (group, index): (&Arc<RuleGroup>, usize),
@@ -249,7 +249,7 @@ impl Evaluator {
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
         let work = spawn_blocking(move || {
-            // Variables keep results until the template ends.
+            // Template variables can hold query results until the template ends, so their sizes add up.
             let held_bytes = Cell::new(0);
             let query = |text: &str| {
                 allowance.reserve(0)?;

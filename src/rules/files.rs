@@ -125,7 +125,7 @@ fn paths(patterns: &[String]) -> Result<BTreeMap<String, Defaults>, String> {
             }
         }
         if paths.len() == before {
-            tracing::warn!(pattern, "no (further) rule file matches this pattern of rules.files");
+            tracing::warn!(pattern, "this pattern of rules.files matches no file, or only files of earlier patterns");
         }
     }
     Ok(paths)

@@ -10,7 +10,7 @@ use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub const RULES: &str = "tern/rules/";
 pub const STATES: &str = "tern/eval/";
 
-/// Where a group comes from, which decides who may change it.
+/// Where a group comes from, which determines how it can be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Source {
     /// A rule file; the namespace is its path.

@@ -4,8 +4,8 @@
 //! only once a minute; after a failover, the slots since then are evaluated again.
 //!
 //! A slot that fails for lack of a quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile firing alerts
-//! are still sent as firing, so that an outage resolves none; Prometheus lets them end. A rule's own error is reported, and its slot is not
-//! repeated.
+//! are still sent as firing, so that an outage resolves none; in Prometheus they expire. A rule's own error is reported, and its slot is
+//! not repeated.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const WRITE_INTERVAL_MS: i64 = 60_000;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A slot older than this counts as backfilled.
+/// A slot older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
@@ -95,7 +95,7 @@ async fn take_over(evaluator: &Evaluator, catalog: &Arc<Catalog>, group: &RuleGr
                 stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
             }
             Err(error) => {
-                tracing::error!(group = group.id.name, %error, "the rules before the change cannot be read; alerts begin anew");
+                tracing::error!(group = group.id.name, %error, "failed to parse the group's previous rules; alert state is reset");
                 stored.state = GroupState { done_ms: stored.state.done_ms, ..GroupState::default() };
             }
         }
@@ -117,7 +117,7 @@ async fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
     let value = entry.value.clone();
     let decoded = spawn_blocking(move || StoredState::decode(&value).map_err(|error| error.to_string())).await;
     let stored = decoded.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
-        tracing::error!(group = id.name, %error, "the state of a rule group cannot be read; its alerts begin anew");
+        tracing::error!(group = id.name, %error, "failed to decode the state of a rule group; alert state is reset");
         StoredState::default()
     });
     (stored, epoch)
@@ -225,14 +225,14 @@ impl Owner {
                     tracing::warn!(
                         group = self.group.id.name,
                         error,
-                        "the state of a rule group is not written; nobody is told of its alerts"
+                        "failed to commit the state of a rule group; its alerts are not sent yet"
                     );
                     self.stored.forget_sent();
                     return Ok(());
                 }
                 // The state is too large for the store. The alerts are sent anyway: a duplicate is better than a missed one.
                 Err(StoreError::Refused(error)) => {
-                    tracing::error!(group = self.group.id.name, error, "the state of a rule group cannot be kept; give its rules a limit");
+                    tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; set the group's limit");
                 }
             }
         }
@@ -267,7 +267,7 @@ impl Owner {
             tracing::warn!(
                 group = self.group.id.name,
                 error,
-                "the alert manager has not taken the alerts of a rule group; they are sent again"
+                "failed to send a rule group's alerts to the alert manager; retrying at the next evaluation"
             );
             self.stored.forget_sent();
         }
@@ -308,17 +308,17 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
             let ended = stored.state.all_series(&group).into_iter().filter(|series| !is_alive(series, &alive));
             let markers = ended.map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) });
             if let Err(error) = evaluator.end_series(markers.collect()).await {
-                tracing::warn!(group = id.name, error, "end the series of a deleted rule group");
+                tracing::warn!(group = id.name, error, "failed to write stale markers for a deleted rule group");
             }
             let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);
             if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
-                tracing::warn!(group = id.name, "the alert manager was not told that the alerts of a deleted rule group are over");
+                tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
             }
         }
-        Err(error) => tracing::warn!(group = id.name, error, "a deleted rule group cannot be read; its series end by themselves"),
+        Err(error) => tracing::warn!(group = id.name, error, "failed to parse a deleted rule group; its series get no stale markers"),
     }
     if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
-        tracing::debug!(group = id.name, %error, "forget a deleted rule group");
+        tracing::debug!(group = id.name, %error, "failed to delete the state of a deleted rule group");
     }
 }
 

@@ -99,7 +99,7 @@ impl SampleWriter {
         }
     }
 
-    /// Records the result of a recording rule that failed after its query.
+    /// Records the samples that a recording rule discarded because it failed after its query.
     pub fn record_discarded(&self, rule: &str, samples: usize, error: &str) {
         let cause = if error.contains("same labelset") { RefusalCause::Conflict } else { RefusalCause::TooLarge };
         let origin = Origin::new(Protocol::Rule, Client::Node, format!("rule {rule}"));
@@ -140,7 +140,7 @@ async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Writ
     Ok(report.refusals.errors().map(|errors| errors.to_string()))
 }
 
-/// Records the values that another rule of the same write has replaced. What a repeated evaluation replaces is not a loss.
+/// Records the values that another rule of the same write has replaced. Values replaced by a repeated evaluation are not a loss.
 fn record_duplicates(writer: &Writer, parts: &[Part]) {
     let (mut last, samples) = (HashMap::new(), parts.iter().flat_map(Part::samples).filter(|sample| !is_marker(sample)));
     record_replaced(writer, samples.filter_map(|sample| last.insert((&sample.labels, sample.time_ms), sample)));
@@ -154,7 +154,7 @@ fn record_replaced<'s>(writer: &Writer, mut replaced: impl Iterator<Item = &'s S
     }
 }
 
-/// A sample's labels for messages, without the destination, which may be a secret URL.
+/// A sample's labels for messages, without `__notify__`, which may be a secret URL.
 fn shown(sample: &Sample) -> Labels {
     let mut labels = LabelsBuilder::from_labels(&sample.labels);
     labels.remove(NOTIFY_LABEL);
@@ -165,7 +165,7 @@ fn is_marker(sample: &Sample) -> bool {
     matches!(sample.value, SampleValue::Float(value) if value.to_bits() == STALE_MARKER_BITS)
 }
 
-/// What the earlier writes of one evaluation held: by the hash of a series, its value or the sum of its histogram.
+/// The values that one evaluation has already written, by series hash. A histogram is represented by its sum.
 #[derive(Default)]
 pub struct WrittenSeries(HashMap<u64, u64>);
 
@@ -209,7 +209,7 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
         None => None,
     };
     let mark = columns.arena_mark();
-    // The destination may be a secret URL, so it must not appear in series.
+    // `__notify__` may be a secret URL, so it must not appear in series.
     for label in sample.labels.iter().filter(|label| &*label.name != NOTIFY_LABEL) {
         columns.push_pair(label.name.as_bytes(), label.value.as_bytes());
     }

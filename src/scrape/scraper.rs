@@ -153,7 +153,7 @@ impl Scraper {
             Ok(config) => config,
             Err(error) => {
                 self.configuration.send_modify(|(read, _)| *read = version);
-                return tracing::error!(error, "the cluster's configuration of scraping cannot be used here");
+                return tracing::error!(error, "failed to load the cluster's scrape configuration on this node");
             }
         };
         let unused = unused_sections(&config);
@@ -161,7 +161,7 @@ impl Scraper {
             tracing::warn!(sections = unused.join(", "), "these sections of the Prometheus configuration are checked, but not used");
         }
         config.warnings.iter().for_each(|warning| tracing::warn!(warning, "Prometheus configuration"));
-        tracing::info!(jobs = config.scrape_configs.len(), "a configuration of scraping is in force");
+        tracing::info!(jobs = config.scrape_configs.len(), "applied the scrape configuration");
         self.cluster_targets.set_jobs(pools::jobs(&config, &self.cluster_targets.jobs()));
         self.configuration.send_replace((version, Arc::new(config)));
         *self.in_force.lock() = version;

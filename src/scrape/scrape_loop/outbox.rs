@@ -80,7 +80,7 @@ type Kept = (Lease, Option<oneshot::Sender<()>>);
 struct Batch {
     scrapes: Vec<PendingScrape>,
     weight: usize,
-    /// Ends the timer of this batch when it is taken. Otherwise that would cut the next batch short, which would start another timer.
+    /// Cancels this batch's timer when the batch is taken. Otherwise the timer would flush the next batch early.
     _timer: Option<DropGuard>,
 }
 
@@ -128,7 +128,7 @@ impl Outbox {
         self.enqueue(pending, Duration::ZERO);
     }
 
-    /// Buffers a scrape until the cluster has confirmed the clock that dated it. Returns false if it is lost, which is recorded.
+    /// Buffers a scrape until the cluster has confirmed the clock of its timestamp. Returns false if it is lost, which is recorded.
     pub async fn hold_until_confirmed(&self, pending: &mut PendingScrape, reading: Unconfirmed) -> bool {
         self.hold_with_labels(pending);
         if pending.columns().next().is_none() {
@@ -144,7 +144,7 @@ impl Outbox {
         false
     }
 
-    /// While a scrape waits, its target may change its series. Then this scrape alone keeps the old labels in memory.
+    /// Also reserves memory for the labels: if the target's series change while this scrape waits, only it keeps the old ones.
     fn hold_with_labels(&self, pending: &mut PendingScrape) {
         if let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0)) {
             self.lose(&pending.origin, samples, &reason);
@@ -196,8 +196,8 @@ impl Outbox {
         self.record_conflicts(&samples, &reports).await;
     }
 
-    /// Records the conflicts in the `reports` of these samples, if two targets write one series. A scrape that another node did too is told
-    /// apart by its generated series: `scrape_duration_seconds` conflicts as well.
+    /// Records the conflicts in the `reports` of these samples, if two targets write one series. A scrape that another node also
+    /// did is not recorded: there the generated series `scrape_duration_seconds` conflicts too, which writing it again detects.
     async fn record_conflicts(&self, samples: &[Part], reports: &[WriteReport]) {
         let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
         let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
@@ -214,7 +214,7 @@ impl Outbox {
         }
     }
 
-    /// Notes a conflict, and returns whether they outlast a hand-over, in which each of two nodes may be the first on some shards.
+    /// Returns whether conflicts, including this one, have lasted longer than a handover, where each node may write first on some shards.
     fn conflicts_persist(&self) -> bool {
         let (now, mut recent) = (Instant::now(), self.conflicts.lock());
         let first = recent.filter(|(_, last)| now - *last < CONFLICT_GAP_MAX).map_or(now, |(first, _)| first);

@@ -67,10 +67,10 @@ impl Reachability {
             return true;
         }
         if !self.node.probes().work_status(|work| std::mem::replace(&mut work.targets_unreachable, true)) {
-            tracing::warn!(url = target.url, "no target answers here and others reach this one: they take this node's targets over");
+            tracing::warn!(url = target.url, "no target responds, but another node reaches this one; handing over all targets");
             let (this, job, target) = (Arc::clone(self), Arc::clone(job), Arc::clone(target));
             tokio::spawn(async move {
-                // If no node reaches the target any more, it says nothing about this node.
+                // If no other node reaches the target either, the fault is not this node's.
                 while !this.reaches(&job, &target).await && this.others_reach(&job, &target).await {
                     tokio::time::sleep(RECHECK_INTERVAL).await;
                 }

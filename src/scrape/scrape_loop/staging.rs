@@ -15,7 +15,7 @@ use super::keys::SeriesKeys;
 /// The maximum [`weight`] of one write.
 pub const WRITE_WEIGHT: usize = 4 << 20;
 
-/// Room for so many series is made in advance; more may need several writes.
+/// The maximum number of series to preallocate; more may need several writes.
 const RESERVED_SERIES_MAX: usize = 1 << 13;
 
 /// How much is staged before the weight is checked again.

@@ -282,7 +282,7 @@ impl TargetLoop {
         });
     }
 
-    /// Writes a scrape of a node that is cut off, once its clock has turned out to be right. The next scrape does not wait for that.
+    /// Writes a scrape taken while this node was cut off, once its clock is confirmed. The next scrape does not wait for that.
     fn submit_when_confirmed(
         self: &Arc<Self>,
         mut parsed: ParsedScrape,
@@ -312,7 +312,7 @@ impl TargetLoop {
         }
     }
 
-    /// Writes a scrape. `up == 0` and stale markers are withheld unless this node is sure of them and still owns the target.
+    /// Writes a scrape. `up == 0` and stale markers are withheld unless `is_sure`, and this node has leader contact and owns the target.
     fn submit(&self, parsed: ParsedScrape, has_failed: bool, is_sure: bool, commands: &watch::Receiver<Command>) {
         let LoopContext { outbox, contact, metrics, .. } = &*self.context;
         let may_report_failure = is_sure && contact.is_fresh() && is_own(commands);
@@ -361,7 +361,7 @@ impl TargetLoop {
         reading.await.map_err(|error| error.to_string())??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
     }
 
-    /// Parses the response and stages its samples, which take `held` with them. `None` if that takes longer than `time_max`.
+    /// Parses the response, stages its samples and moves `held` into the result. `None` if that takes longer than `time_max`.
     fn parse(
         &self,
         assignment: &Assignment,

@@ -36,7 +36,7 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
 
 /// Runs discovery for one leadership; cancel it when that ends.
 pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) {
-    tracing::info!("this node leads, so it looks for targets from now on");
+    tracing::info!("this node leads the meta group; starting service discovery");
     let mut discovery = Discovery {
         node,
         cluster_targets,
@@ -122,7 +122,7 @@ impl Discovery<'_> {
         if self.packed.as_ref().is_some_and(|packed| packed.created.elapsed() < LIST_INTERVAL) {
             return Ok(());
         }
-        // A deposed leader may know its successor's term already, and must not make a list under it.
+        // A former leader may already have its successor's term, and must not version a list with it.
         let status = self.node.status();
         let Some(meta) = status.groups.iter().find(|group| group.group == META_GROUP && group.role == "leader") else { return Ok(()) };
         let (term, known, found) = (meta.term, self.cluster_targets.list(), self.found());

@@ -1,4 +1,4 @@
-//! Distributes the targets: one node discovers them, all nodes know them, and one node scrapes each.
+//! Distributes the targets: one node discovers them, all nodes get the list, and one node scrapes each.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

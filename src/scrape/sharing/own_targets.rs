@@ -17,7 +17,7 @@ pub type TargetId = (String, u64);
 
 /// Memory for the loops of targets that have disappeared. Each waits two intervals, and service discovery can choose the interval.
 const GONE_BYTES_MAX: usize = 64 << 20;
-/// What a loop is counted with besides its labels.
+/// The accounted size of a loop without its labels and URL.
 const LOOP_BYTES: usize = 2 << 10;
 
 /// The scrape loops of this node.
@@ -29,7 +29,7 @@ pub struct OwnTargets {
 struct Running {
     commands: watch::Sender<Command>,
     target_loop: Arc<TargetLoop>,
-    /// As it was last listed.
+    /// The target as it was last discovered.
     target: Arc<Target>,
 }
 
@@ -113,7 +113,7 @@ impl OwnTargets {
     }
 }
 
-/// Of loops with their intervals and bytes, those that do not fit into [`GONE_BYTES_MAX`]. The ones that will end soonest fit first.
+/// Returns the loops that do not fit into [`GONE_BYTES_MAX`], given their intervals and sizes. The shortest intervals are kept.
 fn beyond_limit<T: Ord>(mut gone: Vec<(Duration, usize, T)>) -> impl Iterator<Item = T> {
     gone.sort_unstable();
     let mut total = 0;

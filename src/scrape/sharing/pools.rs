@@ -66,7 +66,7 @@ impl Pool {
         let targets = targets_of(&job.config, &groups);
         if let Some((labels, failure)) = targets.failed.first() {
             let (job, failed, address) = (&job.config.job_name, targets.failed.len(), labels.get("__address__"));
-            tracing::warn!(job, failed, address, %failure, "targets that cannot be scraped; the first one");
+            tracing::warn!(job, failed, address, %failure, "some targets are invalid and are not scraped; the first is shown");
         }
         let exceeds_limit = targets.exceed_limit(&job.config);
         let known: BTreeMap<u64, &Arc<Target>> =
