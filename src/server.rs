@@ -45,6 +45,7 @@ use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
 use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
+use crate::system::supervision::supervised;
 use crate::system::{blocking, priority, service_manager};
 use crate::trust::Trust;
 use crate::version;
@@ -123,21 +124,26 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
         () = signals.wait() => return Ok(()),
     };
     router.store(Arc::new(http::below(&app.settings.web.route_prefix, http::router(Arc::clone(&app)))));
-    let watching = tokio::spawn(disk_space::watch(Arc::clone(&app.node), folder.clone(), space, stop.clone()));
-    let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
-    let maintenance = maintenance::run(Arc::clone(&node), Arc::clone(&engine), folder, stop.clone());
-    let shortening = short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop.clone());
-    let repeating = push::run(Arc::clone(&app.pushes), stop.clone());
+    let watching = tokio::spawn(disk_space::watch(Arc::clone(&app.node), folder, space, stop.clone()));
+    let maintenance = supervised("maintenance", &app, &stop, |app, stop| {
+        maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), app.settings.data_dir.clone(), stop)
+    });
+    let shortening = supervised("retention by selector", &app, &stop, |app, stop| {
+        let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
+        short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop)
+    });
+    let repeating = supervised("push gateway", &app, &stop, |app, stop| push::run(Arc::clone(&app.pushes), stop));
     let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
     let scrubbing =
         tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
     // Outlives the others: a stopping leader must still reassign its own work.
     let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
-    let notifying = tokio::spawn(app.alertmanager.clone().run(stop.clone()));
-    let evaluating = rules_runtime.spawn(Arc::clone(&app.rules).run(rule_sources(&app.settings), stop.clone()));
-    let sending_alerts = tokio::spawn(Arc::clone(&app.notifier).run(stop.clone()));
-    let forwarding = tokio::spawn(Arc::clone(&app.forwarder).run(stop.clone()));
-    let scraping = scrape_runtime.spawn(Arc::clone(&app.scraper).run(stop.clone()));
+    let notifying = tokio::spawn(supervised("alert manager", &app, &stop, |app, stop| app.alertmanager.clone().run(stop)));
+    let evaluating = supervised("rules", &app, &stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop));
+    let evaluating = rules_runtime.spawn(evaluating);
+    let sending_alerts = tokio::spawn(supervised("notifier", &app, &stop, |app, stop| Arc::clone(&app.notifier).run(stop)));
+    let forwarding = tokio::spawn(supervised("remote write", &app, &stop, |app, stop| Arc::clone(&app.forwarder).run(stop)));
+    let scraping = scrape_runtime.spawn(supervised("scraping", &app, &stop, |app, stop| Arc::clone(&app.scraper).run(stop)));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");

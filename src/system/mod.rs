@@ -6,6 +6,7 @@ pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
 pub mod stack;
+pub mod supervision;
 pub mod blocking;
 pub mod cpu_time;
 pub mod inline_pause;

@@ -1,0 +1,56 @@
+//! Restarts a background task that has panicked.
+//!
+//! Otherwise the node would stay ready and keep its share of rules, targets or notifications without working on them. Ending the process
+//! instead would let one stored input that causes a panic end every node in turn.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio_util::sync::CancellationToken;
+
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// Runs the future that `start` returns, and a new one after each panic until `stop` is cancelled. `task` is its name in the log.
+pub fn supervised<T, F: Future<Output = ()>>(
+    task: &'static str,
+    shared: &Arc<T>,
+    stop: &CancellationToken,
+    start: fn(&T, CancellationToken) -> F,
+) -> impl Future<Output = ()> + use<T, F> {
+    let (shared, stop) = (Arc::clone(shared), stop.clone());
+    async move {
+        while AssertUnwindSafe(start(&shared, stop.clone())).catch_unwind().await.is_err() {
+            tracing::error!(task, "a background task panicked and is restarted; please report this");
+            if stop.run_until_cancelled(tokio::time::sleep(RESTART_DELAY)).await.is_none() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    async fn runs_until(stop: &CancellationToken) -> u32 {
+        let runs = Arc::new(AtomicU32::new(0));
+        let task = supervised("test", &runs, stop, |runs, _| {
+            let run = runs.fetch_add(1, Ordering::Relaxed);
+            async move { assert!(run >= 2, "the first two runs panic") }
+        });
+        task.await;
+        runs.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_is_restarted_until_it_returns_or_the_node_stops() {
+        let stop = CancellationToken::new();
+        assert_eq!(runs_until(&stop).await, 3);
+        stop.cancel();
+        assert_eq!(runs_until(&stop).await, 1);
+    }
+}
