@@ -207,9 +207,9 @@ impl Endpoint {
         ]);
         for (name, value) in &self.config.headers {
             let header = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
-            let (name, value) = header.ok_or_else(|| {
-                Failure::Refused(Rejection { answer: format!("headers: {name:?} cannot be sent"), may_be_partial: false })
-            })?;
+            // Retried, so that the samples wait for a corrected configuration.
+            let invalid = || Failure::Failed(format!("headers: {name:?} has an invalid character, such as a line break"), None);
+            let (name, value) = header.ok_or_else(invalid)?;
             headers.insert(name, value);
         }
         let response = self.client.post(&self.config.url.0, headers, body).await.map_err(|error| Failure::Failed(error, None))?;
@@ -288,6 +288,15 @@ mod tests {
             }
         });
         (address, taken)
+    }
+
+    #[tokio::test]
+    async fn samples_are_kept_while_a_header_is_invalid() {
+        let headers = [("x-token".to_owned(), "abc\n".to_owned())].into();
+        let endpoint = Endpoint::new("one".to_owned(), RemoteWrite { headers, ..RemoteWrite::default() });
+        let sample = OutgoingSample { labels: Labels::from_pairs([("__name__", "m")]), time_ms: 0, value: 1.0, histogram: None };
+        endpoint.send(&mut Request::new(vec![sample])).await;
+        assert_eq!((endpoint.retried.get(), endpoint.refused.get()), (1, 0));
     }
 
     #[tokio::test]
