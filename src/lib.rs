@@ -117,14 +117,17 @@ fn wait_for<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) -> anyhow::Result<()> {
     let cluster = reach(target)?;
     let mut answer = wait_for(admin_client::run(&cluster, request))?;
-    // An error is ignored, because an account that is restricted to some series may not list rejected samples.
+    // Not fatal: an account that is restricted to some series may list neither.
+    let optional = |what: &str, request| {
+        wait_for(admin_client::run(&cluster, &request)).inspect_err(|error| eprintln!("tern: {what} were not checked: {error:#}")).ok()
+    };
     if matches!((request, &report), (AdminRequest::Status, Report::Status | Report::Json))
-        && let Ok(mut refused) = wait_for(admin_client::run(&cluster, &AdminRequest::RefusedSamples))
+        && let Some(mut refused) = optional("rejected samples", AdminRequest::RefusedSamples)
     {
         answer["refusals"] = refused["refusals"].take();
     }
     if matches!(report, Report::Status)
-        && let Ok(mut rules) = wait_for(admin_client::run(&cluster, &AdminRequest::Rules))
+        && let Some(mut rules) = optional("rules", AdminRequest::Rules)
     {
         answer["ruleGroups"] = rules["groups"].take();
     }
