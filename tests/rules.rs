@@ -365,7 +365,11 @@ async fn rules_outlive_files_that_are_not_there() -> TestResult {
     let folder = tempfile::tempdir()?;
     let (file, pattern) = (folder.path().join("rules.yml"), format!("{}/*.yml", folder.path().display()));
     std::fs::write(&file, "groups: [{name: g, interval: 1s, rules: [{alert: Always, expr: vector(1)}]}]")?;
-    let mut cluster = Cluster::start_with(TERN, 1, &["--rules-files", &pattern, "--web-lifecycle", "true"]).await?;
+    // Another pattern still has its file, as that of `tern init` does.
+    let other = folder.path().join("other.rules");
+    std::fs::write(&other, "groups: []")?;
+    let patterns = format!("{pattern},{}", other.display());
+    let mut cluster = Cluster::start_with(TERN, 1, &["--rules-files", &patterns, "--web-lifecycle", "true"]).await?;
     let since = alert(&cluster.client(1), "firing").await?["activeAt"].clone();
     std::fs::rename(&file, folder.path().join("away"))?;
     cluster.terminate(1).await?;

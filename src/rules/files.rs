@@ -38,8 +38,8 @@ pub struct FileGroups {
     pub groups: BTreeMap<String, String>,
     pub files: usize,
     pub rules: usize,
-    /// Patterns were given but match no file. Their directory may not be mounted yet.
-    pub is_missing: bool,
+    /// The patterns that match no file. Their directory may not be mounted yet.
+    unmatched: Vec<String>,
     /// One line for each invalid part, with file and line number.
     pub left_out: Vec<String>,
     /// The invalid parts by file. Their last valid versions stay in force.
@@ -52,6 +52,16 @@ impl FileGroups {
     fn leave_out(&mut self, path: &str, part: Part, why: impl std::fmt::Display) {
         self.left_out.push(format!("{path}: {why}"));
         self.parts_left_out.entry(path.to_owned()).or_default().push(part);
+    }
+
+    /// A pattern that matches no file now, but the file of a stored group; any pattern, if there are no files at all.
+    fn lost_pattern(&self, stored: &BTreeMap<&str, &[u8]>) -> Option<&str> {
+        let ids: Vec<_> = stored.keys().filter_map(|key| key.strip_prefix(RULES).and_then(RuleGroupId::of_path)).collect();
+        let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
+        self.unmatched.iter().map(String::as_str).find(|pattern| {
+            let pattern = glob::Pattern::new(pattern);
+            ids.iter().any(|id| self.files == 0 || pattern.as_ref().is_ok_and(|pattern| pattern.matches_with(&id.namespace, options)))
+        })
     }
 
     /// The groups, plus the last valid versions of the invalid parts.
@@ -78,19 +88,18 @@ impl FileGroups {
 /// Reads all rule files. Fails only if the list of files cannot be determined.
 pub fn read(sources: &RuleSources, options: &ReadOptions) -> Result<FileGroups, String> {
     let mut read = FileGroups::default();
-    let (mut files, has_patterns) = files_of_prometheus(sources, &mut read)?;
-    files.extend(paths(&sources.patterns)?);
+    let mut files = files_of_prometheus(sources, &mut read)?;
+    files.extend(paths(&sources.patterns, &mut read)?);
     for (path, defaults) in files {
         read.files += 1;
         read_one(&path, defaults, options, &mut read);
     }
-    read.is_missing = read.files == 0 && (has_patterns || !sources.patterns.is_empty());
     Ok(read)
 }
 
-/// Returns the files of `rule_files` with the defaults from `global`, and whether there are any patterns.
-fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<(BTreeMap<String, Defaults>, bool), String> {
-    let Some(path) = &sources.prometheus_config else { return Ok((BTreeMap::new(), false)) };
+/// Returns the files of `rule_files` with the defaults from `global`.
+fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<BTreeMap<String, Defaults>, String> {
+    let Some(path) = &sources.prometheus_config else { return Ok(BTreeMap::new()) };
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let config = Config::load_usable(&path, &Disk).map_err(|error| error.to_string())?;
     read.shared_mistake = config.shared_mistake().map(ToString::to_string);
@@ -103,29 +112,32 @@ fn files_of_prometheus(sources: &RuleSources, read: &mut FileGroups) -> Result<(
         let found = Disk.matching(&pattern.0).map_err(|error| format!("rule_files: {}: {error}", pattern.0.display()))?;
         if found.is_empty() {
             tracing::warn!(pattern = %pattern.0.display(), "no rule file matches this pattern of rule_files");
+            read.unmatched.push(pattern.0.display().to_string());
         }
         for file in found {
             let name = file.to_str().ok_or_else(|| format!("rule_files: the name of {} is no text", file.display()))?;
             files.insert(name.to_owned(), defaults);
         }
     }
-    Ok((files, !config.rule_files.is_empty()))
+    Ok(files)
 }
 
-fn paths(patterns: &[String]) -> Result<BTreeMap<String, Defaults>, String> {
+fn paths(patterns: &[String], read: &mut FileGroups) -> Result<BTreeMap<String, Defaults>, String> {
     let mut paths = BTreeMap::new();
     for pattern in patterns {
-        let before = paths.len();
+        let mut has_files = false;
         for found in glob::glob(pattern).map_err(|error| format!("rules.files: {pattern:?} is no pattern: {error}"))? {
             let path = found.map_err(|error| format!("rules.files: {error}"))?;
             let path = path.to_str().ok_or_else(|| format!("rules.files: the name of {} is no text", path.display()))?;
             paths.insert(path.to_owned(), Defaults::default());
+            has_files = true;
             if paths.len() > FILES_MAX {
                 return Err(format!("rules.files: {pattern:?} names more than {FILES_MAX} files"));
             }
         }
-        if paths.len() == before {
-            tracing::warn!(pattern, "this pattern of rules.files matches no file, or only files of earlier patterns");
+        if !has_files {
+            tracing::warn!(pattern, "this pattern of rules.files matches no file");
+            read.unmatched.push(pattern.clone());
         }
     }
     Ok(paths)
@@ -164,9 +176,9 @@ impl ConfigFiles for FileGroups {
     fn changes(&self, kv: &Kv) -> Result<Vec<KvChange>, String> {
         let prefix = format!("{RULES}file/");
         let stored: BTreeMap<&str, &[u8]> = kv.list(&prefix).map(|(key, entry)| (key, entry.value.as_slice())).collect();
-        if self.is_missing && !stored.is_empty() {
-            let cure = "to have none, leave rules.files empty or name a file with `groups: []`";
-            return Err(format!("no file matches rules.files, so the rules before stay in force; {cure}"));
+        if let Some(pattern) = self.lost_pattern(&stored) {
+            let problem = format!("no file matches {pattern} any more, so the rules before stay in force");
+            return Err(format!("{problem}; remove the pattern, or leave a file with `groups: []`"));
         }
         let groups = self.with_kept(&stored);
         let alters_stored = || stored.iter().any(|(key, text)| groups.get(*key).map(String::as_bytes) != Some(*text));
