@@ -187,6 +187,32 @@ async fn no_hole(client: &Client, since_ms: i64) -> TestResult {
     Ok(())
 }
 
+/// The committed state of a group whose alerts do not change is up to a minute old.
+#[tokio::test]
+async fn editing_a_group_changes_no_past_sample_and_deleting_it_ends_its_series() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let put = async |rules: &str| {
+        let group = format!("{{name: g, interval: 1s, rules: [{rules}]}}");
+        client.post("/config/v1/rules/n", &[], group).await.map(|answer| expect_status(&answer, 202))
+    };
+    let number = async |query: &str| client.number(query, now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string());
+    let wait_for = async |query: &str, expected: Option<f64>| {
+        let look = || async { number(query).await.and_then(|found| if found == expected { Ok(()) } else { Err(format!("{found:?}")) }) };
+        wait::until(query, LIMIT, look).await
+    };
+    put("{record: edited, expr: vector(1)}, {record: removed, expr: vector(1)}").await?;
+    wait_for("count_over_time(removed[1h]) >= bool 5", Some(1.0)).await?;
+    put("{record: edited, expr: vector(100)}").await?;
+    wait_for("sum_over_time(edited[1h]) >= bool 500", Some(1.0)).await?;
+    wait_for("removed", None).await?;
+    let kept = number("sum_over_time(edited[1h]) % 100").await.map_err(anyhow::Error::msg)?;
+    assert!(kept >= Some(4.0), "{kept:?} samples of the first expression are left");
+    expect_status(&client.send("DELETE", "/config/v1/rules/n/g", &[], "").await?, 202);
+    wait_for("edited", None).await?;
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn a_bad_rule_file_leaves_the_old_rules() -> TestResult {
     let folder = tempfile::tempdir()?;

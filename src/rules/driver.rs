@@ -16,7 +16,7 @@ use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::metrics::RuleMetrics;
-use super::owner;
+use super::owner::{self, LastSlot};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::views::{GroupView, Views};
@@ -68,6 +68,7 @@ pub struct RuleParts {
 struct Task {
     version: Option<u64>,
     handle: AbortOnDropHandle<()>,
+    last_slot: LastSlot,
 }
 
 /// A cheap summary that changes when groups or their owners change.
@@ -206,26 +207,33 @@ impl RuleDriver {
         let deleted: BTreeSet<&str> = deleted.collect();
         let owned: BTreeMap<&str, &Arc<RuleGroup>> =
             all.iter().filter(|(path, _)| is_own(path)).map(|(path, group)| (path.as_str(), *group)).collect();
+        let mut last_slots: HashMap<String, LastSlot> = HashMap::new();
         tasks.retain(|path, task| {
             let version = owned.get(path.as_str()).map(|group| group.version);
             let is_wanted = version.is_some() || deleted.contains(path.as_str());
-            is_wanted && version == task.version && !task.handle.is_finished()
+            let stays = is_wanted && version == task.version && !task.handle.is_finished();
+            if !stays {
+                last_slots.insert(path.clone(), Arc::clone(&task.last_slot));
+            }
+            stays
         });
         self.metrics.keep_only(owned.values().map(|group| &***group));
         for (path, group) in owned {
             if tasks.contains_key(path) {
                 continue;
             }
-            let metrics = self.metrics.group(group);
-            let work = owner::own(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), Arc::clone(group), metrics);
+            let (metrics, last_slot) = (self.metrics.group(group), last_slots.remove(path).unwrap_or_default());
+            let work =
+                owner::own(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), Arc::clone(group), metrics, Arc::clone(&last_slot));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
-            tasks.insert(path.to_owned(), Task { version: Some(group.version), handle });
+            tasks.insert(path.to_owned(), Task { version: Some(group.version), handle, last_slot });
         }
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
-            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id);
+            let last_slot = last_slots.remove(path).unwrap_or_default();
+            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_slot));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
-            tasks.insert(path.to_owned(), Task { version: None, handle });
+            tasks.insert(path.to_owned(), Task { version: None, handle, last_slot });
         }
     }
 

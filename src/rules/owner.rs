@@ -1,7 +1,7 @@
 //! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
 //!
 //! An alert's change is committed before it is sent. If the node dies in between, the next owner sends it. An unchanged state is committed
-//! only once a minute; after a failover, the slots since then are evaluated again.
+//! only once a minute; after a failover, the slots since then are evaluated again, unless the rules have changed.
 //!
 //! A slot that fails for lack of a quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile firing alerts
 //! are still sent as firing, so that an outage resolves none; in Prometheus they expire. A rule's own error is reported, and its slot is
@@ -15,6 +15,7 @@ use alerting::manager::alert::PostedAlert;
 use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, Group, GroupState, OutgoingAlert, Texts};
 use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER, SampleValue};
+use parking_lot::Mutex;
 use promql::value::Sample;
 use raft::meta::kv::KvChange;
 
@@ -41,6 +42,9 @@ const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
+/// The last slot that this node has completed for a group, which may be newer than the committed one. The group's next task reads it.
+pub type LastSlot = Arc<Mutex<Option<i64>>>;
+
 /// This node no longer owns the group, or another node has written its state.
 struct NotOwner;
 
@@ -64,9 +68,9 @@ struct Owner {
 }
 
 /// Evaluates a group until it moves to another node or the task is dropped.
-pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>) {
+pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>, last_slot: LastSlot) {
     let mut memory = GroupMemory::new(&evaluator.memory);
-    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory).await;
+    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory, &last_slot).await;
     let mut owner = Owner {
         evaluator,
         group,
@@ -80,12 +84,20 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
     };
-    while owner.next_iteration().await.is_ok() {}
+    while owner.next_iteration().await.is_ok() {
+        *last_slot.lock() = owner.stored.state.done_ms;
+    }
 }
 
 /// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
-async fn take_over(evaluator: &Evaluator, catalog: &Arc<Catalog>, group: &RuleGroup, memory: &mut GroupMemory) -> (StoredState, Epoch) {
-    let (mut stored, epoch) = read(evaluator, &group.id).await;
+async fn take_over(
+    evaluator: &Evaluator,
+    catalog: &Arc<Catalog>,
+    group: &RuleGroup,
+    memory: &mut GroupMemory,
+    last_slot: &LastSlot,
+) -> (StoredState, Epoch) {
+    let (mut stored, epoch) = read(evaluator, &group.id, last_slot).await;
     if stored.definition.is_empty() || stored.definition == group.text {
         evaluator.restore_series(&group.group, &mut stored.state, memory).await;
     } else {
@@ -99,6 +111,9 @@ async fn take_over(evaluator: &Evaluator, catalog: &Arc<Catalog>, group: &RuleGr
                 stored.state = GroupState { done_ms: stored.state.done_ms, ..GroupState::default() };
             }
         }
+        // Changed rules are not backfilled: they would replace samples that the previous ones have written.
+        let previous_ms = group.group.slots().at_or_before(clock::now_ms()) - group.group.interval_ms;
+        stored.state.done_ms = stored.state.done_ms.max(Some(previous_ms));
     }
     stored.definition.clone_from(&group.text);
     stored.node = evaluator.node.id();
@@ -110,16 +125,17 @@ async fn group_of_state(catalog: &Arc<Catalog>, id: &RuleGroupId, stored: &Store
     spawn_blocking(move || catalog.group_of_state(&id, &definition)).await.map_err(|error| error.to_string())?
 }
 
-async fn read(evaluator: &Evaluator, id: &RuleGroupId) -> (StoredState, Epoch) {
+async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_slot: &LastSlot) -> (StoredState, Epoch) {
     let meta = evaluator.node.meta();
     let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
     let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
     let value = entry.value.clone();
     let decoded = spawn_blocking(move || StoredState::decode(&value).map_err(|error| error.to_string())).await;
-    let stored = decoded.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
+    let mut stored = decoded.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
         tracing::error!(group = id.name, %error, "failed to decode the state of a rule group; alert state is reset");
         StoredState::default()
     });
+    stored.state.done_ms = stored.state.done_ms.max(*last_slot.lock());
     (stored, epoch)
 }
 
@@ -207,7 +223,11 @@ impl Owner {
             && let Some(slot_ms) = self.to_backfill.pop_front()
         {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
-            self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
+            let outcome =
+                self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
+            if !outcome.is_complete {
+                return self.to_backfill.push_front(slot_ms);
+            }
         }
     }
 
@@ -295,8 +315,9 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
 
 /// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
 /// name still exists (a renamed group, a moved rule). Then its state is deleted.
-pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId) {
-    let (mut stored, epoch) = read(&evaluator, &id).await;
+pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_slot: LastSlot) {
+    let deleted_ms = clock::now_ms();
+    let (mut stored, epoch) = read(&evaluator, &id, &last_slot).await;
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             let mut memory = GroupMemory::new(&evaluator.memory);
@@ -304,7 +325,7 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
             let now_ms = clock::now_ms();
             let alive = names_of_all(&evaluator, &catalog).await;
-            let end_ms = stored.state.done_ms.map_or(now_ms, |done_ms| group.slots().next(done_ms)) - group.query_offset_ms;
+            let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
             let ended = stored.state.all_series(&group).into_iter().filter(|series| !is_alive(series, &alive));
             let markers = ended.map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) });
             if let Err(error) = evaluator.end_series(markers.collect()).await {
