@@ -63,8 +63,8 @@ impl Engine {
     fn over(db: StateDb) -> Arc<Self> {
         let engine = Self { db: Arc::new(db), shards: Mutex::default(), replaced: Mutex::default(), arriving: Mutex::default() };
         if let Err(error) = engine.remove_leftovers() {
-            // Damage is reported by the first read that meets it, and leftovers only take space.
-            tracing::warn!(%error, "remove what an earlier run of this node left");
+            // Damage is reported by the first read that finds it, and leftovers only take space.
+            tracing::warn!(%error, "failed to remove leftover shard data");
         }
         Arc::new(engine)
     }
@@ -82,7 +82,7 @@ impl Engine {
         self.db.set_hash_key(key)
     }
 
-    /// Opens a shard: loads what is stored, or starts empty. Opening an open shard answers it.
+    /// Opens a shard: loads what is stored, or starts empty. A shard that is already open is returned as it is.
     pub fn open_shard(&self, id: ShardId) -> Result<Arc<Shard>> {
         let mut shards = self.shards.lock();
         if let Some(shard) = shards.get(&id) {
@@ -172,7 +172,7 @@ impl Engine {
     }
 
     /// Drops what is older than its retention, as seen from `now_ms`: tables of raw samples by their last millisecond, and rollups by
-    /// their day. With rollups, raw samples stay until [`Self::roll_up`] has made some of them. Answers the tables dropped.
+    /// their day. With rollups, raw samples stay for the longest retention, or until rolled up. Returns the number of tables dropped.
     ///
     /// This cannot be undone, so `now_ms` must be the time that the cluster agrees on, never one node's clock. It may be earlier than at
     /// the last call: seals then keep the samples that are within the retention again.
@@ -182,7 +182,7 @@ impl Engine {
         self.db.expire_before(first_bucket, now_ms);
         if let Err(error) = self.db.note_retention(now_ms).and(self.db.note_expiry(now_ms)) {
             // Continue: if the disk is full, dropping data is all the more urgent.
-            tracing::warn!(%error, "note what expires");
+            tracing::warn!(%error, "failed to record the retention and expiry times");
         }
         let rocks = &self.db.rocks;
         let mut dropped = 0;
@@ -219,7 +219,7 @@ impl Engine {
         self.db.retention_shortened_ms()
     }
 
-    /// Before which time this disk has ever dropped raw samples without rolling them up, in Unix milliseconds.
+    /// Raw samples before this time, in Unix milliseconds, may have been dropped from this disk without being rolled up.
     pub fn expired_ms(&self) -> i64 {
         self.db.expired_ms()[0]
     }
@@ -235,7 +235,7 @@ impl Engine {
         self.roll_up_within(shard, &|| None, goes_on)
     }
 
-    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `room` answers (`None`: there is enough).
+    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `room` returns (`None`: there is enough).
     pub fn roll_up_within(&self, shard: ShardId, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
         let days = shard.roll_up(room, goes_on)?;
@@ -310,7 +310,7 @@ impl Engine {
         self.db.damages.report(id, &StorageError::corrupt("replica", reason));
     }
 
-    /// Keeps the next start from trusting this directory.
+    /// Marks the directory as damaged, so that the next start refuses it.
     pub fn condemn(&self, reason: &str) -> Result<()> {
         match &self.db.directory {
             Some(directory) => damage::leave_note(directory, reason),
@@ -319,7 +319,7 @@ impl Engine {
     }
 
     /// Reads everything on disk and verifies checksums. `pace` gets the size of each piece and may sleep, or return false to stop.
-    /// [`Self::damage`] and [`Self::damaged_shards`] report what was found. Returns whether everything was read.
+    /// [`Self::damage`] and [`Self::damaged_shards`] report what was found. Returns false if `pace` stopped it.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<bool> {
         let mut goes_on = true;
         let mut pace = |bytes| {
@@ -343,7 +343,7 @@ impl Engine {
         }
         for shard in self.shards() {
             if let Err(error) = shard.scrub(&mut pace) {
-                tracing::error!(shard = shard.id(), %error, "scrub");
+                tracing::error!(shard = shard.id(), %error, "failed to scrub the shard");
             }
         }
         Ok(goes_on)
@@ -379,7 +379,7 @@ impl Engine {
                 shards.insert(owner.shard, shard.clone());
                 // A content that could not be loaded has no handle. If it cannot be read at all, the next start removes it.
                 if let Err(error) = self.sweep(owner.shard, Some(owner.generation)) {
-                    tracing::warn!(shard = owner.shard, %error, "remove the replaced content");
+                    tracing::warn!(shard = owner.shard, %error, "failed to remove the replaced shard data");
                 }
                 shard
             }
@@ -433,7 +433,7 @@ impl Engine {
         owners.extend(tables_on_disk(rocks)?.keys().map(|table| table.owner));
         for owner in owners {
             if catalog::read_generation(rocks, owner.shard)? != Some(owner.generation) {
-                tracing::info!(shard = owner.shard, generation = owner.generation, "remove what an earlier run of this node left");
+                tracing::info!(shard = owner.shard, generation = owner.generation, "removing leftover shard data");
                 remove_content(&self.db, owner)?;
             }
         }
@@ -484,8 +484,8 @@ impl SnapshotImport {
         self.writer.push(frame).inspect_err(|error| self.arrival.engine.db.damages.report_database(error))
     }
 
-    /// Makes the content durable and puts it in the place of the shard's old one, in one step. An open
-    /// shard is the answer and keeps its handle; else a new one is.
+    /// Makes the content durable and puts it in the place of the shard's old one, in one step. Returns the shard; one that was open keeps
+    /// its handle.
     ///
     /// Errors: `Corrupt` when frames are missing.
     pub fn finish(mut self) -> Result<Arc<Shard>> {

@@ -53,7 +53,7 @@ impl SeriesMap {
         }
     }
 
-    /// Gives memory back that is not needed any more.
+    /// Frees unused capacity.
     pub fn shrink(&mut self) {
         self.table.shrink_to_fit(place);
     }
@@ -90,7 +90,7 @@ impl SeriesMapLoader {
         self.parts[((hash as u64 & self.mask) >> self.shift) as usize].push([a, b, c, d, series]);
     }
 
-    /// The map of all.
+    /// Builds the map.
     pub fn finish(self) -> SeriesMap {
         let mut map = SeriesMap::with_capacity(self.parts.iter().map(Vec::len).sum());
         for part in self.parts {

@@ -59,7 +59,7 @@ pub struct Stopped {
 /// Why it ended, which decides what to do.
 #[derive(Debug)]
 pub enum StopReason {
-    /// Disk or a poisoned replica: the process must end.
+    /// A storage error: the process must exit.
     Storage(String),
     /// The log of this leader lacks entries that are committed here: the replica must be fetched again.
     Diverged { leader: NodeId, reason: String },
@@ -86,7 +86,7 @@ pub struct Group {
     node: NodeId,
     recovered: Arc<AtomicBool>,
     image_lock: ImageLock,
-    /// The last sign of a leader: a request from it or, if this node leads, an answer from a majority.
+    /// The last contact with a leader: a request from it or, if this node leads, an answer from a majority.
     heard: Mutex<Instant>,
     /// Whether entries were refused because the disk is full, so that the replica may be stale.
     behind: AtomicBool,
@@ -145,7 +145,7 @@ impl Group {
         }))
     }
 
-    /// The current leader, as far as this replica knows.
+    /// The current leader, term and role, as seen by this replica.
     pub fn view(&self) -> View {
         self.view.borrow().0
     }
@@ -175,7 +175,7 @@ impl Group {
         if self.has_diverged.load(Ordering::SeqCst) { Err(format!("this replica of group {} is being replaced", self.id)) } else { Ok(()) }
     }
 
-    /// Whether this replica is known not to have diverged: it has followed a leader since it was opened, or restored from a copy.
+    /// Whether this replica is known not to have diverged: it has caught up with a leader since it was opened or restored from a copy.
     pub fn is_verified(&self) -> bool {
         self.is_recovered()
             && !self.has_diverged.load(Ordering::SeqCst)
@@ -192,7 +192,7 @@ impl Group {
         self.behind.swap(behind, Ordering::Relaxed)
     }
 
-    /// The leader, if there was a sign of it within this time: a request from it or, if this node leads, an answer from a majority.
+    /// The leader, if there was contact within this time: a request from it or, if this node leads, an answer from a majority.
     /// ([`Self::view`] is not enough: a partitioned replica keeps the last leader it knew, because pre-vote keeps it from starting an
     /// election that it cannot win.)
     pub fn leader_within(&self, timeout: Duration) -> Option<NodeId> {
@@ -201,7 +201,7 @@ impl Group {
         (age <= timeout).then_some(leader)
     }
 
-    /// The time since the last sign of any leader. The previous leader counts too, so that an election is not taken for a lost quorum.
+    /// The time since the last contact with any leader. The previous leader counts too, so that an election is not taken for a lost quorum.
     pub fn silence(&self) -> Duration {
         if self.view().leader == Some(self.node) {
             self.quorum_age();
@@ -234,7 +234,7 @@ impl Group {
     /// Follows changes of leadership from now on.
     pub fn watch_view(&self) -> watch::Receiver<(View, Instant)> {
         let mut view = self.view.clone();
-        // A cloned receiver has seen only what its original has seen, which is nothing. Without this, a caller that waits for a change
+        // The original receiver never marks a value as seen, so its clone starts as changed. Without this, a caller that waits for a change
         // would wake at once for an old one, and retry a missing leader in a busy loop.
         view.mark_unchanged();
         view
@@ -273,7 +273,7 @@ impl Group {
     /// Stops Raft and waits for a seal or an installing snapshot to end; no marker is written afterwards.
     pub async fn close(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = self.id, %error, "close group");
+            tracing::warn!(group = self.id, %error, "failed to close the group");
         }
         *self.image_lock.lock().await = ImageState::Closed;
     }
@@ -317,11 +317,11 @@ fn open_machine(id: GroupId, common: &Common, log: &LogStore) -> Result<(Machine
 pub fn check_image(group: GroupId, marker: &Marker, stamp: u64, log: &LogStore) -> Result<(), NodeError> {
     let lost = |reason: String| Err(NodeError::ImageLost { group, reason });
     if stamp < marker.image {
-        return lost(format!("it has stamp {stamp:x}, and {:x} had been durable", marker.image));
+        return lost(format!("it has stamp {stamp:x}, but {:x} was already durable", marker.image));
     }
     let (applied, purged) = (marker.meta.last_log_id.map(|id| id.index()), log.purged_index());
     match applied < purged {
-        true => lost(format!("it goes to entry {applied:?}, and the log begins behind {purged:?}")),
+        true => lost(format!("it ends at entry {applied:?}, but the log is purged up to {purged:?}")),
         false => Ok(()),
     }
 }
@@ -355,7 +355,7 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
 }
 
-/// A replica that has left the group and rejoins it receives the log from the start, with memberships of long ago. In one of them it may be
+/// A replica that has left the group and rejoins it receives the log from the start, including old memberships. In one of them it may be
 /// the only voter, and would elect itself beside the real leader. So it waits until its log is as new as the one that it had.
 fn may_campaign(log: &LogStore) -> bool {
     log.forgotten() <= log.last_id()

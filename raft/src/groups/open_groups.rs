@@ -41,8 +41,7 @@ impl OpenGroups {
         self.groups.read().values().cloned().collect()
     }
 
-    /// Opens a group; an open one stays as it is. A node that is closing opens none: nobody would
-    /// close it again.
+    /// Opens a group; an open one stays as it is. Fails during shutdown, because the group would never be closed.
     pub async fn open(&self, id: GroupId) -> Result<Arc<Group>, NodeError> {
         if let Some(group) = self.get(id) {
             return Ok(group);
@@ -96,8 +95,7 @@ impl OpenGroups {
         self.proposers.propose(group, proposal).await
     }
 
-    /// Whether a group's image is being replaced. Its log must not be purged meanwhile: the new image only reaches to the log's present
-    /// start.
+    /// Whether a group's image is being replaced. Its log must not be purged meanwhile: the new image may end where the log now begins.
     pub fn is_healing(&self, group: GroupId) -> bool {
         self.healing.lock().contains(&group)
     }

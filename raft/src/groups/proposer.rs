@@ -1,4 +1,4 @@
-//! From waiting batches to log entries, on the node that leads.
+//! Joins waiting batches into log entries and proposes them on the leader.
 //!
 //! Batches for one shard that wait at the same time become one entry, since an entry costs a round trip and a share of an fsync whatever
 //! its size. While few entries are in flight a batch is proposed at once, so that disk and CPU work in parallel. Otherwise it waits for
@@ -32,10 +32,10 @@ pub struct Proposal {
     pub payload: Bytes,
 }
 
-/// Why a proposal was not applied, as far as this node can tell.
+/// Why a proposal failed. After some of these it may still be applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rejected {
-    /// Nothing was appended; ask this node instead, if one is named.
+    /// This node is not the leader and appended nothing; retry on the named node, if any.
     NotLeader(Option<NodeId>),
     /// It may or may not have been appended or applied: retry.
     Unknown,

@@ -1,7 +1,7 @@
 //! The Raft log of one group, kept in the database that all groups of the node share.
 //!
 //! Writes go through [`LogWriter`]. Until the writer has put an entry into the database it is read from the *tail*, the
-//! recent entries in memory; the tail also serves followers and `apply`, so the database is read only by those that lag.
+//! recent entries in memory; the tail also serves followers and `apply`, so the database is read only when they lag.
 //!
 //! Invariants:
 //! - the log is the contiguous range `(purged, last]`; nothing outside it is ever returned, whatever the database holds;
@@ -53,7 +53,7 @@ struct State {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
-    /// The last entry of a log that was wiped here.
+    /// The last log id before this replica's log was wiped.
     forgotten: Option<LogId>,
     last: Option<LogId>,
     /// Index of the first entry, when there is one.
@@ -111,7 +111,7 @@ impl LogStore {
         })
     }
 
-    /// Bytes appended since the log was opened. The difference of two readings says how much a restart would have to replay.
+    /// Bytes appended since the log was opened. Its growth since a seal is how much a restart would have to replay.
     pub fn appended_bytes(&self) -> u64 {
         self.shared.state.lock().appended_bytes
     }
@@ -147,7 +147,7 @@ impl LogStore {
         (state.vote, state.committed)
     }
 
-    /// The entries of this range as they are on disk, or the first of them; for checkers that compare logs.
+    /// The first entries of a range as they are in the database, up to the size of one read. For checks that compare logs.
     pub fn listing(&self, range: Range<u64>) -> io::Result<Vec<LogLine>> {
         let bytes_max = usize::try_from(self.shared.read_bytes_max).unwrap_or(usize::MAX);
         let stored = self.shared.writer.db().read_entries(self.shared.group, range, bytes_max).map_err(io::Error::other)?;
@@ -158,12 +158,12 @@ impl LogStore {
         stored.into_iter().map(line).collect()
     }
 
-    /// The entries of a range, or the first of them; at least one, unless there is none.
+    /// The first entries of a range, up to the size of one read; at least one, if the log has any.
     pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         self.read(range.start, range.end, self.shared.read_bytes_max)
     }
 
-    /// Whether everything that was appended so far has been handed to the disk.
+    /// Whether all appended entries are in the database. They may not be synced yet.
     pub fn is_written(&self) -> bool {
         self.shared.state.lock().sequence == self.shared.written.load(Ordering::Acquire)
     }
@@ -173,7 +173,7 @@ impl LogStore {
         self.shared.state.lock().last.map(|last| last.index())
     }
 
-    /// The last entry, be it purged.
+    /// The id of the last entry, even if it was purged.
     pub fn last_id(&self) -> Option<LogId> {
         self.shared.state.lock().last
     }
@@ -200,7 +200,7 @@ impl LogStore {
         state.vote.is_none() && state.last.is_none()
     }
 
-    /// Entries of `[start, end)` that the log holds, at most `bytes_max` of them but at least one.
+    /// The log's entries in `[start, end)`, up to `bytes_max` bytes but at least one entry.
     fn read(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
         let shared = &*self.shared;
         let (start, from_database, recent) = {

@@ -1,13 +1,12 @@
 //! The one thread of a node that writes the Raft log, which is also the write-ahead log (ARCHITECTURE.md, decision 1).
 //!
 //! Everything that must survive a crash (entries, votes, purge marks, applied markers) of every group goes through one
-//! queue. The thread takes what is there, writes it as one batch, fsyncs once, and then tells each caller in the order of
-//! the queue. What arrives during the fsync is the next batch: that is the group commit, and it needs no timer.
+//! queue. The thread takes what is there, writes it as one batch, fsyncs once, and then notifies the callers in queue order. What arrives
+//! during the fsync is the next batch: that is the group commit, and it needs no timer.
 //!
-//! One queue also gives the order that Raft relies on: a marker or a vote is durable only after every entry that was
-//! handed in before it.
+//! One queue also gives the order that Raft relies on: a marker or a vote is durable only after every entry that was submitted before it.
 //!
-//! Every group waits for what is before it in the queue, so a large value is handed in part by part ([`LogWriter::put_parts`]).
+//! Every group waits for what is before it in the queue, so a large value is submitted in parts ([`LogWriter::put_parts`]).
 //!
 //! A failed write or fsync is never tried again (the kernel may have dropped the pages): the process ends, and the next
 //! start reads what really is on the disk.
@@ -29,25 +28,25 @@ use crate::types::{GroupId, TypeConfig};
 /// A part of a large value is at most a batch divided by this.
 const PARTS_PER_BATCH: usize = 8;
 
-/// Who is notified when a request is durable.
+/// The notification to send when a request is durable.
 pub enum Completion {
     /// Raft's callback for appended entries.
     Raft(IOFlushed<TypeConfig>),
     /// A task that awaits it.
     Waiter(oneshot::Sender<()>),
-    /// Nobody: the write needs no fsync of its own.
+    /// No notification: the write needs no fsync of its own.
     None,
 }
 
-/// One thing to write. Requests of a group take effect in the order they were handed in.
+/// One thing to write. Requests of a group take effect in the order they were submitted.
 pub enum Request {
     /// Store the records of consecutive entries. `written` becomes `sequence` when they can be read from the database.
     Append { group: GroupId, records: Vec<LogRecord>, written: Arc<AtomicU64>, sequence: u64, completion: Completion },
-    /// Remove the entries from this index on: another leader contradicted them.
+    /// Remove the entries from this index on: they conflict with the leader's log.
     Truncate { group: GroupId, from: u64 },
     /// Remove the entries up to and including this index: a durable image contains them.
     Purge { group: GroupId, upto: u64 },
-    /// Remove all records of a group that left this node except these, in one batch.
+    /// Remove a group's entries and metadata and write `kept`, in one batch.
     Drop { group: GroupId, kept: Vec<(&'static str, Bytes)> },
     /// Set a small value of the group.
     Meta { group: GroupId, key: &'static str, value: Bytes, completion: Completion },
@@ -98,7 +97,7 @@ impl LogWriter {
         Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: Some(handle), db }), part_bytes })
     }
 
-    /// The process cannot go on without its log.
+    /// Exits the process, which cannot run without its log.
     pub fn abort_on_fatal() -> OnFatal {
         Arc::new(|reason| {
             tracing::error!(reason, "cannot write the Raft log; the process ends");

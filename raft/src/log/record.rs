@@ -62,7 +62,7 @@ pub fn decode(index: u64, record: Bytes) -> io::Result<Entry> {
     let payload = match record[0] {
         BLANK => EntryPayload::Blank,
         NORMAL => {
-            let length = batch_id::encoded_length(&payload).ok_or_else(|| damaged(index, "names of batches are cut off"))?;
+            let length = batch_id::encoded_length(&payload).ok_or_else(|| damaged(index, "its batch ids are truncated"))?;
             let batch_ids = payload.split_to(length);
             EntryPayload::Normal(Payload { batch_ids, body: payload })
         }

@@ -5,7 +5,7 @@
 //! by mistake keeps its data for a day, which leaves time to notice.
 //!
 //! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump is trusted after
-//! [`USUAL_PAUSE_MS`] if the previous run began with a similar one that nobody corrected. A machine may be stopped or suspended in between.
+//! [`USUAL_PAUSE_MS`] if the previous run began with a similar one that was not corrected. This covers stopped and suspended machines.
 
 use super::command::MetaCommand;
 use super::kv::Expect;
@@ -26,7 +26,7 @@ pub const STEP_MS: i64 = 60_000;
 pub struct AgreedTime {
     /// What a majority's clocks had reached when they were last asked. It may go back.
     pub now_ms: i64,
-    /// The term of the leader that asked. A time from an earlier term may be days old, if the whole cluster was stopped.
+    /// The term of the leader that committed it. A time from an earlier term may be days old, if the whole cluster was stopped.
     pub term: u64,
     /// The last time that was reached without a jump, or that is trusted by now.
     trusted_ms: i64,
@@ -78,7 +78,7 @@ impl AgreedTime {
         (length_ms > 0).then_some(Pause { length_ms, end_ms, is_usual })
     }
 
-    /// The earliest of these clocks that is not behind the committed time: the best guess when no node remembers the present time.
+    /// The earliest of these clocks that is not behind the committed time: the best guess when no node has the cluster's current time.
     pub fn earliest_since(self, clocks_ms: &[i64]) -> Option<i64> {
         clocks_ms.iter().copied().filter(|clock_ms| *clock_ms >= self.now_ms).min()
     }

@@ -31,7 +31,7 @@ fn ensure(sound: bool, reason: impl FnOnce() -> String) -> Result<(), MetaAnswer
 }
 
 impl MetaState {
-    /// Carries out the next command of the log.
+    /// Applies the next command of the log.
     pub fn apply(&mut self, command: MetaCommand) -> MetaAnswer {
         match self.carry_out(command) {
             Ok(answer) => {
@@ -125,7 +125,7 @@ impl MetaState {
         if let Some(replacement) = replacement {
             ensure(replacement != node, || format!("node {node} cannot replace itself"))?;
             let state = self.live_member(replacement)?.state;
-            ensure(state != MemberState::Draining, || format!("node {replacement} is itself to leave"))?;
+            ensure(state != MemberState::Draining, || format!("node {replacement} is draining too"))?;
         }
         let mut others = self.active_nodes();
         others.remove(&node);
@@ -206,7 +206,7 @@ impl MetaState {
         Ok(MetaAnswer::Done)
     }
 
-    /// A node that has caught up with the meta group knows the map: it may take shards.
+    /// Activates joining nodes that have caught up with the meta group. They have the shard map, so they may take shards.
     fn activate_joined(&mut self) {
         let joined = self.meta.members();
         for member in self.members.values_mut() {

@@ -3,18 +3,18 @@
 //! The leader of a shard does most of its work (merging, proposing, sending), so every live node should lead about the same number of
 //! shards. Elections place leaders at random, and a restarted node leads nothing.
 //!
-//! It never flaps: only a difference of two or more is a reason to act, each hand-over makes the spread smaller, a new
-//! leader stays for [`LEADER_AGE_MS_MIN`], and nothing happens while some shard has no leader or is moving its replicas.
+//! It never flaps: only a difference of two or more is a reason to act, each chain of transfers reduces the imbalance, a new
+//! leader stays for [`LEADER_AGE_MS_MIN`], and nothing happens while some shard has no leader or is changing its membership.
 
 use super::ids::{GroupId, META_GROUP, NodeId};
 use super::observed::{Observed, ObservedGroup};
 use super::state::MetaState;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A leader is left alone for this long.
+/// Balancing does not replace a new leader for this long.
 pub const LEADER_AGE_MS_MIN: u64 = 10_000;
 
-/// Hand the leadership of `group` from `from` to `to`.
+/// Transfer the leadership of `group` from `from` to `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
     pub group: GroupId,
@@ -76,7 +76,7 @@ fn is_active(state: &MetaState, node: NodeId) -> bool {
     state.member(node).is_some_and(|member| member.is_active())
 }
 
-/// From the node that leads most, along the shortest chain of hand-overs, to a node that leads at least two fewer. The
+/// Finds the shortest chain of transfers from the node that leads the most shards to one that leads at least two fewer. The
 /// last link of the chain goes first: it makes room, and the next round sees a shorter chain.
 fn even_out(led: &[LedGroup], candidates: &BTreeSet<NodeId>) -> Option<Transfer> {
     let loads = loads(led, candidates);
@@ -88,7 +88,7 @@ fn even_out(led: &[LedGroup], candidates: &BTreeSet<NodeId>) -> Option<Transfer>
         .find_map(|(load, source)| chain_to(source, led, |node| loads.get(&node).is_some_and(|&other| other + 2 <= load)))
 }
 
-/// Breadth-first over "leads a group that the other could take"; answers the link that arrives at the goal.
+/// Searches the possible transfers breadth-first from `source`, and returns the last one of the chain that reaches a goal.
 fn chain_to(source: NodeId, led: &[LedGroup], is_goal: impl Fn(NodeId) -> bool) -> Option<Transfer> {
     let mut seen = BTreeSet::from([source]);
     let mut queue = VecDeque::from([source]);

@@ -1,4 +1,4 @@
-//! What can be written into the meta group's log, and what applying it answers.
+//! The commands of the meta group's log, and their results.
 
 use super::ids::{GroupId, NodeId};
 use super::kv::{KvChange, KvCondition};
@@ -38,9 +38,9 @@ pub enum MetaCommand {
     Drain { node: NodeId, replacement: Option<NodeId> },
     /// The last step of a drain: the node holds nothing any more.
     Remove { node: NodeId },
-    /// Opens a move of one group at [`MoveStage::AddLearners`].
+    /// Starts a move of one group at [`MoveStage::AddLearners`].
     StartMove { group: GroupId, replicas: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
-    /// Stage `from` is complete. Any stage but the current one is refused, so a deposed leader does no harm.
+    /// Stage `from` is complete. Any stage but the current one is refused, which guards against a deposed leader.
     AdvanceMove { group: GroupId, from: MoveStage },
     /// Cancels a move that has not reached [`MoveStage::ChangeVoters`].
     WithdrawMove { group: GroupId },
@@ -48,7 +48,7 @@ pub enum MetaCommand {
     Write { conditions: Vec<KvCondition>, changes: Vec<KvChange> },
 }
 
-/// What applying a command answers. A refusal changed nothing.
+/// The result of applying a command. A refusal changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaAnswer {
     Done,

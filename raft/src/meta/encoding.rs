@@ -1,7 +1,7 @@
 //! The bytes of commands, answers and snapshots of the meta state: one byte of format, then JSON.
 //!
-//! JSON because these are few, small, and worth reading with one's eyes in a log dump; the maps are ordered, so equal
-//! values have equal bytes. A reader ignores fields that it does not know. A node that meets a newer format or an unknown command
+//! JSON because these are few, small, and should be readable in a log dump; the maps are ordered, so equal
+//! values have equal bytes. Unknown fields are ignored. A node that reads a newer format or an unknown command
 //! stops applying rather than guess. How a format changes is described in [`storage::format_version`].
 
 use super::command::{MetaAnswer, MetaCommand};
@@ -19,8 +19,8 @@ const ENTRY_BYTES: usize = 48;
 /// Bytes that cannot be read.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum EncodingError {
-    /// Written by a newer build: a higher format, or sound JSON with something in it that this build does not know.
-    /// Fatal for applying, because a replica must not skip what others carry out: upgrade this node.
+    /// Written by a newer build: a higher format, or valid JSON that this build cannot decode.
+    /// Fatal for applying, because a replica must not skip what others apply: upgrade this node.
     #[error("meta entry of format {found} is not understood ({reason}): upgrade this node")]
     TooNew { found: u8, reason: String },
     /// No build can read this, so every replica may refuse it alike. Check what comes from outside before proposing it.
@@ -74,7 +74,7 @@ impl MetaAnswer {
 
 impl MetaState {
     pub fn encode(&self) -> Vec<u8> {
-        // Growing would copy it. Pages that are never written take no memory.
+        // Reserve the upper bound: growing would copy the buffer, and pages that are never written take no memory.
         encode(self, 2 * self.kv.bytes() + self.kv.len() * ENTRY_BYTES)
     }
 

@@ -23,8 +23,8 @@ pub fn replicas_possible(replication_factor: u32, nodes: usize) -> usize {
     if possible == 0 { 0 } else { possible - (possible + 1) % 2 }
 }
 
-/// Shard `i` starts at node `i`, and each round over all nodes pairs them with other followers, so that the work of a
-/// dead node falls to all others. Every node holds the same number of replicas and is first of the same number of shards.
+/// Places the first replicas round-robin. Each round uses different followers, so that the load of a dead node spreads over all others.
+/// Every node holds the same number of replicas and is first of the same number of shards.
 pub fn place(nodes: &BTreeSet<NodeId>, shards: u32, replication_factor: u32) -> BTreeMap<ShardId, Placement> {
     let nodes: Vec<NodeId> = nodes.iter().copied().collect();
     let replicas = replicas_possible(replication_factor, nodes.len());

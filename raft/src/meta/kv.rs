@@ -105,7 +105,7 @@ impl Kv {
         self.check_growth(changes)
     }
 
-    /// Carries out the changes of a checked transaction, under a version newer than every other in the store.
+    /// Applies the changes of a checked transaction, under a version newer than every other in the store.
     pub(super) fn carry_out(&mut self, version: u64, changes: Vec<KvChange>) {
         for change in changes {
             match change {
@@ -143,7 +143,7 @@ impl Kv {
             })
             .sum();
         if growth > 0 && self.bytes + growth > TOTAL_BYTES_MAX {
-            return Err(KvRefusal::TooLarge(format!("the store would pass {TOTAL_BYTES_MAX} bytes")));
+            return Err(KvRefusal::TooLarge(format!("the store would exceed {TOTAL_BYTES_MAX} bytes")));
         }
         Ok(())
     }

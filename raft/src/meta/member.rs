@@ -3,7 +3,7 @@
 use super::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The life of a node id. It only moves forward, except that a drain may be cancelled.
+/// The state of a member. It only moves forward, except that `tern recover` makes the surviving node active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {

@@ -1,8 +1,8 @@
-//! The meta group's state: who is a member, which shard lives where, and a small versioned key-value store.
+//! The meta group's state: the members, the placement of shards, and a small versioned key-value store.
 //!
 //! Group 0 spans all nodes and replicates one [`MetaState`] by applying [`MetaCommand`]s from its log. Everything in
 //! this folder is a pure function of values: no clock, no randomness, no network, no openraft, ordered maps only. So
-//! every replica computes the same bytes from the same log, and every rule here can be tested by a loop.
+//! every replica computes the same bytes from the same log, and every rule here can be tested without a cluster.
 //!
 //! How a change of the cluster is made (a join, a removal, a replacement, a replica moved for balance):
 //!
@@ -11,7 +11,7 @@
 //! 2. The leader of group 0 observes the actual state of the groups ([`observed::Observed`]) and calls [`plan::next_actions`]. The result
 //!    is either a command to propose (start a move of one group, record that a stage is complete) or an action for a group's leader (add a
 //!    learner, change the voters, transfer leadership).
-//! 3. It carries them out and asks again, until there is nothing left to do.
+//! 3. It executes them and plans again, until there is nothing left to do.
 //!
 //! The log holds every stage ([`placement::MoveStage`]), and the actions are idempotent. If the leader of group 0 dies at any point, the
 //! next one plans again and continues.

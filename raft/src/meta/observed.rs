@@ -31,7 +31,7 @@ pub struct ObservedGroup {
     pub learners: BTreeSet<NodeId>,
     /// The membership is a joint one, or not committed yet: a change is under way.
     pub changing: bool,
-    /// Entries each member's log is behind the leader's. Members that do not answer, or still have much to apply, are missing.
+    /// How many entries each member lags behind the leader. Members that do not answer, or still have much to apply, are missing.
     pub lag_entries: BTreeMap<NodeId, u64>,
 }
 

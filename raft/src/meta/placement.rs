@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// One group: the meta group or a shard.
 ///
-/// Invariants: `replicas` and `learners` are disjoint; while a move is under way they still say what was before it.
+/// Invariants: `replicas` and `learners` are disjoint; during a move they keep their values from before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The voters.
@@ -36,14 +36,14 @@ pub enum MoveStage {
     /// The learners receive the log, or a snapshot and then the log. Over when each is within
     /// [`super::observed::CATCH_UP_ENTRIES_MAX`] entries of the leader, so that the change of voters cannot stall writes.
     CatchUp,
-    /// If the group's leader is to leave, it first hands its leadership to one who stays. Then the leader changes the
+    /// If the group's leader is to leave, it first transfers leadership to a remaining voter. Then the leader changes the
     /// voters through a joint membership, and removes learners that are to leave. Over when the committed membership
-    /// is exactly the wanted one. Until here the old replicas have all data; from here the new ones have.
+    /// is exactly the wanted one. Before this stage the old replicas have all data; after it the new ones do.
     ChangeVoters,
     /// The move is cancelled because a new member died or was drained before it became a voter: the leader removes the learners that it
     /// added. Over when the membership is what it was before the move.
     Withdraw,
-    // After the last stage the map says what the membership is. A node that the map does not list for a group any more
+    // After the last stage the placement equals the membership. A node that it does not list for a group any more
     // closes its replica and wipes its data, but keeps the group's vote: it could be added again.
 }
 
@@ -52,7 +52,7 @@ impl Placement {
         Self { replicas, learners: BTreeSet::new(), moving: None }
     }
 
-    /// Every node that must keep a replica of this group open now: before a move ends, also those who will leave.
+    /// Every node that must keep a replica of this group open now: during a move, both the old and the new members.
     pub fn holders(&self) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<_> = self.replicas.union(&self.learners).copied().collect();
         if let Some(change) = &self.moving {

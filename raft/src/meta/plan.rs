@@ -20,11 +20,11 @@ pub enum Action {
     Propose(MetaCommand),
     /// At the group's leader: add a learner, without waiting for it to catch up.
     AddLearner { group: GroupId, node: NodeId },
-    /// At the group's leader: make exactly these the voters; those who were voters and are not listed leave for good.
+    /// At the group's leader: make exactly these the voters; other voters are removed from the group.
     ChangeVoters { group: GroupId, voters: BTreeSet<NodeId> },
     /// At the group's leader: remove members that have no vote.
     RemoveLearners { group: GroupId, nodes: BTreeSet<NodeId> },
-    /// At `from`: hand the leadership to `to`.
+    /// At `from`: transfer the leadership to `to`.
     TransferLeader(Transfer),
 }
 
@@ -67,7 +67,7 @@ fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Plac
     };
     let advance = || vec![Action::Propose(MetaCommand::AdvanceMove { group, from: change.stage })];
     let early = matches!(change.stage, MoveStage::AddLearners | MoveStage::CatchUp);
-    // Learners that are to get a vote, too.
+    // The new voters, including learners that are promoted.
     let votes = || change.replicas.difference(&placement.replicas).copied();
     if early && placement.arriving().into_iter().chain(votes()).any(|node| is_lost(state, observed, node)) {
         return vec![Action::Propose(MetaCommand::WithdrawMove { group })];
@@ -80,7 +80,7 @@ fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Plac
             if add.is_empty() { advance() } else { add }
         }
         MoveStage::CatchUp => {
-            // Not for a learner that stays one: it may be dead.
+            // Do not wait for an existing learner that is not promoted: it may be dead.
             if placement.arriving().into_iter().chain(votes()).all(|node| view.has_caught_up(node)) { advance() } else { Vec::new() }
         }
         MoveStage::ChangeVoters => {
@@ -91,7 +91,7 @@ fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Plac
     }
 }
 
-/// Whether a new member will never arrive: it is down or draining.
+/// Whether a move must give up on a new member: it is down, draining or removed.
 fn is_lost(state: &MetaState, observed: &Observed, node: NodeId) -> bool {
     let comes = |state| matches!(state, MemberState::Joining | MemberState::Active);
     observed.is_down(node) || !state.member(node).is_some_and(|member| comes(member.state))
@@ -131,7 +131,7 @@ struct Wanted<'a> {
     members: BTreeSet<NodeId>,
 }
 
-/// Among the voters that stay, one that answers and has caught up; none if no voter stays.
+/// A remaining voter that is live and has caught up, if there is one.
 fn transferee(observed: &Observed, replicas: &BTreeSet<NodeId>, view: &ObservedGroup) -> Option<NodeId> {
     let able = |node: &&NodeId| observed.is_live(**node) && view.has_caught_up(**node);
     replicas.intersection(&view.voters).find(able).copied()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Everything the cluster knows about itself.
+/// The cluster's members, placements and key-value store.
 ///
 /// Invariants (held by `apply`, checked by `MetaState::check` in tests):
 /// - every id in `members` is below `next_node_id`, and ids are never given twice;

@@ -22,7 +22,7 @@ pub const META_VOTERS_MAX: u32 = 5;
 
 type Nodes = BTreeSet<NodeId>;
 
-/// The next move to open, if any is due and possible.
+/// The next move to start, if any is due and possible.
 pub fn next_move(state: &MetaState, observed: &Observed) -> Option<MetaCommand> {
     let target = Target { state, observed, loads: loads(state) };
     let (group, replicas, learners) = target.of_meta().or_else(|| target.of_shards()).or_else(|| target.spread())?;
@@ -156,7 +156,7 @@ impl Target<'_> {
         }
     }
 
-    /// Whether a node is worth waiting for: it is joining and not known to be down.
+    /// Whether a node is worth waiting for: it is joining or active, and not known to be down.
     fn may_come(&self, node: NodeId) -> bool {
         let state = self.state.member(node).map(|member| member.state);
         matches!(state, Some(MemberState::Joining | MemberState::Active)) && !self.observed.is_down(node)
@@ -212,7 +212,7 @@ impl Target<'_> {
         Some((group_of(shard), replicas, Nodes::new()))
     }
 
-    /// Whether the group has a leader, no change in progress, and the membership that the map says.
+    /// Whether the group has a leader, no change in progress, and the voters of its placement.
     fn is_ready(&self, group: GroupId, placement: &Placement) -> bool {
         let led = self.observed.led(group);
         placement.moving.is_none() && led.is_some_and(|(_, view)| !view.changing && view.voters == placement.replicas)
@@ -222,7 +222,7 @@ impl Target<'_> {
         self.state.member(node).is_some_and(|member| member.state == MemberState::Draining)
     }
 
-    /// Up to `count` active nodes that answer and are not `taken`, the emptiest first.
+    /// Up to `count` active nodes that answer and are not `taken`, those with the fewest replicas first.
     fn least_loaded(&self, taken: &Nodes, count: usize) -> Vec<NodeId> {
         let able = |node: &NodeId| !taken.contains(node) && self.observed.is_live(*node);
         let mut nodes: Vec<(usize, NodeId)> = self.loads.iter().filter(|(node, _)| able(node)).map(|(&node, &load)| (load, node)).collect();
@@ -235,7 +235,7 @@ enum Substitute {
     Found(NodeId),
     /// There is a substitute, but it is not available yet.
     Wait,
-    /// There is none: the shard goes on with one replica fewer.
+    /// There is none: the shard continues with one replica fewer.
     None,
 }
 

@@ -1,4 +1,4 @@
-//! Addresses at which other nodes are said to be, and those at which they have answered. `crate::cluster::addresses` tries the former.
+//! Unverified addresses of other nodes, and the addresses at which they have answered. `crate::cluster::addresses` tries the former.
 
 use std::collections::{BTreeMap, BTreeSet};
 

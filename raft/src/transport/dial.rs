@@ -23,7 +23,7 @@ pub const WINDOW_BYTES: u32 = 8 << 20;
 pub const KEEPALIVE: Duration = Duration::from_secs(2);
 /// A TLS handshake takes two more round trips and some CPU time at both ends.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection to a node at an address: low latency, wide windows, a dead peer noticed. It is made when first used.
+/// A connection to a node, with `TCP_NODELAY`, large flow control windows and keepalives. It connects when first used.
 pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_timeout: Duration) -> Result<Link, Status> {
     if let Some(host) = runtime::host() {
         return Ok(Link::Simulated(host.dial(address)));
@@ -54,7 +54,7 @@ async fn secure(uri: &Uri, node: NodeId, tls: &NodeTls, warnings: &RateLimitedLo
     stream.set_nodelay(true)?;
     tls.connect(stream, node).await.inspect_err(|error| {
         if warnings.is_due() {
-            tracing::warn!(node, address, %error, "a peer does not prove that it is the node that was dialled");
+            tracing::warn!(node, address, %error, "failed to authenticate a peer as the node that was dialled");
         }
     })
 }

@@ -82,7 +82,7 @@ impl GateLayer {
         };
         passed.inspect_err(|status| {
             if self.warnings.is_due() {
-                tracing::warn!(path, reason = status.message(), "refused a call of another node");
+                tracing::warn!(path, reason = status.message(), "refused a call from another node");
             }
         })
     }

@@ -1,7 +1,7 @@
 //! Accepted connections that end when the node closes.
 //!
 //! Peers keep their streams open for ever, so a graceful shutdown of the server would never come to an end, and tonic's
-//! connections outlive the server that accepted them. Each connection therefore watches the node's closing itself.
+//! connections outlive the server that accepted them. Each connection therefore checks for shutdown itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -51,7 +51,7 @@ enum Transport {
 #[derive(Clone, Debug)]
 pub struct PeerCertificate(pub Option<Arc<BTreeSet<NodeId>>>);
 
-/// The handshakes under way, the oldest first. If further connections had to wait, strangers who send nothing could lock the other nodes
+/// The handshakes under way, the oldest first. If further connections had to wait, idle unauthenticated clients could lock the other nodes
 /// out. So the oldest handshake of the address with the most is ended.
 #[derive(Default)]
 struct Handshakes(Vec<(IpAddr, CancellationToken)>);
@@ -97,7 +97,7 @@ pub fn connections(
         let end = peer.map(|peer| handshakes.begin(peer.ip())).unwrap_or_default();
         let (tls, closing, warnings, places) = (tls.clone(), closing.clone(), Arc::clone(&warnings), Arc::clone(&places));
         async move {
-            // A client without a certificate takes no slot, or strangers could lock the other nodes out.
+            // A slot is taken only after the handshake, or unauthenticated clients could lock the other nodes out.
             let _over = end.drop_guard_ref();
             let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &warnings)).await;
             let (stream, certificate) = opened.ok_or(io::ErrorKind::ConnectionAborted)??;
@@ -105,7 +105,7 @@ pub fn connections(
             Ok(Connection { _place: place, stream, certificate, closing: Box::pin(closing.cancelled_owned()) })
         }
     });
-    // With room for those that were ended and have not noticed yet.
+    // Twice the limit, for handshakes that were cancelled but not polled yet.
     opened.buffer_unordered(2 * HANDSHAKES_MAX)
 }
 
@@ -118,7 +118,7 @@ async fn open(stream: TcpStream, tls: Option<&NodeTls>, warnings: &RateLimitedLo
         Ok((stream, nodes)) => Ok((Transport::Secure(Box::new(stream)), PeerCertificate(Some(Arc::new(nodes))))),
         Err(error) => {
             if warnings.is_due() {
-                tracing::warn!(%peer, %error, "refused a connection that does not prove that it comes from a node");
+                tracing::warn!(%peer, %error, "refused a connection that failed to authenticate as a node");
             }
             Err(error)
         }

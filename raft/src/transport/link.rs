@@ -13,7 +13,7 @@ use tower::Service;
 
 use crate::runtime::Dialled;
 
-/// The header of a refusal from another node or cluster than the call was meant for.
+/// The response header of a call that was refused for a wrong node id, cluster id or format version.
 pub const KEY_MISDIRECTED: &str = "tern-misdirected";
 
 /// A connection to a peer; cheap to clone.
@@ -30,7 +30,7 @@ impl Link {
         Self::Network { channel, is_misdirected: Arc::default() }
     }
 
-    /// Whether the wrong node has answered. The connection is sound and would stay, although its host name may lead elsewhere by now.
+    /// Whether the wrong node has answered. The connection would stay open, although its host name may now resolve to another address.
     pub fn is_misdirected(&self) -> bool {
         matches!(self, Self::Network { is_misdirected, .. } if is_misdirected.load(Ordering::Relaxed))
     }

@@ -176,8 +176,8 @@ impl Network {
 
 /// An open append stream: requests go out while answers are awaited.
 ///
-/// The input is driven here and not by the connection: Raft's own state is locked while the input waits for entries, so
-/// it must be gone as soon as Raft drops this stream, even if the connection hangs.
+/// The input is driven here and not by the connection: Raft's own state is locked while the input waits for entries, so it must be dropped
+/// as soon as Raft drops this stream, even if the connection hangs.
 struct AppendStream<S> {
     group: GroupId,
     input: S,
@@ -240,7 +240,7 @@ where
     }
 }
 
-/// Sends the next request once there is room; none when there will be no more. Nothing is lost when it is dropped.
+/// Sends the next request once there is room; `None` when the input or the stream has ended. Cancelling it loses no request.
 async fn send_next(
     group: GroupId,
     input: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),

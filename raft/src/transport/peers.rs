@@ -4,8 +4,8 @@
 //! heartbeat never queues behind a megabyte of samples or a snapshot.
 //!
 //! Every call is stamped with the ids of both nodes and of the cluster, and with its format version; the receiver refuses what was not
-//! meant for it ([`StampCheck`]). That replaces a handshake: connections come and go beneath tonic, and the address of a dead node may
-//! belong to another one tomorrow. With TLS the certificates of both ends must name the ids that the stamp claims.
+//! meant for it ([`StampCheck`]). That replaces a handshake: tonic reconnects transparently, and another node may reuse the address of a
+//! dead one. With TLS the certificates of both ends must name the ids that the stamp claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Peers {
         self.cluster.store(Arc::new(cluster.to_owned()));
     }
 
-    /// From now on nodes of these clusters are told that they were left behind.
+    /// From now on calls from these clusters are refused with a mark that stops the caller; see [`is_left_behind`].
     pub fn set_former_clusters(&self, clusters: &BTreeSet<String>) {
         self.former_clusters.lock().clone_from(clusters);
     }
@@ -128,13 +128,13 @@ impl Peers {
         self.cluster.load_full()
     }
 
-    /// Learns or corrects addresses. Open connections to a node that moved are dropped.
+    /// Sets or updates addresses. Connections to an old address are replaced when they are next used.
     pub fn learn(&self, addresses: impl IntoIterator<Item = (NodeId, String)>) {
         let learnt: Vec<_> = addresses.into_iter().collect();
         self.addresses.rcu(|known| BTreeMap::clone(known).into_iter().chain(learnt.iter().cloned()).collect::<BTreeMap<_, _>>());
     }
 
-    /// Learns the addresses of nodes that have none yet.
+    /// Sets the addresses of nodes that have none yet.
     pub fn learn_missing(&self, addresses: impl IntoIterator<Item = (NodeId, String)>) {
         let missing: Vec<_> =
             addresses.into_iter().filter(|(node, address)| !address.is_empty() && self.address(*node).is_none()).collect();
@@ -143,7 +143,7 @@ impl Peers {
         }
     }
 
-    /// Notes that a known node is said to be at this address.
+    /// Records an unverified address of a known node.
     pub fn suggest(&self, node: NodeId, address: String) {
         if node != self.local && self.address(node).is_some_and(|present| present != address) {
             self.hints.add(node, address);
@@ -159,8 +159,8 @@ impl Peers {
         self.addresses.load_full()
     }
 
-    /// A connection to a node, made when it is first used and again when it broke. Fails only when the node's address is
-    /// unknown.
+    /// A connection to a node, made when it is first used and again when it broke. Fails only when the node's address is unknown or
+    /// invalid.
     pub fn channel(&self, node: NodeId, lane: Lane) -> Result<PeerChannel, Status> {
         let address = self.address(node).ok_or_else(|| Status::unavailable(format!("address of node {node} unknown")))?;
         let mut open = self.open.lock();
@@ -243,7 +243,7 @@ impl StampCheck {
         }
     }
 
-    /// Marks the refusal of a stamp, so that the caller connects anew, or stops if it was left behind.
+    /// Marks a refusal, so that the caller reconnects, or stops if the cluster was recovered without it.
     fn explain(&self, stamp: Stamped<'_>, refusal: Status) -> Status {
         // A call in another format, or for another node, must not stop its sender.
         let is_for_this_node = stamp.format_version == FORMAT_VERSION && stamp.to == Some(self.peers.local());
@@ -261,7 +261,7 @@ impl StampCheck {
     }
 }
 
-/// Whether a call was refused because the caller's cluster has been founded anew without it.
+/// Whether a call was refused because `tern recover` has replaced the caller's cluster with one that excludes it.
 pub fn is_left_behind(refusal: &Status) -> bool {
     refusal.metadata().contains_key(KEY_LEFT_BEHIND)
 }

@@ -118,7 +118,7 @@ impl FrameSource {
     }
 
     fn unreadable(reason: &dyn std::fmt::Display) -> Self {
-        tracing::error!(%reason, "read snapshot");
+        tracing::error!(%reason, "failed to read the snapshot");
         Self::Shard(None)
     }
 
@@ -133,7 +133,7 @@ impl FrameSource {
                         frame
                     }
                     Err(error) => {
-                        tracing::error!(%error, "read snapshot");
+                        tracing::error!(%error, "failed to read the snapshot");
                         None
                     }
                 }
@@ -142,7 +142,7 @@ impl FrameSource {
     }
 }
 
-/// Returns the limit once no frame moved for that long.
+/// Returns `limit` once no frame has been sent for that long.
 pub async fn stalled(progress: Arc<AtomicU64>, limit: Duration) -> Duration {
     let mut seen = u64::MAX;
     loop {
@@ -197,7 +197,7 @@ pub async fn receive(
             }
         }
         if image.len() as u64 != head.image_bytes || crc32c::crc32c(&image) != head.image_crc32c {
-            return Err(io::Error::other("the meta group's image did not arrive whole"));
+            return Err(io::Error::other("the meta group's image is incomplete or corrupt"));
         }
         return Ok(head.data(Image::Meta(image.freeze())));
     };

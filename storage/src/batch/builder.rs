@@ -107,7 +107,7 @@ impl BatchBuilder {
         [&self.definitions, &self.known_histograms, &self.exemplars.bytes, &self.metadata.bytes].iter().any(|bytes| bytes.capacity() > 0)
     }
 
-    /// Makes room for so many more samples of known series.
+    /// Reserves memory for this many more samples of known series.
     pub fn reserve(&mut self, samples: usize) {
         self.known.targets.reserve(samples);
         self.known.timestamps.reserve(samples);

@@ -132,7 +132,7 @@ impl Columns {
         self.histograms.clear();
     }
 
-    /// Keeps the samples at these positions, in order. Returns how many were removed.
+    /// Keeps the samples for which `kept` is true, in order. Returns how many were removed.
     pub(crate) fn retain(&mut self, kept: &[bool]) -> u64 {
         let before = self.len();
         let markers = self.values.iter().zip(kept).filter(|(value, _)| histogram::is_marker(value.to_bits()));

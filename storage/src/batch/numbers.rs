@@ -1,5 +1,5 @@
 //! The column of values: decimal mantissas of 0 to 7 bytes, a nibble each for their length, and exponents
-//! that hold for a run of values. What is no decimal travels as its raw eight bytes.
+//! that hold for a run of values. Other values are stored as their raw eight bytes.
 //!
 //! Layout: `varint(length of exponents)`, exponents as `byte(exponent) varint(run length)` over the whole
 //! column, the nibbles (two a byte, lower first), the mantissas as zigzag integers, least significant byte

@@ -200,7 +200,7 @@ fn take_histograms(payloads: &[u8], values: &[f64], into: &mut Vec<Arc<[u8]>>) -
             let length = cursor.count(usize::MAX)?;
             let payload = cursor.take(length)?;
             if histogram::marker_of(payload) != marker {
-                return Err(cursor.corrupt("a histogram that its marker does not name"));
+                return Err(cursor.corrupt("a histogram does not match its marker"));
             }
             if Histogram::decode(payload)?.validate().is_err() {
                 return Err(cursor.corrupt("a histogram that is not valid"));

@@ -6,8 +6,8 @@
 //!   7 metadata    varint(count)  { text metric  varint(type)  text help  text unit }
 //!   8 deletions   varint(count)  { varint(count) { operator (1) text name text value }  varint(start) varint(end) }
 //!   9 removal     step (1)  varint(token)  numbers of series as a Roaring bitmap
-//!  11 HA replicas varint(interval)  { varint(first sample) varint(replica) }
-//!  12 command     0 varint(now) { varint(day) }  or  1 varint(first series) varint(count)
+//!  10 HA replicas varint(interval)  { varint(first sample) varint(replica) }
+//!  11 command     0 varint(now) { varint(day) }  or  1 varint(first series) varint(count)
 //!                 2: as 0, with hourly aggregates only; 3: as 0, without aggregates
 //! ```
 //! A text is `varint(length) bytes`; times go through zigzag.

@@ -1,6 +1,6 @@
 //! A sequence of integers in few bits: predict, divide by the common factor, pack what is left.
 //!
-//! The first element is the caller's business. Differences to it are divided by their greatest common
+//! The caller stores the first element. Differences to it are divided by their greatest common
 //! divisor; then the predictor that leaves the least is chosen ([`Predictor`]), and its residuals are packed
 //! by the plan of [`super::residuals`]. All arithmetic wraps, so every sequence of 64-bit integers comes
 //! back, whatever it holds.
@@ -22,7 +22,7 @@ use crate::encoding::bits::{self, BLOCK};
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 
-/// A slope is only tried where the last difference leaves room for its fraction.
+/// A slope is tried only if the sum of the differences is below this, which leaves bits for its fraction.
 const SLOPE_REACH: i64 = 1 << 44;
 
 /// Encodes sequences. Holds buffers only.

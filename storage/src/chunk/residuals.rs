@@ -2,7 +2,7 @@
 //!
 //! Residuals are signed. A [`Mapping`] turns them into small unsigned numbers, either around a reference
 //! (zigzag) or upward from it (offset). A value that is too large for its block's width is an exception: its
-//! lower bits stay in the block, the rest goes to a list. The planner counts bits well enough to choose.
+//! lower bits stay in the block, the rest goes to a list. The planner chooses by estimated size.
 
 use model::vectorized;
 

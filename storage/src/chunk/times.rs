@@ -6,7 +6,7 @@
 //!                    Irregular: signed(first - base) varint(last - first) sequence
 //! ```
 //! A single timestamp is `Seconds` without the interval. The base is the start of the time bucket that the
-//! chunk is stored under; whoever keeps a chunk knows it, so its bytes are saved.
+//! chunk is stored under; it is in the chunk's key, so the chunk does not store it.
 
 use std::ops::Range;
 

@@ -7,7 +7,7 @@
 //! [sequence]    the rest, unless constant; see `integers`
 //! ```
 //! A patch is a value that the chunk's exponent cannot express: a stale marker, another NaN, an infinity, -0.0
-//! or a stray double of full precision. In the sequence its place is taken by what disturbs it least.
+//! or a stray double of full precision. In the sequence it is replaced by a placeholder that repeats the last difference.
 //!
 //! The bits of doubles are put in numeric order first ([`decimal::ordered`]), so that neighbouring values are
 //! neighbouring integers; frames of reference, differences and common divisors then do for them what

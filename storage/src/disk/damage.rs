@@ -1,6 +1,5 @@
-//! Records damage that is found while the process runs: as a note in the directory, so that the next start does not trust it,
-//!
-//! and in memory, for the running engine.
+//! Records damage that is found while the process runs: in memory for the running engine, and as a note in the directory, so that
+//! the next start refuses it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -45,7 +44,7 @@ pub(crate) fn refuse_noted(directory: &Path) -> Result<()> {
     }
 }
 
-/// The known damage of the database and of each shard. The first reason of each is kept.
+/// The known damage of the database and of each shard. The first reason of each is logged, and the latest is kept.
 #[derive(Default)]
 pub(crate) struct Damages {
     found: Mutex<Found>,

@@ -33,7 +33,7 @@ impl Drop for TemporaryFile {
             && let Err(error) = std::fs::remove_file(&self.path)
             && error.kind() != std::io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, file = %self.path.display(), "remove a file that was not finished");
+            tracing::warn!(%error, file = %self.path.display(), "failed to remove a temporary file");
         }
     }
 }

@@ -21,7 +21,7 @@ const FORMAT: &str = "exemplars and metadata";
 pub(crate) struct ExemplarsAndMetadata {
     /// The last log entry that is included.
     upto: u64,
-    /// Counts changes, so that a seal can tell whether more came while it was writing.
+    /// Counts changes, so that a seal can detect those made while it was writing.
     changes: u64,
     durable_changes: u64,
     pub exemplars: ExemplarRing,
@@ -91,7 +91,7 @@ impl ExemplarsAndMetadata {
         }
     }
 
-    /// The entry `index` has been applied with all its batches.
+    /// Records that all batches of the entry `index` are applied.
     pub fn reached(&mut self, index: u64) {
         self.upto = self.upto.max(index);
     }

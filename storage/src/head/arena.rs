@@ -31,7 +31,7 @@ pub(super) struct Arena {
     used: usize,
     /// Blocks below `used` that belong to no chain.
     free: Vec<u32>,
-    /// By the last block of a long chain: its earlier blocks in the order of time, but for the first few.
+    /// By the last block of a long chain: its earlier blocks in the order of time, except the first few.
     directories: HashMap<u32, Vec<u32>>,
 }
 

@@ -9,7 +9,7 @@
 //!
 //! | kind | code |
 //! |---|---|
-//! | 0 | none: the value is that of the sample before |
+//! | 0 | none: the mantissa is unchanged |
 //! | 1, 2 | by how much the mantissa changed (zigzag), in one or two bytes |
 //! | 3 | a byte that says what follows |
 //!
@@ -19,8 +19,8 @@
 //! | 9 | another exponent, one byte, and the whole mantissa, eight |
 //! | 10 | the value's bits, eight bytes |
 //!
-//! Its upper four bits say by how much the distance to the sample before changed (zigzag); with 15 that comes last, as a varint. The first distance is
-//! nowhere: the block knows the last one.
+//! Its upper four bits say by how much the distance to the sample before changed (zigzag); with 15 that comes last, as a varint. The first
+//! distance is not stored; it is derived from the last.
 
 use model::simd;
 
@@ -96,8 +96,8 @@ impl Block {
         self.push_regular(timestamp_ms, bits) || self.push_any(timestamp_ms, bits)
     }
 
-    /// Does the same for a decimal with the distance and the exponent of the sample before; otherwise returns false. The width of a change
-    /// cannot be predicted, so nothing branches on it.
+    /// The fast path of `push`, for a decimal with the previous sample's distance and exponent; otherwise returns false. The width of a
+    /// change cannot be predicted, so nothing branches on it.
     #[inline(always)]
     fn push_regular(&mut self, timestamp_ms: i64, bits: u64) -> bool {
         let Some(length_ms) = self.length_ms.checked_add(self.distance_ms) else { return false };
@@ -220,7 +220,7 @@ impl Block {
         for (place, (time, value)) in last_times.iter_mut().zip(last_values).enumerate() {
             (*time, *value) = reader.next(kinds >> (2 * place) & 3);
         }
-        // The reader began with the last distance; the first is what the changes leave of it.
+        // Decoding started with the last distance instead of the first, so correct the times by the sum of the changes.
         let surplus = reader.distance.wrapping_sub(distance);
         if surplus != 0 {
             times.iter_mut().zip(0..).for_each(|(time, place)| *time = time.wrapping_sub(surplus.wrapping_mul(place)));

@@ -4,9 +4,9 @@
 //! lock for as long as the batch stays in it (batches are sorted by series, so that is long); readers
 //! take the lock of one stripe for one series at a time.
 //!
-//! A sample is in exactly one of three places: the open generation of its stripe, a frozen generation of its stripe, or on disk. It moves
-//! on by `freeze` and by `release`, and `release` is called only after it has become readable on disk. A reader therefore reads the head
-//! first and then the sealed tables, and starts over when more was released than its list of tables contains (`read` returns the number).
+//! `freeze` moves a sample from the open generation of its stripe to a frozen one. `release` drops it from there, and is called only after
+//! the sample is readable on disk. A reader therefore reads the head first and then the sealed tables. It refreshes its list of tables if
+//! that lacks the last released seal, which `read` returns.
 
 mod block;
 mod arena;
@@ -121,7 +121,7 @@ pub(crate) struct FrozenHead {
 /// What a head holds, open and frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadExtent {
-    /// Pieces of series: one for each series in each generation that has samples of it.
+    /// The number of series with in-order samples, summed over the generations.
     pub pieces: u64,
     /// The earliest and the latest sample; `None` when there is none.
     pub range_ms: Option<(i64, i64)>,
@@ -265,8 +265,8 @@ impl Head {
         }
     }
 
-    /// The samples from `from` on that may be sealed already. They are marked in `is_known`, like those that cannot be sealed but may be
-    /// late when their turn comes. So one call serves the rest of the batch, unless a frozen generation is released meanwhile.
+    /// The samples from `from` on that may be sealed already. They are marked in `is_known`, as are those that are newest now but may be
+    /// late after earlier samples of the batch. So one call serves the rest of the batch, unless a frozen generation is released meanwhile.
     fn late_samples(
         &self,
         columns: &Columns,

@@ -45,13 +45,13 @@ impl OutOfOrder {
         is_added
     }
 
-    /// A series' samples of `start_ms..=end_ms`, which is not empty, in any order.
+    /// A series' samples of `start_ms..=end_ms`, in any order. The range must not be empty.
     pub fn range(&self, place: u32, start_ms: i64, end_ms: i64) -> impl Iterator<Item = (i64, u64)> {
         let list = self.rising.get(&place).map_or(&[][..], |list| &list[positions(list, start_ms, end_ms)]);
         list.iter().copied().chain(self.others.range((place, start_ms)..=(place, end_ms)).map(|(key, bits)| (key.1, *bits)))
     }
 
-    /// Removes what [`Self::range`] returns, and says how many samples these were.
+    /// Removes what [`Self::range`] returns, and returns the number of samples.
     pub fn remove(&mut self, place: u32, start_ms: i64, end_ms: i64) -> usize {
         let mut removed = self.others.extract_if((place, start_ms)..=(place, end_ms), |_, _| true).count();
         if let Some(list) = self.rising.get_mut(&place) {

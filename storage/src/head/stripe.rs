@@ -93,7 +93,7 @@ pub(crate) struct Stripe {
     frozen: Vec<Arc<FrozenStripe>>,
     /// Series that may not be marked active on the day of their newest time, because a deletion removed that sample or the day.
     unmarked: BTreeSet<u32>,
-    /// Seals up to this one have left the stripe and are to be found on disk.
+    /// Seals up to this one were released: their samples are only on disk.
     released: u64,
     /// Every series was removed, and there are no entries any more.
     is_removed: bool,
@@ -246,7 +246,7 @@ impl Stripe {
         frozen.filter_map(|frozen| frozen.find(place, timestamp_ms)).next()
     }
 
-    /// What is known about the time of a sample without the disk.
+    /// Classifies a sample's timestamp without reading the disk.
     pub fn sample_order(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> SampleOrder {
         let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else {
             return SampleOrder::Here;
@@ -316,7 +316,7 @@ impl Stripe {
         }
     }
 
-    /// The oldest seal whose samples have not left the stripe.
+    /// The seal number of the oldest frozen generation.
     pub fn oldest_frozen(&self) -> Option<u64> {
         self.frozen.iter().map(|frozen| frozen.seal).min()
     }

@@ -1,7 +1,7 @@
 //! Histograms of one series on disk and between nodes: columns over time, lossless.
 //!
 //! A chunk holds histograms of one *frame* (schema, zero threshold, custom bounds, integer or float counts). Which buckets there are
-//! may change within it, as it does when a program meets new latencies: the *layouts* are listed, and every bucket that any of
+//! may change within it, as when a program observes new latencies: the *layouts* are listed, and every bucket that any of
 //! them has is one column over all samples. So a bucket that appears costs a layout of a few bytes, not a new chunk.
 //!
 //! The chunks of one series are concatenated, `varint(length) chunk` each.

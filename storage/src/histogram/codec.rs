@@ -21,7 +21,7 @@ const FLAGS_USED: u8 = 0x1f;
 const THRESHOLD_ZERO: u8 = 0;
 const THRESHOLD_USUAL: u8 = 1;
 const THRESHOLD_RAW: u8 = 2;
-/// What instrumentation libraries use unless told otherwise: 2^-128.
+/// The default of instrumentation libraries: 2^-128.
 const USUAL_THRESHOLD_BITS: u64 = 0x37f0_0000_0000_0000;
 
 /// See [`Histogram::encode`].
@@ -88,7 +88,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Histogram> {
     }
     let mut again = Vec::with_capacity(bytes.len());
     encode(&histogram, &mut again);
-    if again == bytes { Ok(histogram) } else { Err(cursor.corrupt("not in its one form")) }
+    if again == bytes { Ok(histogram) } else { Err(cursor.corrupt("not in canonical form")) }
 }
 
 fn take(cursor: &mut Cursor<'_>) -> Result<Histogram> {

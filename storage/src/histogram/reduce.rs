@@ -7,7 +7,7 @@ const SCHEMA_MAX: i32 = 8;
 /// The finest one that the exposition format reserves.
 const SCHEMA_RESERVED_MAX: i32 = 52;
 
-/// See [`Histogram::reduced`]. A histogram whose spans do not go with its buckets stays as it is, for validation to refuse.
+/// See [`Histogram::reduced`]. A histogram whose spans do not match its buckets stays as it is, for validation to refuse.
 pub(super) fn reduced(mut histogram: Histogram) -> Histogram {
     let schema = histogram.schema;
     if schema == CUSTOM_BUCKETS_SCHEMA || !(SCHEMA_MAX + 1..=SCHEMA_RESERVED_MAX).contains(&schema) || !is_plain(&histogram) {

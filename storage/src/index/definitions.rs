@@ -1,7 +1,7 @@
 //! The stored form of series definitions: up to 4096 in one record, a *segment*.
 //!
 //! Series that are created together share most of their labels. A segment holds each label once, and of each series the places of its labels,
-//! its metric and its hash. So a start neither checks nor hashes the labels of each series.
+//! its metric and its hash. So startup need not validate or hash the labels of each series.
 //!
 //! Form: `varint(series) varint(bytes of labels) labels`, each label as in [`crate::labels`]; then for all series, little endian, how many labels each has
 //! (16 bits), the places of these labels (16 bits each), the metrics (32 bits), the hashes (128 bits). A removed series has no labels.

@@ -86,7 +86,7 @@ impl Index {
         &self.removed
     }
 
-    /// How many removed series still take memory.
+    /// The removed series whose labels are still in memory.
     pub fn stale(&self) -> &SeriesSet {
         &self.stale
     }
@@ -236,7 +236,7 @@ impl Index {
         Some(&self.lists[start..end]).filter(|pairs| !pairs.is_empty())
     }
 
-    /// Remembers that series received a sample in a day.
+    /// Records that series received a sample in a day.
     pub fn mark_active(&mut self, day: i64, series: Range<SeriesId>) {
         self.active.entry(day).or_default().insert_range(series);
     }
@@ -252,7 +252,7 @@ impl Index {
         self.active.get(&day)
     }
 
-    /// How many series are active in a day and were not in the day before; `None` when none was.
+    /// How many series are active in a day and were not in the day before; `None` when the day before has no active series.
     pub fn newcomers(&self, day: i64) -> Option<u64> {
         let before = self.active.get(&(day - 1)).filter(|before| !before.is_empty())?;
         Some(self.active.get(&day).map_or(0, |active| active.count_without(before) as u64))

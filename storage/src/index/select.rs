@@ -27,7 +27,7 @@ impl Index {
         selected
     }
 
-    /// The series that pass all matchers, whenever they were active. None once the matchers' deadline has passed.
+    /// The series that pass all matchers, whenever they were active. Empty once the matchers' deadline has passed.
     pub fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
         if matchers.first().is_some_and(Matcher::is_overdue) {
             return SeriesSet::default();

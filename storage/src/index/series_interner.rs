@@ -84,7 +84,7 @@ impl SeriesInterner {
 fn intern(pairs: &mut LabelPairs, name: NameId, value: &str, series: SeriesId) -> (PairId, SeriesId) {
     let before = pairs.len();
     let pair = pairs.intern_value(name, value, series);
-    // A new one has this series.
+    // The posting of a new pair already contains this series.
     (pair, series + SeriesId::from(pairs.len() > before))
 }
 

@@ -24,7 +24,7 @@ pub(super) enum MarkChange {
     Reached(Mark),
     /// Entries from this index on were removed.
     CutFrom(u64),
-    /// The group is gone.
+    /// The group was dropped.
     Forgotten,
 }
 

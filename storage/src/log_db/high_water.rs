@@ -1,9 +1,9 @@
 //! The high-water mark: how far the log had been made durable.
 //!
-//! RocksDB's recovery drops a damaged tail of its write-ahead log silently. A voter that forgets what it acknowledged can lose
-//! committed data, so small files beside the log remember what a successful sync covered: per group the last index and term, and
-//! the number of the last write of all, which covers votes and everything else. On open the log is compared with it; a log that
-//! is shorter than its mark must not vote.
+//! RocksDB's recovery drops a damaged tail of its write-ahead log silently. A voter that loses acknowledged entries can lose committed
+//! data, so small files beside the log record what a successful sync covered: per group the last index and term, and the number of the last
+//! write of all, which covers votes and everything else. On open the log is compared with it; a node whose log is shorter than its mark
+//! must not vote.
 //!
 //! The mark may lag behind the log (that only weakens the detection), but must never be ahead of it: it is written after the sync
 //! that covers it, and lowered before a truncation.
@@ -96,7 +96,7 @@ impl HighWater {
     fn over(slots: Vec<Slot>, latest: Option<(PathBuf, File)>, records: &[Vec<u8>], place: &str) -> Result<Self> {
         let newest = records.iter().filter_map(|bytes| decode(bytes)).max_by_key(|(sequence, _)| *sequence);
         if newest.is_none() && records.iter().any(|bytes| !bytes.is_empty()) {
-            return Err(StorageError::corrupt("high-water mark", format!("no file of it in {place} is readable")));
+            return Err(StorageError::corrupt("high-water mark", format!("none of its files in {place} is readable")));
         }
         let (sequence, durable) = newest.unwrap_or_default();
         Ok(Self { slots, latest, sequence, durable })
@@ -168,8 +168,8 @@ fn encode(sequence: u64, reach: &Reach) -> Vec<u8> {
     bytes
 }
 
-/// The mark in a slot, or `None` when the slot is empty, torn or damaged. Bytes behind the checksum are left over from a longer
-/// one and ignored.
+/// The mark in a slot, or `None` when the slot is empty, torn or damaged. Bytes after the checksum are left over from a longer record and
+/// ignored.
 fn decode(bytes: &[u8]) -> Option<(u64, Reach)> {
     let half = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));

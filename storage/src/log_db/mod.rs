@@ -1,6 +1,6 @@
 //! The *log* instance: the Raft log and Raft's metadata, for all groups of a node.
 //!
-//! One RocksDB instance whose write-ahead log is flushed by hand. `write` puts a batch into the
+//! One RocksDB instance whose write-ahead log is flushed manually. `write` puts a batch into the
 //! memtable and the log's buffer (readable at once, not durable), `sync` makes everything written so
 //! far durable with one `fdatasync`, whichever groups it came from.
 //!
@@ -53,7 +53,7 @@ pub struct LogOptions {
     pub memtable_bytes: usize,
     /// How often at most a sync also rewrites the high-water mark. Default 250 ms.
     pub high_water_interval: Duration,
-    /// Bytes of purged entries on disk from which on `reclaim` rewrites files to free their space. Default 8 MiB.
+    /// The minimum bytes of purged entries on disk for which `reclaim` rewrites files. Default 8 MiB.
     pub reclaim_bytes_min: u64,
     /// For a disk that is nearly full: opening writes no second copy of the write-ahead log. Default false.
     pub keeps_wal_on_open: bool,
@@ -103,7 +103,7 @@ pub struct LogDb {
     options: LogOptions,
     poison: OnceLock<String>,
     pending: Mutex<PendingMarks>,
-    /// Bytes written since `reclaim` last flushed, and how many these were at the last purge.
+    /// Bytes written since `reclaim` last flushed, and that count at the last purge.
     unflushed_bytes: AtomicU64,
     purgeable_bytes: AtomicU64,
     /// The size of the tables when `reclaim` last found too little to free; 0 after anything was removed.
@@ -124,7 +124,7 @@ struct PendingMarks {
 impl LogDb {
     /// Opens the log in `directory`, creating it when there is none, and recovers what was synced.
     ///
-    /// Errors: `Corrupt` when recovery meets damage other than an unfinished tail, when it brings back less than was synced, and
+    /// Errors: `Corrupt` when recovery finds damage other than an unfinished tail, when it recovers less than was synced, and
     /// when damage was found before the last stop.
     pub fn open(directory: &Path, options: LogOptions) -> Result<Self> {
         let tuning = LogTuning {
@@ -322,7 +322,7 @@ impl LogDb {
     pub fn reclaim(&self, free_bytes: u64, is_scarce: bool) -> Result<()> {
         self.check_poison()?;
         // Purged entries stay in the memtable and in the write-ahead log until a flush, which writes only those that are left.
-        // A long log is not flushed for that: what it purges is in SST files, and more small files would be merged more often.
+        // A long log is not flushed early: its purged entries are in SST files, and more small files would cause more compactions.
         let in_memory = |bytes: &AtomicU64| bytes.load(Ordering::Relaxed).min(self.options.memtable_bytes as u64);
         let is_worth_it = in_memory(&self.purgeable_bytes) >= self.options.reclaim_bytes_min.max(self.table_bytes()?);
         if is_worth_it && free_bytes / 2 >= in_memory(&self.unflushed_bytes) {
@@ -394,7 +394,7 @@ impl LogDb {
         Ok(marks)
     }
 
-    /// The entry at `index` as a mark, or the purged index if that reaches so far.
+    /// The mark of the entry at `index`, with term 0 if it was purged.
     fn last_through(&self, group: u64, index: u64) -> Result<Option<Mark>> {
         let entries = self.read_entries(group, index..index.saturating_add(1), usize::MAX)?;
         if let Some(entry) = entries.first() {
@@ -428,7 +428,7 @@ impl LogDb {
 
     /// Reads everything, purged entries too, and verifies checksums. `pace` gets each piece's size and may sleep, or return false to stop.
     ///
-    /// Errors: `Corrupt`, and a note that keeps the next start from trusting this log.
+    /// Errors: `Corrupt`, which is also recorded on disk, so that the next start refuses this log.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
         self.noting(self.read_all(pace))
     }
@@ -449,14 +449,14 @@ impl LogDb {
         Ok(())
     }
 
-    /// Leaves a note for the next start when the log turns out to be damaged.
+    /// If the error is damage, records it on disk for the next start.
     fn noting<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result
             && error.is_damage()
             && let Some(directory) = &self.directory
             && let Err(failed) = damage::leave_note(directory, &error.to_string())
         {
-            tracing::error!(error = %failed, "note that the log is damaged");
+            tracing::error!(error = %failed, "failed to record that the log is damaged");
         }
         result
     }
@@ -468,7 +468,7 @@ impl LogDb {
         }
     }
 
-    /// After a failed write nothing more is written. It may fail for damage that a compaction has met.
+    /// After a failed write nothing more is written. A write also fails after a compaction has found damage.
     fn poisoning<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result {
             let _first_reason_stays = self.poison.set(error.to_string());
@@ -487,7 +487,7 @@ impl Drop for LogDb {
         let pending = self.pending.get_mut();
         let marks = pending.written.clone();
         if let Err(error) = pending.file.replace(Reach { marks, last_write }) {
-            tracing::warn!(%error, "save high-water mark on close");
+            tracing::warn!(%error, "failed to save the high-water mark on close");
         }
     }
 }

@@ -54,7 +54,7 @@ impl Instance {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(tuning.memtable_bytes);
         options.set_max_write_buffer_number(4);
-        // Otherwise a flush hands the disk a whole memtable at once, and the next sync of the log waits behind it.
+        // Otherwise a flush writes a whole memtable to the disk at once, and the next sync of the log waits behind it.
         options.set_bytes_per_sync(MIB as u64);
         // Bytes a second (over ten million samples), microseconds between refills, and RocksDB's default fairness. The WAL is not limited.
         options.set_ratelimiter(192 * MIB as i64, 10_000, 10);
@@ -98,7 +98,7 @@ impl Instance {
             return Err(error);
         }
         // One table that cannot be opened must not make the others unavailable. The first read of it reports the damage for its shard.
-        tracing::error!(%error, "a table of the state is damaged; what is whole is opened");
+        tracing::error!(%error, "a table of the state database is damaged; opening the intact ones");
         options.set_paranoid_checks(false);
         Self::open(path, options, bulk, small)
     }

@@ -1,8 +1,8 @@
 //! An in-memory disk that loses unsynced writes in a crash. The simulation uses it instead of RocksDB and files.
 //!
-//! It offers what `rocks` asks of RocksDB, and keeps what can be read apart from what would survive a loss of power:
-//! batches that went through the write-ahead log wait in [`Content::unsynced`] for the next sync; what a family took without
-//! that log waits for the family's flush; ingested files are durable at once.
+//! It implements the operations that `rocks` needs, and tracks separately what is readable and what would survive a power failure:
+//! batches that went through the write-ahead log wait in [`Content::unsynced`] for the next sync; other writes wait for their family's
+//! flush; ingested files are durable at once.
 //!
 //! After [`MemoryDisk::crash`] every open handle returns errors, also in destructors that run late. A new handle finds the durable content
 //! and a prefix of the rest, as after a torn write-ahead log.
@@ -175,7 +175,7 @@ impl MemoryStore {
         let mut content = self.content.lock();
         match content.life == self.life {
             true => work(&mut content),
-            false => Err(StorageError::Database { action, reason: "the power went".into() }),
+            false => Err(StorageError::Database { action, reason: "simulated power failure".into() }),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The only module that uses RocksDB (ARCHITECTURE.md, decision 1).
 //!
-//! A node has two instances. *log* writes through a write-ahead log that is flushed by hand, so that
+//! A node has two instances. *log* writes through a write-ahead log that is flushed manually, so that
 //! one `fdatasync` serves all groups. *state* has no write-ahead log: its bulk arrives as finished
-//! SST files, and whatever is lost by a crash comes back by replaying the Raft log.
+//! SST files, and whatever a crash loses is restored by replaying the Raft log.
 //!
 //! The rest of the crate sees families (column families) by name, batches, forward scans, and
 //! writers of sorted files; nothing of the `rocksdb` crate leaks out of this folder. A simulation has a
@@ -97,7 +97,7 @@ impl Deref for Rocks {
     }
 }
 
-/// What the crate asks of an instance, on disk and in memory.
+/// The operations of an instance, on disk and in memory.
 pub(crate) trait Database: Send + Sync {
     /// Names of the families whose name starts with `prefix`, as RocksDB's manifest has them.
     fn families(&self, prefix: &str) -> Result<Vec<String>>;
@@ -156,7 +156,7 @@ pub(crate) trait Database: Send + Sync {
     /// A writer of one sorted file, for a later `ingest`.
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>>;
 
-    /// The SST files of the families with this prefix. They are not read, so damaged ones are named too.
+    /// The SST files of the families with this prefix. They are not read, so damaged ones are listed too.
     fn tables(&self, family_prefix: &str) -> Result<Vec<KeysAndBytes>>;
 
     /// Bytes of all live SST files, by family prefix.

@@ -83,7 +83,7 @@ impl ShardState {
             Ok(parts) => parts,
             Err(error) => return Ok(EntryOutcome { parts: vec![malformed(error)?] }),
         };
-        // Locked for the whole entry, so that the durable form never holds half of one.
+        // Locked for the whole entry, so that a seal never writes half an entry.
         let mut exemplars = self.exemplars.lock();
         let mut applied = self.series.applied();
         if index <= applied.index {
@@ -106,7 +106,7 @@ impl ShardState {
         for command in scratch.commands.drain(..) {
             match command {
                 Command::RollUp { now_ms, days, finest } => {
-                    // The first order stands, because other replicas may have carried it out already.
+                    // Keep the first command for a day, because other replicas may have executed it already.
                     for day in days {
                         applied.pending_days.entry(day).or_insert(RollUpOrder { index, now_ms, finest });
                     }
@@ -118,7 +118,7 @@ impl ShardState {
     }
 
     /// The outcome of a batch whose entry is already in the image. It is not applied again, because it would be compared with samples that
-    /// came later. Samples of a series that does not exist may never have been stored, so their sender is told to resend them.
+    /// came later. Samples of a series that does not exist may never have been stored, so they count as unknown and are sent again.
     fn already_applied(&self, part: &[u8], scratch: &mut ApplyScratch) -> Result<PartOutcome> {
         let reader = match BatchReader::parse(part) {
             Ok(reader) => reader,

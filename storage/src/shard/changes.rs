@@ -17,7 +17,7 @@ const MARKS_MAX: usize = 2048;
 /// A moment in the history of a shard's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeMark {
-    /// Identifies the content; one that replaces it has another id.
+    /// Identifies the shard's content; it changes when the content is replaced, as by a snapshot.
     content: u64,
     changes: u64,
 }

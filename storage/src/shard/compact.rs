@@ -7,10 +7,10 @@
 //! otherwise a trickle of late samples would cause a full rewrite after each seal.
 //!
 //! A query over weeks pays for each table (a file, an iterator) and each chunk (a checksum, a header) more than for the samples of two hours. So
-//! a past day becomes one *day table*. Late samples stand beside it in tables of their buckets, until they are enough to write the day anew.
+//! a past day becomes one *day table*. Late samples stay in tables of their buckets, until there are enough to rewrite the day.
 //! The price: each sample is written once more, a short range of a past day reads chunks of the whole day, and a day expires as a whole.
 //!
-//! Deleted samples are left out, judged by the seal of the table that they come from, because the new table gets the number of the newest.
+//! Tombstones are applied to each input table by its own seal number, because the new table gets the newest one.
 //! So a bucket with a single table is rewritten too when its tombstones are to be removed.
 
 use std::ops::RangeInclusive;
@@ -31,7 +31,7 @@ use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
 use crate::state_db::table_writer::TableWriter;
 use crate::tombstones::Tombstones;
 
-/// A bucket is compacted when its last millisecond is this long past, so that late samples have come.
+/// A bucket is compacted this long after its end, so that late samples have arrived.
 const SETTLED_MS: i64 = 15 * 60 * 1000;
 /// A day is merged when it is this long past, so that dashboards of the last hours never read chunks of a whole day.
 const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
@@ -39,7 +39,7 @@ const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
 const DAY_LIFE_MS_MIN: i64 = DAY_MS;
 /// A day is not merged if one series has more samples in it: they are held in memory, 16 bytes a sample.
 const DAY_SERIES_SAMPLES_MAX: usize = 4 << 20;
-/// Tables are merged when all but the largest are together at least this part of it,
+/// Tables are merged when all but the largest make up at least one in this many of their total bytes,
 const NEW_SHARE_MIN: u64 = 4;
 /// or when a bucket has more than this: a reader visits each of them.
 const TABLES_MAX: usize = 12;
@@ -105,8 +105,8 @@ impl ShardState {
         Ok(samples.unwrap_or(0))
     }
 
-    /// Merges all tables of a day into a day table, without what is hidden. Answers the samples written; 0 when there was nothing to do, or
-    /// when `goes_on` answered false.
+    /// Merges all tables of a day into a day table, without deleted samples. Returns the samples written; 0 when there was nothing to do,
+    /// or when `goes_on` returned false.
     pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
         let mut dense_days = self.tables.compacting();
         let mut samples = None;
@@ -116,7 +116,7 @@ impl ShardState {
         }
         if samples.is_none() && goes_on() {
             dense_days.insert(day);
-            // Its day table, if it has one, must still get rid of what is deleted.
+            // The day is too dense to merge, but deleted samples must still be removed from its day table, if it has one.
             let list = self.tables.list();
             samples = self.merge_day(&list, list.day_table(day).cloned().as_slice(), usize::MAX, goes_on)?;
         }
@@ -124,7 +124,7 @@ impl ShardState {
         Ok(samples.unwrap_or(0))
     }
 
-    /// `tables` are all of a day up to some seal, in the order of the list.
+    /// `tables` are all tables of a day up to some seal, in the order of the list.
     fn merge_day(
         &self,
         list: &TableList,
@@ -143,8 +143,8 @@ impl ShardState {
         self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, samples_max, goes_on)
     }
 
-    /// Puts one table in the place of `tables` and answers its samples. `None`, and nothing has changed, when a series has more than
-    /// `samples_max` samples or `goes_on` answers false.
+    /// Replaces `tables` with one table and returns its number of samples. Returns `None` and changes nothing when a series has more than
+    /// `samples_max` samples or `goes_on` returns false.
     fn merge_tables(
         &self,
         list: &TableList,
@@ -195,13 +195,13 @@ fn is_much_new(tables: &[Arc<SortedTable>]) -> bool {
     tables.len() > 1 && (total - largest) * NEW_SHARE_MIN >= total
 }
 
-/// The series of several tables in the order of the disk, without what is hidden. At equal times the later table wins.
+/// The series of several tables in key order, without deleted samples. At equal times the later table wins.
 pub(super) struct MergedTables<'a> {
     state: &'a ShardState,
     cursors: Vec<TableCursor<'a>>,
     tombstones: &'a Tombstones,
     samples_max: usize,
-    /// Of the series that was read last.
+    /// The samples of the series that was read last.
     pub samples: SeriesSamples,
 }
 
@@ -241,12 +241,12 @@ impl<'a> MergedTables<'a> {
         }
     }
 
-    /// Replaces `samples` by those in a range of the series that was too large. Afterwards [`Self::read_next`] goes on behind it.
+    /// Replaces `samples` by those in a range of the series that was too large. Afterwards [`Self::read_next`] continues after it.
     pub fn read_again(&mut self, (metric, series): (MetricId, SeriesId), range: RangeInclusive<i64>) -> Result<()> {
         for cursor in &mut self.cursors {
             let key = cursor.table.key;
             let overlaps = bucket_of(*range.start()) <= key.last_bucket() && key.bucket <= bucket_of(*range.end());
-            // The milliseconds of a day fill far fewer parts.
+            // No series has `u16::MAX` parts in a day, so seeking there skips it.
             cursor.scan.seek(&key.chunk(cursor.kind, ChunkPosition { metric, series, part: if overlaps { 0 } else { u16::MAX } }));
             cursor.load()?;
         }
@@ -286,7 +286,7 @@ impl<'a> MergedTables<'a> {
 #[derive(Default)]
 pub(super) struct SeriesSamples {
     pub timestamps: Vec<i64>,
-    /// Until they are merged, that of a histogram is the mark of its place in `histograms`.
+    /// Until the merge, a histogram's value encodes its position in `histograms`.
     pub values: Vec<f64>,
     pub histograms: EncodedSamples,
 }

@@ -13,7 +13,7 @@ impl ShardState {
     pub fn delete(&self, deletion: &Deletion) -> SeriesSet {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
         Matcher::analyze(&deletion.matchers);
-        // All series, also those that seem inactive: what is loaded may be newer than the entry, and replay brings samples back.
+        // Include inactive series: the loaded activity may be newer than this entry, while replay has restored their samples.
         let series = self.series.index().matching(&deletion.matchers);
         if series.is_empty() || start_ms > end_ms {
             return SeriesSet::default();

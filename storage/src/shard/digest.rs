@@ -1,7 +1,8 @@
 //! Digests with which replicas check that they hold the same samples, like the revision hashes of etcd's members.
 //!
 //! A log entry names a range of series. When it is applied, the replica copies what the head has of them and keeps the list of tables. That
-//! view is hashed later, beside further applies. A digest is a sum of hashes, so it depends neither on order nor on what is sealed.
+//! view is hashed later, while further entries are applied. A digest is a sum of hashes, so it depends neither on order nor on what is
+//! sealed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -41,7 +42,7 @@ pub struct Digest {
 pub struct DigestPart {
     /// Unix milliseconds. Older data may have expired, which replicas do at different moments.
     pub start_ms: i64,
-    /// Unix milliseconds. What is older was dropped on this node at some time, perhaps under a shorter retention.
+    /// Unix milliseconds. Older data was dropped on this node at some time, perhaps under a shorter retention.
     pub expired_ms: i64,
     /// By day since 1970; days without samples are left out.
     pub days: BTreeMap<i64, DayDigest>,
@@ -111,7 +112,7 @@ impl ShardState {
         };
         let living = (series.start..series.end.min(self.series.count())).filter(|id| !self.series.index().removed().contains(*id));
         let series = living.map(view_of).collect();
-        // After the head: what has left it meanwhile is in this list.
+        // Taken after reading the head, so that it includes samples released meanwhile.
         let (tables, pending_days) = (self.tables.list(), applied.pending_days.keys().copied().collect());
         *self.digest_view.lock() = Some(DigestView { index: applied.index, series, tables, pending_days, rollup_rewrites });
     }

@@ -115,7 +115,7 @@ impl<'a> Filter<'a> {
                     senders.observe(replica, time_ms);
                 }
                 let interval_ms = match senders.interval_ms(replica, replicas.interval_ms) {
-                    // Trust the elected server that a series has ended, even one that had a single sample.
+                    // Accept the elected server's stale marker, even for a series that had a single sample.
                     interval_ms if is_marker[at] && senders.is_elected(replica) => interval_ms.min(replicas.interval_ms.into()),
                     interval_ms => interval_ms,
                 };

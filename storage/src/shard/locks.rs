@@ -3,8 +3,8 @@
 //! A thread that holds one of them takes only those that [`Rank`] lists below it; so no two threads ever wait for each other. Unit tests and
 //! builds with debug assertions check that whenever a lock is taken.
 //!
-//! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. Locks outside a content are
-//! taken first: the engine's table of shards, and the lock that `apply` and `freeze` share.
+//! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. Locks outside `ShardState`
+//! are taken first: the engine's table of shards, and the lock that `apply` and `freeze` share.
 
 use std::ops::{Deref, DerefMut};
 

@@ -59,7 +59,7 @@ pub struct Shard {
     id: ShardId,
     state: RwLock<Arc<ShardState>>,
     scratch: Mutex<ApplyScratch>,
-    /// Whether readers leave out what cannot be read.
+    /// Whether readers skip damaged data.
     skips_damage: bool,
 }
 
@@ -123,12 +123,12 @@ impl Shard {
         self.state().series.applied().journal.oldest_after(index)
     }
 
-    /// The last entry for which [`Self::skipped`] has no information any more.
+    /// The last entry that was purged from the journal; see [`Self::skipped`].
     pub fn journal_purged(&self) -> u64 {
         self.state().series.applied().journal.purged()
     }
 
-    /// The log was purged up to this entry.
+    /// Purges the journal; call it when the log was purged up to this entry.
     pub fn purge_journal(&self, upto: u64) {
         self.state().series.applied().journal.purge(upto);
     }
@@ -208,7 +208,7 @@ impl Shard {
         series.iter().filter_map(|&id| Some((id, index.labels(id)?))).collect()
     }
 
-    /// The labels of many series under one lock, each held once; series that do not exist are left out.
+    /// The labels of many series under one lock, with each distinct label stored once; series that do not exist are left out.
     pub fn label_table(&self, series: &[SeriesId]) -> LabelTable {
         self.state().series.index().label_table(series)
     }
@@ -337,7 +337,7 @@ impl Shard {
         frozen.release();
     }
 
-    /// Drops the record of active series for the days before this one; returns whether there was any.
+    /// Drops the sets of active series for the days before this one; returns whether there was any.
     pub(crate) fn forget_days_before(&self, day: i64) -> bool {
         let _no_apply_runs = self.scratch.lock();
         let state = self.state();
@@ -364,8 +364,8 @@ impl Shard {
         self.state().compactable_days(now_ms, bytes_max)
     }
 
-    /// Merges the tables of one day into one. Any thread; answers the samples written. Once `goes_on` answers false it changes nothing
-    /// and answers 0.
+    /// Merges the tables of one day into one. Returns the samples written. Runs on any thread. If `goes_on` returns false, it changes
+    /// nothing and returns 0.
     pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
         let state = self.state();
         state.noting(state.compact_day(day, goes_on))
@@ -386,13 +386,13 @@ impl Shard {
         self.state().tables.list().in_day(day).map(|table| table.bytes).sum()
     }
 
-    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it errs once `goes_on` answers false.
+    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `goes_on` returns false.
     pub fn day_bytes(&self, day: i64, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<DayBytes> {
         let state = self.state();
         state.noting(state.day_bytes(day, now_ms, goes_on))
     }
 
-    /// See [`crate::Engine::roll_up_within`]; answers the days. Takes what deletions hide out of days that are rolled up already.
+    /// See [`crate::Engine::roll_up_within`]; returns the days. Also removes deleted data from days that are already rolled up.
     pub(crate) fn roll_up(&self, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<Vec<i64>> {
         let (state, pending, frozen) = {
             let _no_apply_runs = self.scratch.lock();
@@ -408,7 +408,7 @@ impl Shard {
         for (day, order) in pending {
             if room().map_or(Ok(true), |room| state.noting(state.fits(day, order, room, goes_on)))? {
                 state.noting(state.roll_up(day, order, goes_on))?;
-                // The next day may need this one's room.
+                // The next day may need the disk space that this one frees.
                 state.remove_retired()?;
                 done.push(day);
             }

@@ -36,7 +36,7 @@ struct Found {
     bytes: usize,
     /// Limit on these histograms and the columns together.
     bytes_max: Option<usize>,
-    /// If set, histograms are not kept, and this makes their values.
+    /// If set, each histogram is converted to a float by this function and not kept.
     as_float: Option<fn(&Histogram) -> f64>,
     /// See [`Reader::outlines_as`].
     of_outline: Option<Box<OutlineValue>>,
@@ -100,7 +100,7 @@ enum Source {
 }
 
 impl Reader {
-    /// With `skips_damage`, what cannot be read is left out.
+    /// With `skips_damage`, damaged data is skipped instead of failing the read.
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
         let (head, found, sealed_histograms, histograms, rolled, wanted_times) = Default::default();
@@ -150,7 +150,7 @@ impl Reader {
         self
     }
 
-    /// Adds to [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` has a float for it. Those that do not change take
+    /// With [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` has a float for it. Those that do not change take
     /// next to nothing on disk, and could take seconds to decode.
     pub(super) fn outlines_as(mut self, value_of: Box<OutlineValue>) -> Self {
         self.found.of_outline = Some(value_of);
@@ -163,7 +163,7 @@ impl Reader {
         self
     }
 
-    /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for what checks or copies the disk.
+    /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for checks or exports.
     pub fn cached(mut self) -> Self {
         self.is_cached = true;
         self.rolled.iter_mut().for_each(|rolled| rolled.is_cached = true);
@@ -206,7 +206,7 @@ impl Reader {
     }
 
     /// Replaces the columns by the samples of a series in `start_ms..=end_ms`: times rise strictly. An
-    /// unknown series has none. Where [`Self::histograms`] names a sample, its value means nothing.
+    /// unknown series has none. The values at the positions in [`Self::histograms`] are placeholders.
     ///
     /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `SeriesTooLarge`: see
     /// [`Self::at_most`].
@@ -223,7 +223,7 @@ impl Reader {
         self.found.check_room(self.head.timestamps.len())?;
         // Checked after reading the head: a deletion that removed something from it has been counted by then.
         if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
-            // What left the head meanwhile is in a newer list of tables, or hidden by one.
+            // Samples were released or deleted meanwhile: the current list has their tables and tombstones.
             self.tables = self.state.tables.list();
             self.range = None;
         }
@@ -248,7 +248,7 @@ impl Reader {
         self.state.noting(read)
     }
 
-    /// As [`Self::read`] without the head, and only the samples at the `wanted` times, which are sorted, are sure to be there and right.
+    /// As [`Self::read`] without the head. The result is valid only at the `wanted` times, which must be sorted.
     /// Other chunks are not decoded: two hours can have millions of samples.
     pub(super) fn read_at(
         &mut self,
@@ -446,7 +446,7 @@ fn reserve_until(end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) 
     }
 }
 
-/// What was read before the damage stays.
+/// Ignores an error that is damage; the samples read before it are kept.
 fn skip_damage(read: Result<()>) -> Result<()> {
     read.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
 }

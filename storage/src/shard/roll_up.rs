@@ -79,7 +79,7 @@ impl ShardState {
         Ok(finest.is_none() || self.day_bytes(day, order.now_ms, goes_on)?.rollups_from(finest) <= room)
     }
 
-    /// The finest aggregates that an order writes. A day that has those over five minutes keeps them: hiding them would free no room.
+    /// The finest aggregates that an order writes. A day that has five-minute aggregates keeps them: hiding them frees no space.
     fn finest_written(&self, day: i64, order: RollUpOrder) -> Option<Resolution> {
         let list = self.tables.list();
         let has_five_minutes = list.rolled.0.get(&day).is_some_and(|rolled| rolled.kept[Resolution::FiveMinutes as usize]);
@@ -179,14 +179,14 @@ impl ShardState {
             self.changes.note(i64::MIN);
         }
         for resolution in Resolution::ALL {
-            // Removed by whole months, and a day after they expire, because running queries may still read them.
+            // Rollups are removed by whole months, and a day after they expire, because running queries may still read them.
             let first_kept = now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS) - 1;
             rollups::remove(&self.db.rocks, self.owner, Some((resolution, month_of(first_kept))))?;
         }
         Ok(())
     }
 
-    /// Reads all rollups, for their checksums.
+    /// Reads all rollups to verify their checksums.
     pub fn read_rollups(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
         let mut scan = self.db.rocks.scan(FAMILY_ROLLUPS, &self.owner.prefix(), Some(&self.owner.end()), Caching::Bypass)?;
         while let Some((key, value)) = scan.item()? {

@@ -28,7 +28,7 @@ pub(super) struct RolledSamples {
     pub is_cached: bool,
     /// The range and the days that `stretches` was made for.
     made_for: Option<((i64, i64), CacheId)>,
-    /// Days of one month and resolution, first and last; those before and after the range too if they are near.
+    /// Runs of days with the same month and resolution: (resolution, first, last). They cover the range and an hour on each side.
     stretches: Vec<(Resolution, i64, i64)>,
     /// For each of them, the records of floats and of histograms.
     windows: Vec<[Window; 2]>,
@@ -62,7 +62,7 @@ impl RolledSamples {
         &self.buckets[self.touching.clone()]
     }
 
-    /// When the last bucket ends that was read, also beside the range.
+    /// The time of the last sample in the buckets that were read, even outside the range.
     pub fn last_ms(&self) -> Option<i64> {
         self.buckets.last().map(|bucket| bucket.last_ms)
     }
@@ -104,7 +104,7 @@ impl RolledSamples {
             self.thinned = self.stretches.iter().map(thinned_of).collect();
         }
         let read = self.read_stretches(state, tables, series, range, deleted);
-        // What was read before an error stays.
+        // Buckets that were read before an error are kept.
         let from = self.buckets.partition_point(|bucket| bucket.last_ms < start_ms);
         self.touching = from..self.buckets.partition_point(|bucket| bucket.first_ms <= end_ms).max(from);
         read
@@ -139,7 +139,7 @@ impl RolledSamples {
                     return Ok(());
                 }
                 let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
-                // The first moment of all belongs to no bucket.
+                // `i64::MIN` belongs to no bucket.
                 let near = slot(start_ms.max(i64::MIN + 1))..=slot(end_ms);
                 let (after_ms, until_ms) =
                     (near.start().saturating_mul(resolution.width_ms()), (near.end() + 1).saturating_mul(resolution.width_ms()));

@@ -1,9 +1,9 @@
 //! Sealing: writes the head to disk.
 //!
 //! The steps, in order:
-//! 1. `freeze` (between two applies, cheap): the open generation becomes frozen. Readers see it still.
+//! 1. `freeze` (between two applies, cheap): the open generation becomes frozen. Readers still see it.
 //! 2. `persist` (any thread): series by series, samples are sorted, cut at bucket borders, encoded, and
-//!    written as one sorted file a bucket, which RocksDB takes in; then definitions, newest times and
+//!    written as one sorted file a bucket, which RocksDB ingests; then definitions, newest times and
 //!    activity are written and flushed. Everything is durable and readable from both places.
 //! 3. The caller records durably up to which log entry this image reaches.
 //! 4. `release`: the frozen generation is dropped.
@@ -112,7 +112,7 @@ impl Frozen {
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
         let writer = self.prepare_commit(&days).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
-        // After an error here the seal may or may not be on disk. No other seal follows: Raft ends the process at the next attempt.
+        // After an error here the seal may or may not be on disk. Later seals fail, and the process exits at Raft's next attempt.
         sealing.is_in_doubt = true;
         self.commit(writer)?;
         (sealing.is_in_doubt, sealing.uncommitted) = (false, Vec::new());
@@ -202,7 +202,7 @@ impl Frozen {
         let image = state.series.image();
         let mut canonical = Vec::new();
         let key = state.db.hash_key()?;
-        // Removed series are written with their labels too; the last record removes these.
+        // Removed series are written with their labels too; the commit records them as removed.
         for series in image.count..self.series.count {
             // Locked for one series at a time: new series wait for the index, and queries wait behind them.
             let index = state.series.index();

@@ -1,4 +1,4 @@
-//! Assigns the numbers of a shard's seals, which also say how far its image on disk goes.
+//! Assigns the numbers of a shard's seals, which also serve as the version of its image on disk.
 //!
 //! Numbers increase for as long as the shard keeps its generation, even when every file that a seal wrote has expired or was deleted: the
 //! last complete seal records its number. If they were derived from the files, a shard whose files had all expired would start at 1 again
@@ -44,12 +44,12 @@ impl SealNumbers {
         if durable == 0 { 0 } else { u64::from(generation) << 32 | u64::from(durable) }
     }
 
-    /// The number for the next seal; it is given with [`Self::give`].
+    /// The number for the next seal; assign it with [`Self::give`].
     pub fn next(&self) -> u32 {
         self.given() + 1
     }
 
-    /// A seal has begun under this number.
+    /// Records that a seal has begun under this number.
     pub fn give(&self, seal: u32) {
         self.given.fetch_max(seal, Ordering::Relaxed);
     }
@@ -59,7 +59,7 @@ impl SealNumbers {
         self.given.load(Ordering::Relaxed)
     }
 
-    /// The seal is on disk, its record too.
+    /// Records that the seal is committed on disk.
     pub fn set_durable(&self, seal: u32) {
         self.durable.fetch_max(seal, Ordering::Relaxed);
     }

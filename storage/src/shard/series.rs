@@ -147,7 +147,7 @@ impl ShardSeries {
         index.remove(series);
     }
 
-    /// The series as they are now. No apply runs.
+    /// The series as they are now. No apply may run concurrently.
     pub fn present(&self) -> SeriesImage {
         let applied = self.applied().clone();
         let index = self.index();

@@ -19,7 +19,7 @@ use crate::shard::applied::Removals;
 use crate::shard::state::ShardState;
 
 impl ShardState {
-    /// Applies a step of a removal. The caller has seen that the entry is not in the image.
+    /// Applies a step of a removal. The caller has checked that the entry is not in the image.
     pub fn remove_series(&self, removal: &SeriesRemoval, key: &HashKey, removals: &mut Removals) -> SeriesSet {
         match removal {
             SeriesRemoval::Announce { token, series } => {

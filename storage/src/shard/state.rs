@@ -42,11 +42,11 @@ pub(crate) struct ShardState {
     /// Samples on disk.
     pub(super) tables: ShardTables,
     pub(super) exemplars: Ranked<Mutex<ExemplarsAndMetadata>>,
-    /// Numbers of seals: how far the image on disk goes.
+    /// The last seal number that was assigned, and the last that is durable.
     pub(super) seals: SealNumbers,
     /// Held while a seal is persisted.
     pub(super) sealing: Ranked<Mutex<Sealing>>,
-    /// Changes by deletions that the next seal makes durable.
+    /// Changes to activity and tombstones that the next seal makes durable.
     pub(super) unsaved: Ranked<Mutex<Unsaved>>,
     /// Recent changes, which invalidate cached results.
     pub(super) changes: Changes,
@@ -55,20 +55,20 @@ pub(crate) struct ShardState {
     pub(super) rollup_rewrites: AtomicU64,
     /// Days that were measured because the disk is full. No other lock is taken while this one is held.
     pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
-    /// Whether another content has replaced it. Damage that its last readers find does not concern the new one.
+    /// Whether another content has replaced it. Damage that its last readers find is then not reported for the shard.
     is_replaced: AtomicBool,
 }
 
-/// What deletions changed and no seal has written.
+/// Changes to activity and tombstones that no seal has written yet.
 #[derive(Default)]
 pub(crate) struct Unsaved {
-    /// Days in which series are no longer active.
+    /// Days whose set of active series has changed.
     pub days: BTreeSet<i64>,
     /// Whether tombstones were added or removed.
     pub tombstones: bool,
 }
 
-/// What sealing remembers from one time to the next.
+/// State that is kept between seals.
 #[derive(Default)]
 pub(crate) struct Sealing {
     /// A hint for the encoder per series.
@@ -147,7 +147,7 @@ impl ShardState {
         exemplars.forget_series(index.removed());
         // Tables and tombstones may be newer than the record, or gone.
         let met = tables.all().map(|table| u64::from(table.key.seal)).max().unwrap_or(0);
-        // Beyond the bounds, because all tombstones on disk are part of the image.
+        // Above every tombstone's bound, so that all tombstones on disk count as durable.
         let met = met.max(tables.tombstones.bound_max() + u64::from(!tables.tombstones.is_empty())).max(u64::from(number_max));
         let seals = SealNumbers::restore(catalog::read_record(&db.rocks, owner, CatalogRecord::Seal)?.as_deref(), met)?;
         tables.sealed = u64::from(seals.given());
@@ -214,7 +214,7 @@ impl ShardState {
         }
     }
 
-    /// Removes the tables that end before this bucket; answers how many.
+    /// Removes the tables that end before this bucket; returns their number.
     pub fn remove_before(&self, bucket: TimeBucket) -> usize {
         let removed = self.tables.remove_before(bucket);
         if removed > 0 {
@@ -248,11 +248,11 @@ impl ShardState {
     }
 }
 
-/// Series whose activity is asked for together.
+/// How many series are checked for activity at once.
 const TIMES_AT_ONCE: SeriesId = 4096;
 
 /// Sets the newest time of each series. A deletion may have removed its activity on that day, and the next sample there must restore it. So
-/// the head is told to mark the series again or, if the day's activity was dropped, treats the whole day as past.
+/// that sample marks the series again; if the day has no activity, the newest time is set to the day's end.
 fn restore_times_max(head: &mut Head, index: &Index, times_max: &[i64]) {
     for (number, times_max) in (0..).zip(times_max.chunks(TIMES_AT_ONCE as usize)) {
         let first = number * TIMES_AT_ONCE;
@@ -343,7 +343,7 @@ pub(crate) fn remove_content(db: &StateDb, owner: Owner) -> Result<()> {
     for family in db.rocks.families(FAMILY_RAW_PREFIX)? {
         db.rocks.remove_files(&family, &owner.prefix(), &owner.end())?;
     }
-    // Before the records, by which a later start would find them.
+    // Rollups go before the records, because a later start finds leftover rollups through the records.
     rollups::remove(&db.rocks, owner, None)?;
     catalog::remove_records(&db.rocks, owner)
 }

@@ -1,7 +1,7 @@
 //! Reads one long window, such as that of `increase(x[30d])` in a rule, from cached summaries (ARCHITECTURE.md, decision 13).
 //!
 //! The window is cut into parts. Two of them are summarized: the whole days that are merged or rolled up, which change a few times a day,
-//! and the whole two-hour buckets after them. The parts before and after these are read as always. A summary is made by an ordinary
+//! and the whole two-hour buckets after them. The parts before and after these are read in full. A summary is made by an ordinary
 //! [`Reader`], and cached under a hash of all that this reader could see, so late samples, deletions and compactions need no handling here.
 //!
 //! Summaries are not stored. They would make every chunk larger, and only the first query gains from that.
@@ -25,7 +25,7 @@ use crate::state_db::sorted_table::TableList;
 
 /// A shorter part is decoded about as fast as its summary is found.
 const SUMMARIZED_MS_MIN: i64 = 6 * 3_600_000;
-/// Three parts that are read as always and the samples of one summary can be in memory together.
+/// Three parts that are read in full and the samples of one summary can be in memory together.
 const PARTS_HELD: usize = 4;
 
 /// Reads what a function needs of one window, series after series.
@@ -58,7 +58,7 @@ impl SummaryReader {
         }
         let part = |(range, is_summarized): ((i64, i64), bool)| {
             let reader = Reader::new(Arc::clone(&state), false).with_rollups(resolution).needing(needs).at_most(bytes_max / PARTS_HELD);
-            // What a summary is made from is not read again soon.
+            // The chunks of a summary are not cached: they are not read again soon.
             Part { range, reader: if is_summarized { reader } else { reader.cached() }, is_summarized, key: None }
         };
         let tables = state.tables.list();

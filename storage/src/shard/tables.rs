@@ -81,7 +81,7 @@ impl ShardTables {
         });
     }
 
-    /// Removes the tables that end before this bucket; answers how many.
+    /// Removes the tables that end before this bucket; returns their number.
     pub fn remove_before(&self, bucket: TimeBucket) -> usize {
         self.change(|list| {
             let mut gone = list.remove_before(bucket);
@@ -99,7 +99,7 @@ impl ShardTables {
         });
     }
 
-    /// Hides what is sealed under `bound` or before.
+    /// Adds a tombstone for the samples of seals up to `bound`.
     pub fn hide(&self, series: SeriesSet, start_ms: i64, end_ms: i64, bound: u64) {
         self.change(|list| {
             list.tombstones.add(series, start_ms, end_ms, bound);
@@ -119,7 +119,7 @@ impl ShardTables {
         if self.list().tombstones.is_empty() {
             return false;
         }
-        // Before the list is locked. A tombstone that comes meanwhile may need a generation that is not seen here, so it stays.
+        // Read before the list is locked. A tombstone added meanwhile may cover a generation that is missed here, so it is kept.
         let frozen = oldest_frozen();
         self.change(|list| {
             let retired = self.retired.lock();

@@ -1,6 +1,6 @@
 //! Caches of what queries read from disk, or compute from it.
 //!
-//! Nothing is ever invalidated. A key names content that does not change, and what nobody asks for any more is evicted.
+//! Nothing is ever invalidated. A key names content that does not change, and unused entries are evicted.
 
 use std::hash::Hash;
 use std::sync::Arc;

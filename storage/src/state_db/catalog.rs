@@ -1,7 +1,7 @@
 //! The small records beside the chunks: shards, series definitions, newest times, activity.
 //!
 //! Written in one batch per seal and then flushed. A crash may leave these records newer than the Raft
-//! log's applied marker; replay then meets definitions that are there already, and they get the numbers
+//! log's applied marker; replay then finds definitions that exist already, and they get the numbers
 //! they had.
 
 use crate::encoding::varint::{self, Cursor};
@@ -76,7 +76,7 @@ impl<'a> CatalogWriter<'a> {
     }
 
     /// Writes the definition of a series, which follows the one before; a removed one has no labels. Definitions are written in the order of their
-    /// numbers, so that a crash leaves a gapless beginning. [`Self::end_definitions`] comes after the last.
+    /// numbers, so that a crash leaves no gap. [`Self::end_definitions`] comes after the last.
     pub fn put_definition(&mut self, key: &HashKey, series: SeriesId, metric: MetricId, canonical: &[u8]) -> Result<()> {
         if self.segment.1.is_full() {
             self.end_definitions();
@@ -224,7 +224,7 @@ pub(crate) fn read_times_max(rocks: &Rocks, owner: Owner) -> Result<Vec<i64>> {
     while let Some((key, value)) = scan.item()? {
         let block = u32::from_be_bytes(tail(key)?) as usize;
         if block * TIMES_MAX_SERIES != times.len() {
-            return Err(StorageError::corrupt("newest times", format!("block {block} of {owner:?} behind {}", times.len())));
+            return Err(StorageError::corrupt("newest times", format!("block {block} of {owner:?} follows {}", times.len())));
         }
         let mut cursor = Cursor::new(value, "newest times");
         let mut previous: i64 = 0;

@@ -9,10 +9,10 @@
 //!   chunks of native histograms (`2 metric series part`).
 //! - family `series`: `shard generation 1 series` → the definitions of up to 4096 series from this one on; `2 block` → newest times of 4096
 //!   series; `3 day` → the series active in a day; `4` → tombstones; `5` → exemplars and metadata; `6` → the last seal; `7` → the days that
-//!   are rolled up; `8` → how far removals have come; `9` → the removed series.
+//!   are rolled up; `8` → the applied state; `9` → the removed series.
 //! - family `rollups`: `shard generation resolution kind month metric series day` → what a series' day was rolled up to, see
 //!   `super::rollups`.
-//! - family `meta`: `shard id` → the shard's generation, and a few facts of the engine.
+//! - family `meta`: `shard id` → the shard's generation, and the engine's metadata.
 //!
 //! The *generation* is replaced when a shard's content is replaced as a whole (a snapshot is installed, or
 //! the shard is created anew); what lies under another generation is garbage.
@@ -31,7 +31,7 @@ pub(crate) const FAMILY_RAW_PREFIX: &str = "raw_";
 pub(crate) const FAMILY_SERIES: &str = "series";
 /// The family of rollups.
 pub(crate) const FAMILY_ROLLUPS: &str = "rollups";
-/// The family of shards and facts of the engine.
+/// The family of shard generations and engine metadata.
 pub(crate) const FAMILY_META: &str = "meta";
 
 /// Buckets are counted from this far before 1970, so that their numbers are not negative.
@@ -115,7 +115,7 @@ pub(crate) struct TableKey {
     pub bucket: TimeBucket,
     /// The number of the seal, or of the last seal that a compaction merged.
     pub seal: u32,
-    /// 0 for a seal; one more than the highest level taken in for a compaction, which replaces all tables
+    /// 0 for a seal. For a compaction, one more than the highest input level; it replaces all tables
     /// of the bucket up to this one. From [`LEVEL_DAY`] on it replaces all tables of the day up to this one.
     pub level: u8,
 }

@@ -40,7 +40,7 @@ pub struct EngineOptions {
     pub retention_ms: i64,
     /// How long rollups are kept, in milliseconds. By default there are none, and old samples are just dropped.
     pub rollups: RollupRetention,
-    /// Uncompressed RocksDB blocks, and the chunks that queries have taken from them, kept in memory: half each, in bytes. Default 128 MiB.
+    /// Bytes of cache: a quarter for RocksDB blocks, five eighths for chunks that queries read, an eighth for summaries. Default 128 MiB.
     pub block_cache_bytes: usize,
     /// Encoded chunks of recent seals, and decoded timestamps of older ones, kept in memory by all shards together, in bytes.
     /// Default 512 MiB.
@@ -203,7 +203,7 @@ impl StateDb {
         catalog::write_fact(&self.rocks, FACT_EXPIRED, Some(expired_ms.map(i64::to_le_bytes).as_flattened()))
     }
 
-    /// Compares the retention of raw samples with that of the run before, once, and makes both it and the time of a shortening durable.
+    /// Once per process: durably records the retention of raw samples and, if it is shorter than in the previous run, the time.
     pub fn note_retention(&self, now_ms: i64) -> Result<()> {
         let mut shortened_ms = self.retention_shortened_ms.lock();
         if shortened_ms.is_some() {

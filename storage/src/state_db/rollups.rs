@@ -2,8 +2,8 @@
 //!
 //! A day of a series is one record for each resolution: its buckets ([`crate::rollup`]), or for native histograms one sample of each bucket.
 //!
-//! A written bucket is closed: a later sample for it may already be included (a replay, an import), and there is no way to tell. Late
-//! samples are added only where a series has no bucket. So writing a day again changes nothing.
+//! A written bucket is closed: a later sample for it may already be included (a replay, an import), which cannot be detected. Late floats
+//! are added only where a series has no bucket. So writing a day again changes nothing.
 //!
 //! The records of a month are sorted by series, so that a query over weeks reads them in one scan.
 
@@ -144,7 +144,7 @@ fn biased(number: i64) -> [u8; 4] {
     ((number + DAY_BIAS).clamp(0, i64::from(u32::MAX)) as u32).to_be_bytes()
 }
 
-/// A day whose raw samples were rolled up or, if no resolution is kept, one whose rollup has only begun.
+/// A day whose raw samples were rolled up. If no resolution is kept, its rollup has only begun, or it has no aggregates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RolledDay {
     /// Which resolutions are kept, by the finest first.

@@ -30,7 +30,7 @@ pub(crate) type TableMemory = Arc<AtomicU64>;
 pub(crate) struct SortedTable {
     /// The table's identity.
     pub key: TableKey,
-    /// Unlike the key, no other table gets it again.
+    /// Unlike the key, it is never reused.
     pub id: CacheId,
     /// Its size on disk, roughly.
     pub bytes: u64,
@@ -41,7 +41,7 @@ pub(crate) struct SortedTable {
     times: Mutex<HashMap<u32, Arc<Vec<i64>>>>,
     /// Whether there are histograms in it, once that is known.
     has_histograms: OnceLock<bool>,
-    /// The number of the last tombstone whose hidden samples are not in it.
+    /// The samples that tombstones up to this number hide were removed from it.
     cleaned: u64,
 }
 
@@ -419,7 +419,7 @@ pub(crate) struct TableList {
 }
 
 impl TableList {
-    /// Adds a table; within its bucket it becomes the newest.
+    /// Adds a table; those of a bucket stay sorted by seal and level.
     pub fn add(&mut self, table: Arc<SortedTable>) {
         let tables = self.buckets.entry(table.key.bucket).or_default();
         tables.push(table);
@@ -466,7 +466,7 @@ impl TableList {
         self.buckets.iter().map(|(bucket, tables)| (*bucket, tables.len()))
     }
 
-    /// The tombstones that are part of the image. Only these may take samples out of files.
+    /// The tombstones that are part of the image. Only these may remove samples from files.
     pub fn durable_tombstones(&self) -> Tombstones {
         self.tombstones.before(self.sealed)
     }
@@ -476,7 +476,7 @@ impl TableList {
         tables.into_iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hide(it)))
     }
 
-    /// Removes the tables that `replaced` names, and answers them.
+    /// Removes the tables that `replaced` names, and returns them.
     pub fn remove(&mut self, replaced: &[TableKey]) -> Vec<Arc<SortedTable>> {
         let mut gone = Vec::new();
         for key in replaced {
@@ -489,7 +489,7 @@ impl TableList {
         gone
     }
 
-    /// Removes the tables that end before this bucket, and answers them.
+    /// Removes the tables that end before this bucket, and returns them.
     pub fn remove_before(&mut self, bucket: TimeBucket) -> Vec<Arc<SortedTable>> {
         let keys = self.buckets.range(..bucket).flat_map(|(_, tables)| tables).map(|table| table.key);
         let ended: Vec<TableKey> = keys.filter(|key| key.last_bucket() < bucket).collect();

@@ -1,6 +1,6 @@
 //! Collects the chunks of a table and puts them on disk.
 //!
-//! Series come in any order (best in that of their numbers, which is how the head lies in memory), each
+//! Series come in any order (fastest by series number, the head's order in memory), each
 //! with its samples in the order of time; on disk they are sorted by metric. Irregular timestamps that
 //! several series share (a scrape's) are written once for the table.
 

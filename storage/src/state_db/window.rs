@@ -12,9 +12,9 @@ use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry
 use crate::state_db::rollups::{RollupMonth, RollupPosition, place_of};
 use crate::state_db::sorted_table::SortedTable;
 
-/// Entries that the first stretch has behind those asked for. Most queries want few series, and each entry costs a step of RocksDB's iterator.
+/// Entries that the first fetch reads ahead. Most queries want few series, and each entry costs a step of RocksDB's iterator.
 const AHEAD_MIN: usize = 4;
-/// Each further stretch has so many times as many.
+/// The read-ahead grows by this factor with each fetch.
 const AHEAD_GROWTH: usize = 4;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
@@ -97,7 +97,7 @@ impl Entries for MonthRecords {
 /// Stretches by the name of their entries and the places that were asked for.
 pub(crate) type StretchCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), Stretch>;
 
-/// The entries of one fetch.
+/// A stretch: the consecutive entries that one fetch read.
 pub(crate) struct Stretch {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
@@ -153,7 +153,7 @@ impl Stretch {
 #[derive(Default)]
 pub(crate) struct Window {
     stretch: Option<Arc<Stretch>>,
-    /// How many entries the last fetch was to read behind those asked for.
+    /// The read-ahead of the last fetch, in entries.
     ahead: usize,
     /// Where the next series probably begins in the stretch.
     next: usize,

@@ -97,7 +97,7 @@ impl Senders {
         self.other.replica = u32::MAX;
     }
 
-    /// Notes a sample of a server, whether it will be stored or not.
+    /// Records a sample of a server, whether it will be stored or not.
     pub fn observe(&mut self, replica: u32, time_ms: i64) {
         let sender = if self.is_elected(replica) { &mut self.elected } else { &mut self.other };
         if sender.replica != replica {

@@ -1,7 +1,7 @@
 //! Records which samples of past log entries were not stored, for remote write, which reads the log later (ARCHITECTURE.md, decision 19).
 //!
-//! The log holds what was proposed: also retries, conflicting values and the samples of the second server of an HA pair. Only `apply` knows
-//! which samples were stored, and only those may be sent on.
+//! The log holds what was proposed: also retries, conflicting values and the samples of the second server of an HA pair. `apply` decides
+//! which samples are stored, and only those may be forwarded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 
 const MINUTE_MS: i64 = 60_000;
-/// One a minute while samples come in order: three weeks.
+/// The limit of `Journal::oldest`. In-order samples add one element a minute, so it covers three weeks.
 const OLDEST_MAX: usize = 1 << 15;
 
 /// The samples of one batch that `apply` did not store.
@@ -70,7 +70,7 @@ impl Journal {
         }
     }
 
-    /// Forgets what was skipped up to this entry.
+    /// Drops the records of skipped samples up to this entry.
     pub fn purge(&mut self, upto: u64) {
         self.purged = self.purged.max(upto);
         while self.skipped.pop_front_if(|(index, ..)| *index <= upto).is_some() {}

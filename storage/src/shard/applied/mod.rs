@@ -54,7 +54,7 @@ pub(crate) struct RollUpOrder {
     pub index: u64,
     /// The cluster's time then, in Unix milliseconds.
     pub now_ms: i64,
-    /// No finer aggregates are made; `None`: none at all.
+    /// The finest resolution to write; `None` writes no aggregates.
     pub finest: Option<Resolution>,
 }
 

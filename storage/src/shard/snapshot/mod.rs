@@ -1,13 +1,13 @@
 //! A shard's durable image as a stream of frames, for a replica that lags too far behind or is new.
 //!
-//! The image is that of the last seal before the export began, read page by page while the shard goes on working. Its tables are kept
-//! meanwhile, and nothing of later seals is sent: the receiver must apply the log to the same samples as all other replicas did.
+//! The image is that of the last seal before the export began, read page by page while the shard keeps applying entries. Its tables are
+//! kept meanwhile, and nothing of later seals is sent: the receiver must apply the log to the same samples as all other replicas did.
 //!
 //! ```text
 //! frame   kind (1)  body  crc32c of all before (4, little endian)
 //!   1 series   varint(first number)  { varint(metric)  varint(length) canonical label bytes }
-//!   2 chunks   { varint(length) key behind the owner  varint(length) value }
-//!   5 rollups  { varint(length) key behind the owner  varint(length) value }
+//!   2 chunks   { varint(length) key without the owner  varint(length) value }
+//!   5 rollups  { varint(length) key without the owner  varint(length) value }
 //!   4 record   kind (1)  varint(length) key  a part of the value: parts of one record follow each other
 //!   3 end      varint(series)  varint(entries)  xxh3 of the checksums of all frames before (8)
 //! ```

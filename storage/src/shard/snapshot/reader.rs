@@ -44,7 +44,7 @@ enum Stage {
     Chunks(usize, Vec<u8>),
     /// Rollups from this key on.
     Rollups(Vec<u8>),
-    /// What remains of these records, the next one last.
+    /// The records that remain; the last one is sent next.
     Records(Vec<SnapshotRecord>),
     /// The closing frame.
     End,
@@ -120,7 +120,7 @@ impl SnapshotReader {
                 if !removed.contains(series) {
                     segment.canonical(&definition, &mut labels);
                     if labels.is_empty() {
-                        // Removed since.
+                        // The series was removed after the export began; its labels are still in memory.
                         self.state.series.index().canonical(series, &mut labels);
                     }
                 }
@@ -132,7 +132,7 @@ impl SnapshotReader {
             Ok(next < end)
         })?;
         self.totals.series += u64::from(next - first);
-        // A series missing on disk would end this loop early: go on only if there was progress.
+        // If definitions are missing on disk, move to the next stage instead of looping for ever.
         self.stage = Stage::Series(if next == first { end } else { next });
         Ok(Some(frame))
     }

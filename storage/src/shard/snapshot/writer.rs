@@ -84,7 +84,7 @@ impl SnapshotWriter {
     pub fn push(&mut self, frame: &[u8]) -> Result<()> {
         let (kind, mut body, checksum) = open_frame(frame)?;
         if self.is_complete {
-            return Err(StorageError::corrupt("snapshot", "a frame behind the last"));
+            return Err(StorageError::corrupt("snapshot", "a frame after the last"));
         }
         match kind {
             KIND_SERIES => self.take_series(&mut body)?,
@@ -110,7 +110,7 @@ impl SnapshotWriter {
         }
         let mut writer = CatalogWriter::new(&self.db.rocks, self.owner);
         if self.records.is_empty() {
-            // The sender knew no records yet: what has chunks was active.
+            // No records were sent: derive the active series from the chunks.
             for (day, series) in &self.active {
                 writer.put_active(*day, series);
             }
@@ -134,7 +134,7 @@ impl SnapshotWriter {
         self.is_complete
     }
 
-    /// The shard points at the content now.
+    /// Records that the content is installed, so that dropping the writer keeps it.
     pub fn set_installed(&mut self) {
         self.is_installed = true;
     }
@@ -255,7 +255,7 @@ impl SnapshotWriter {
     fn take_end(&mut self, body: &mut Cursor<'_>) -> Result<()> {
         let sent = Totals::decode(body)?;
         if sent != self.totals {
-            return Err(StorageError::corrupt("snapshot", format!("{sent:?} were sent, {:?} came", self.totals)));
+            return Err(StorageError::corrupt("snapshot", format!("{sent:?} were sent, {:?} received", self.totals)));
         }
         self.is_complete = true;
         Ok(())
@@ -331,7 +331,7 @@ impl Drop for SnapshotWriter {
             return;
         }
         if let Err(error) = remove_content(&self.db, self.owner) {
-            tracing::warn!(%error, shard = self.owner.shard, "remove unfinished snapshot");
+            tracing::warn!(%error, shard = self.owner.shard, "failed to remove an unfinished snapshot");
         }
     }
 }
