@@ -54,7 +54,11 @@ pub(crate) struct HighWater {
     /// Written after every sync of the log, never synced. A disk in memory has none.
     latest: Option<(PathBuf, File)>,
     sequence: u64,
+    /// The older slot.
+    next_slot: usize,
     durable: Reach,
+    /// Whether `durable` was written only to `latest`.
+    is_unsynced: bool,
 }
 
 /// The location of one synced slot.
@@ -99,10 +103,12 @@ impl HighWater {
             return Err(StorageError::corrupt("high-water mark", format!("none of its files in {place} is readable")));
         }
         let (sequence, durable) = newest.unwrap_or_default();
-        Ok(Self { slots, latest, sequence, durable })
+        let sequence_of = |slot: usize| decode(&records[slot]).map(|(sequence, _)| sequence);
+        let next_slot = usize::from(sequence_of(1) <= sequence_of(0));
+        Ok(Self { slots, latest, sequence, next_slot, durable, is_unsynced: false })
     }
 
-    /// The mark as it is on disk.
+    /// The newest mark in any of the files: the one that a restart would compare the log with.
     pub fn durable(&self) -> &Reach {
         &self.durable
     }
@@ -114,21 +120,23 @@ impl HighWater {
 
     /// Replaces the mark, durably.
     pub fn replace(&mut self, reach: Reach) -> Result<()> {
-        if reach == self.durable {
+        if reach == self.durable && !self.is_unsynced {
             return Ok(());
         }
         self.sequence += 1;
         let bytes = encode(self.sequence, &reach);
-        self.slots[(self.sequence % SLOTS) as usize].write(&bytes)?;
-        self.durable = reach;
+        self.slots[self.next_slot].write(&bytes)?;
+        (self.durable, self.is_unsynced, self.next_slot) = (reach, false, 1 - self.next_slot);
         Ok(())
     }
 
     /// Replaces the mark without waiting for the disk.
-    pub fn note(&mut self, reach: &Reach) -> Result<()> {
+    pub fn note(&mut self, reach: Reach) -> Result<()> {
         let Some((path, file)) = &self.latest else { return Ok(()) };
         self.sequence += 1;
-        file.write_all_at(&encode(self.sequence, reach), 0).map_err(|e| StorageError::file("write high-water mark", path, e))
+        file.write_all_at(&encode(self.sequence, &reach), 0).map_err(|e| StorageError::file("write high-water mark", path, e))?;
+        (self.durable, self.is_unsynced) = (reach, true);
+        Ok(())
     }
 }
 
@@ -208,8 +216,9 @@ mod tests {
         let mut water = HighWater::open(path).unwrap();
         water.replace(reach(&[(1, 10), (2, 20), (3, 30)])).unwrap();
         water.replace(reach(&[(1, 11)])).unwrap();
+        water.note(reach(&[(1, 11), (2, 1)])).unwrap();
         water.replace(reach(&[(1, 12)])).unwrap();
-        water.note(&reach(&[(1, 13)])).unwrap();
+        water.note(reach(&[(1, 13)])).unwrap();
         drop(water);
         assert_eq!(durable(path), reach(&[(1, 13)]));
 
@@ -226,7 +235,7 @@ mod tests {
     fn a_mark_that_was_lowered_stays_lower_than_one_noted_before() {
         let directory = tempfile::tempdir().unwrap();
         let mut water = HighWater::open(directory.path()).unwrap();
-        water.note(&reach(&[(1, 20)])).unwrap();
+        water.note(reach(&[(1, 20)])).unwrap();
         water.replace(reach(&[(1, 10)])).unwrap();
         drop(water);
         assert_eq!(durable(directory.path()), reach(&[(1, 10)]));

@@ -201,7 +201,7 @@ impl LogDb {
                 pending.saved_at = Instant::now();
                 pending.file.replace(covered)
             }
-            false => pending.file.note(&covered),
+            false => pending.file.note(covered),
         };
         drop(pending);
         self.poisoning(saved)

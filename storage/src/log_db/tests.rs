@@ -356,3 +356,20 @@ fn newest_with(directory: &Path, end: &str) -> PathBuf {
     let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths.filter(|path| path.to_str().unwrap().ends_with(end)).max().unwrap()
 }
+
+#[test]
+fn a_crash_during_the_sync_of_a_truncation_is_not_taken_for_lost_entries() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = || LogOptions { high_water_interval: Duration::from_secs(3600), ..small() };
+    let db = LogDb::open(directory.path(), options()).unwrap();
+    let mut batch = LogBatch::default();
+    (1..=20).for_each(|index| batch.put_entry(1, index, 1, b"x"));
+    db.write(batch).unwrap();
+    db.sync().unwrap();
+    let mut batch = LogBatch::default();
+    batch.truncate_from(1, 15);
+    db.write(batch).unwrap();
+    db.rocks.sync_wal().unwrap();
+    drop(db);
+    assert_eq!(LogDb::open(directory.path(), options()).unwrap().check_high_water().unwrap(), []);
+}
