@@ -361,12 +361,13 @@ impl Engine {
     }
 
     /// Points the shard at a complete, durable content and returns the shard. This is the only way in which a content is replaced; the old
-    /// one is removed afterwards. `installed` is called once the switch cannot be undone.
+    /// one is removed afterwards. `installed` is called once the new content must not be removed any more.
     fn install(&self, state: ShardState, installed: impl FnOnce()) -> Result<Arc<Shard>> {
         let owner = state.owner();
         let mut shards = self.shards.lock();
-        catalog::write_generation(&self.db.rocks, owner.shard, Some(owner.generation))?;
+        // Before the write: one that fails may still reach the disk later. A content that nothing points to is removed at the next start.
         installed();
+        catalog::write_generation(&self.db.rocks, owner.shard, Some(owner.generation))?;
         let shard = match shards.get(&owner.shard) {
             Some(shard) => {
                 let old = shard.replace(state);

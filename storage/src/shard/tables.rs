@@ -156,16 +156,15 @@ impl ShardTables {
 
     /// Removes the files of replaced tables that nobody reads any more.
     pub fn remove_retired(&self, rocks: &Rocks) -> Result<()> {
-        let mut retired = self.retired.lock();
-        let (free, held) = retired.drain(..).partition::<Vec<_>, _>(|table| Arc::strong_count(table) == 1);
-        *retired = held;
-        drop(retired);
+        let free: Vec<_> = self.retired.lock().iter().filter(|table| Arc::strong_count(table) == 1).cloned().collect();
         for table in free {
             table.forget();
             let family = table.key.family();
             if rocks.has_family(&family) {
                 rocks.remove_files(&family, &table.key.prefix(), &table.key.end())?;
             }
+            // Only now: its tombstones are needed as long as a restart could find its files.
+            self.retired.lock().retain(|other| !Arc::ptr_eq(other, &table));
         }
         Ok(())
     }

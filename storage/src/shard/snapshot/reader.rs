@@ -132,8 +132,11 @@ impl SnapshotReader {
             Ok(next < end)
         })?;
         self.totals.series += u64::from(next - first);
-        // If definitions are missing on disk, move to the next stage instead of looping for ever.
-        self.stage = Stage::Series(if next == first { end } else { next });
+        if next == first {
+            // A receiver without them would give other ids to new series.
+            return Err(StorageError::corrupt("series", format!("the definitions from series {first} on are missing")));
+        }
+        self.stage = Stage::Series(next);
         Ok(Some(frame))
     }
 
