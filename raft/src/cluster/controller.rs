@@ -174,7 +174,7 @@ impl Controller {
             nodes,
         };
         let request = match action {
-            Action::Propose(command) => return self.write(command).await,
+            Action::Propose(command) => return self.write_as_leader(command).await,
             Action::AddLearner { group, node } => request(group, Change::AddLearner, node, Vec::new()),
             Action::ChangeVoters { group, voters } => request(group, Change::SetVoters, 0, voters.into_iter().collect()),
             Action::RemoveLearners { group, nodes } => request(group, Change::RemoveLearners, 0, nodes.into_iter().collect()),
@@ -189,6 +189,14 @@ impl Controller {
             Err(_) => "no answer in time".into(),
         };
         tracing::info!(group, leader, problem, "the change failed and will be retried");
+    }
+
+    /// A step that was planned before a long pause could otherwise advance a later move of the same group.
+    async fn write_as_leader(&self, command: MetaCommand) {
+        let proposal = self.context.proposals.propose_as_leader(META_GROUP, command.encode().into());
+        if let Ok(Err(rejected)) = tokio::time::timeout(BARRIER_TIMEOUT, proposal).await {
+            tracing::debug!(?rejected, "failed to commit a planned step");
+        }
     }
 
     async fn write(&self, command: MetaCommand) {

@@ -71,6 +71,11 @@ impl Proposals {
         self.open_groups.propose(group, proposal).await
     }
 
+    /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.
+    pub async fn propose_as_leader(&self, group: GroupId, payload: Bytes) -> Result<Applied, Rejected> {
+        self.propose_here(group, Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload }).await
+    }
+
     async fn wait_for_seal(&self, group: GroupId) {
         if self.seal_warnings.is_due() {
             tracing::warn!(group, "samples arrive faster than they are sealed to disk; writes wait, and may be answered with 503");
