@@ -40,7 +40,7 @@ pub enum MetaCommand {
     Remove { node: NodeId },
     /// Starts a move of one group at [`MoveStage::AddLearners`].
     StartMove { group: GroupId, replicas: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
-    /// Stage `from` is complete. Any stage but the current one is refused, which guards against a deposed leader.
+    /// Stage `from` is complete. Any stage but the current one is refused. Only the current leader may propose it.
     AdvanceMove { group: GroupId, from: MoveStage },
     /// Cancels a move that has not reached [`MoveStage::ChangeVoters`].
     WithdrawMove { group: GroupId },

@@ -363,13 +363,14 @@ fn a_crash_during_the_sync_of_a_truncation_is_not_taken_for_lost_entries() {
     let options = || LogOptions { high_water_interval: Duration::from_secs(3600), ..small() };
     let db = LogDb::open(directory.path(), options()).unwrap();
     let mut batch = LogBatch::default();
-    (1..=20).for_each(|index| batch.put_entry(1, index, 1, b"x"));
+    (1..=20).for_each(|index| batch.put_entry(1, index, 1, &[b"x"]));
     db.write(batch).unwrap();
     db.sync().unwrap();
     let mut batch = LogBatch::default();
-    batch.truncate_from(1, 15);
+    batch.truncate_entries(1, 15);
     db.write(batch).unwrap();
     db.rocks.sync_wal().unwrap();
+    db.poison.set("killed, so no mark is written on close".to_owned()).unwrap();
     drop(db);
     assert_eq!(LogDb::open(directory.path(), options()).unwrap().check_high_water().unwrap(), []);
 }
