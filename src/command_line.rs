@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use crate::admin_client::AdminRequest;
 use crate::config::{ConfigError, Layers, Manual};
 use crate::operator::{
-    Backup, BackupLocation, FileLayout, FoundCluster, GrowCluster, Import, MoveNodes, Part, Recover, RenewCertificates, Restore, Top,
+    Backup, BackupLocation, FileLayout, GrowCluster, Import, InitCluster, MoveNodes, Part, Recover, RenewCertificates, Restore, Top,
 };
 use crate::rule_tool::{CheckRules, TestRules};
 
@@ -37,7 +37,7 @@ pub enum Invocation {
         import: Import,
     },
     /// Writes the files for a new cluster.
-    FoundCluster(FoundCluster),
+    InitCluster(InitCluster),
     /// Writes the files for one more node.
     GrowCluster(GrowCluster),
     Renew(RenewCertificates),
@@ -168,7 +168,7 @@ fn init_invocation(flags: &ArgMatches) -> Invocation {
         None if flags.get_flag("renew") => Invocation::Renew(RenewCertificates { folder, aliases }),
         None => {
             let hosts = flags.get_many::<String>("hosts").into_iter().flatten().cloned().collect();
-            Invocation::FoundCluster(FoundCluster { folder, hosts, aliases, place })
+            Invocation::InitCluster(InitCluster { folder, hosts, aliases, place })
         }
     }
 }

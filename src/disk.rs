@@ -45,7 +45,7 @@ pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTl
 }
 
 /// Opens log and state as they are. The outer error: they cannot be opened, as while the node runs. The inner one: they are damaged.
-pub async fn open_unmended(settings: &Settings, files: OpenFiles) -> anyhow::Result<anyhow::Result<(Arc<Engine>, Arc<LogDb>)>> {
+pub async fn open_without_repair(settings: &Settings, files: OpenFiles) -> anyhow::Result<anyhow::Result<(Arc<Engine>, Arc<LogDb>)>> {
     format_version::claim(&settings.data_dir)?;
     let opened = match open_log(&settings.data_dir, files).await? {
         Ok(log) => open_state(settings, files).await?.map(|engine| (engine, Arc::new(log))),

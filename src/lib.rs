@@ -69,7 +69,7 @@ fn invoke() -> anyhow::Result<()> {
         Invocation::PrintCompletions(shell) => print!("{}", String::from_utf8_lossy(&command_line::completions(shell))),
         Invocation::WriteManual(folder) => command_line::write_manual(&folder)?,
         Invocation::PrintVersion => println!("tern {}", version::TERN),
-        Invocation::FoundCluster(found) => print!("{}", found.run()?),
+        Invocation::InitCluster(found) => print!("{}", found.run()?),
         Invocation::GrowCluster(grow) => print!("{}", grow.run()?),
         Invocation::Renew(renew) => print!("{}", renew.run()?),
         Invocation::Backup { target, backup } => wait_for(backup.run(&reach(&target)?))?,

@@ -29,12 +29,12 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
                 // Compaction needs free space before it frees any. Once false, this stays false until the next round, because
                 // `compact_day` calls it again to check whether a merge was interrupted.
                 let has_ended = Cell::new(false);
-                let goes_on = || {
+                let should_continue = || {
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
                     !has_ended.get()
                 };
-                compact_days(&engine, &folder, &goes_on);
-                compact(&engine, &goes_on);
+                compact_days(&engine, &folder, &should_continue);
+                compact(&engine, &should_continue);
             })
         };
         if let Err(error) = job.await {
@@ -44,10 +44,10 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
 }
 
 /// Runs before [`compact`], whose output the compaction of a day would only rewrite.
-fn compact_days(engine: &Engine, folder: &Path, goes_on: &dyn Fn() -> bool) {
+fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX) {
-            if !goes_on() {
+            if !should_continue() {
                 return;
             }
             // Measured for each day, because queries may still hold the files that earlier merges have replaced.
@@ -55,7 +55,7 @@ fn compact_days(engine: &Engine, folder: &Path, goes_on: &dyn Fn() -> bool) {
                 continue;
             }
             let start = Instant::now();
-            match shard.compact_day(day, goes_on) {
+            match shard.compact_day(day, should_continue) {
                 Ok(samples) => tracing::debug!(shard = shard.id(), day, samples, took = ?start.elapsed(), "compacted"),
                 Err(error) => tracing::error!(shard = shard.id(), day, %error, "compact"),
             }
@@ -63,10 +63,10 @@ fn compact_days(engine: &Engine, folder: &Path, goes_on: &dyn Fn() -> bool) {
     }
 }
 
-fn compact(engine: &Engine, goes_on: &dyn Fn() -> bool) {
+fn compact(engine: &Engine, should_continue: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for bucket in shard.compactable(clock::now_ms()) {
-            if !goes_on() {
+            if !should_continue() {
                 return;
             }
             let start = Instant::now();

@@ -32,7 +32,7 @@ pub struct Alertmanager {
     pub url: String,
     queue: Mutex<Queue<Bytes>>,
     /// Notified when something was queued.
-    bell: Notify,
+    wake_up: Notify,
     pub sent: Counter,
     pub errors: Counter,
     pub dropped: Counter,
@@ -53,7 +53,7 @@ impl Alertmanager {
 
     pub fn queue(&self, alerts: impl IntoIterator<Item = Queued<Bytes>>) {
         self.dropped.add(self.queue.lock().push(alerts) as u64);
-        self.bell.notify_one();
+        self.wake_up.notify_one();
     }
 
     pub fn waiting(&self) -> usize {
@@ -65,7 +65,7 @@ impl Alertmanager {
         loop {
             let batch = self.next_batch();
             if batch.is_empty() {
-                self.bell.notified().await;
+                self.wake_up.notified().await;
                 continue;
             }
             let (start, count) = (Instant::now(), batch.len() as u64);

@@ -51,7 +51,7 @@ impl Section {
         let section = Section { config, client, discoverers, found: Mutex::default() };
         let mut found = section.found.lock();
         found.early.push(section.shown(recent));
-        section.tell_those(&mut found);
+        section.sync_alertmanagers(&mut found);
         drop(found);
         section
     }
@@ -63,11 +63,11 @@ impl Section {
         let is_same = |(one, other): (&Option<Arc<_>>, &Option<Arc<_>>)| one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr);
         if groups.len() != found.groups.len() || !groups.iter().zip(&found.groups).all(is_same) {
             found.groups = groups;
-            self.tell_those(&mut found);
+            self.sync_alertmanagers(&mut found);
         }
     }
 
-    fn tell_those(&self, found: &mut Found) {
+    fn sync_alertmanagers(&self, found: &mut Found) {
         let mut groups = self.config.service_discovery.static_configs.clone();
         groups.extend(found.groups.iter().flatten().flat_map(|groups| groups.iter().cloned()));
         let urls = alertmanager_urls(&self.config, &groups);
@@ -83,12 +83,12 @@ impl Section {
                 found.told.insert(url, told);
             }
         }
-        if self.has_searched(found) {
+        if self.is_discovery_done(found) {
             found.early = Queue::default();
         }
     }
 
-    fn has_searched(&self, found: &Found) -> bool {
+    fn is_discovery_done(&self, found: &Found) -> bool {
         found.groups.len() == self.discoverers.len() && found.groups.iter().all(Option::is_some)
     }
 
@@ -112,7 +112,7 @@ impl Section {
         let alerts = self.shown(alerts);
         let mut found = self.found.lock();
         found.told.values().for_each(|told| told.alertmanager.queue(alerts.iter().cloned()));
-        if !self.has_searched(&found) {
+        if !self.is_discovery_done(&found) {
             found.early.push(alerts);
         }
     }

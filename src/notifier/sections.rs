@@ -25,7 +25,7 @@ use crate::web_client::read_http_config;
 /// How often the results of discovery are checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Rules resend a firing alert about every minute.
-const REPEATED: Duration = Duration::from_secs(65);
+const RESEND_WINDOW: Duration = Duration::from_secs(65);
 
 /// Sends alerts to all sections; one per node.
 pub struct Notifier {
@@ -33,7 +33,7 @@ pub struct Notifier {
     /// The sections from Tern's own settings.
     own: Vec<AlertmanagerConfig>,
     sections: ArcSwap<Vec<Arc<Section>>>,
-    /// The alerts sent within [`REPEATED`], oldest first. A new section gets them at once instead of waiting for them to be resent.
+    /// The alerts sent within [`RESEND_WINDOW`], oldest first. A new section gets them at once instead of waiting for them to be resent.
     recent: Mutex<Queue<(Instant, PostedAlert)>>,
 }
 
@@ -70,8 +70,12 @@ impl Notifier {
         let before = self.sections.load_full();
         // The lock blocks `queue` until the sections are replaced. Otherwise the new sections could miss an alert.
         let recent = self.recent.lock();
-        let told: Vec<PostedAlert> =
-            recent.iter().map(|queued| &queued.alert).filter(|(at, _)| at.elapsed() < REPEATED).map(|(_, alert)| alert.clone()).collect();
+        let told: Vec<PostedAlert> = recent
+            .iter()
+            .map(|queued| &queued.alert)
+            .filter(|(at, _)| at.elapsed() < RESEND_WINDOW)
+            .map(|(_, alert)| alert.clone())
+            .collect();
         // sigv4 is not supported; a warning is logged when the configuration is applied.
         let written = alerting.alertmanagers.into_iter().filter(|section| section.sigv4.is_none());
         let section = |config: AlertmanagerConfig| {
@@ -98,7 +102,7 @@ impl Notifier {
     pub fn queue(&self, alerts: &[PostedAlert]) {
         let mut recent = self.recent.lock();
         let now = Instant::now();
-        recent.take_while(|(at, _)| now.duration_since(*at) >= REPEATED);
+        recent.take_while(|(at, _)| now.duration_since(*at) >= RESEND_WINDOW);
         recent.push(alerts.iter().map(|alert| Queued::new(alert, (now, alert.clone()))));
         self.sections.load().iter().for_each(|section| section.queue(alerts));
     }

@@ -135,14 +135,14 @@ fn add_target(folder: &ClusterFolder, node: &Member, new: &Member, dead: Option<
 mod tests {
     use super::*;
     use crate::config::{Layers, Manual, Settings};
-    use crate::operator::new_cluster::FoundCluster;
+    use crate::operator::new_cluster::InitCluster;
 
     #[test]
     fn a_new_node_has_the_files_of_the_others_and_is_scraped() {
         let place = tempfile::tempdir().expect("folder");
         let path = place.path().join("cluster");
         let hosts = ["a.example", "b.example", "c.example"].map(str::to_owned).to_vec();
-        FoundCluster { folder: path.clone(), hosts, aliases: Vec::new(), place: FileLayout::Here }.run().expect("written");
+        InitCluster { folder: path.clone(), hosts, aliases: Vec::new(), place: FileLayout::Here }.run().expect("written");
         let folder = ClusterFolder::new(path.clone());
         let edited = folder.read("node-1/tern.yaml").expect("settings") + "storage:\n  retention: 100d\n";
         for (name, text) in [("tern.yaml", edited.as_str()), ("templates/team.tmpl", "kept"), ("data/identity", "not copied")] {

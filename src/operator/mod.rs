@@ -26,7 +26,7 @@ pub use backup_place::BackupLocation;
 pub use cluster_folder::ClusterFolder;
 pub use import::Import;
 pub use moved_nodes::MoveNodes;
-pub use new_cluster::{FileLayout, FoundCluster};
+pub use new_cluster::{FileLayout, InitCluster};
 pub use part::Part;
 pub use recover::Recover;
 pub use renewal::RenewCertificates;

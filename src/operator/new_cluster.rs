@@ -37,7 +37,7 @@ pub enum FileLayout {
 
 /// `tern init HOST…`
 #[derive(Clone, Debug)]
-pub struct FoundCluster {
+pub struct InitCluster {
     pub folder: PathBuf,
     pub hosts: Vec<String>,
     /// Further names under which users reach nodes: a load balancer's.
@@ -45,7 +45,7 @@ pub struct FoundCluster {
     pub place: FileLayout,
 }
 
-impl FoundCluster {
+impl InitCluster {
     /// Writes the folder, and returns instructions for using it.
     pub fn run(&self) -> anyhow::Result<String> {
         ensure!(
@@ -311,7 +311,7 @@ mod tests {
         let place = tempfile::tempdir().expect("folder");
         let folder = place.path().join("cluster");
         let hosts = ["a.example", "10.0.0.2:80", "fd00::3"].map(str::to_owned).to_vec();
-        let found = FoundCluster { folder: folder.clone(), hosts, aliases: vec!["tern.example".to_owned()], place: FileLayout::Here };
+        let found = InitCluster { folder: folder.clone(), hosts, aliases: vec!["tern.example".to_owned()], place: FileLayout::Here };
         assert!(found.run().expect("written").contains("node-3"));
         assert!(found.run().expect_err("twice").to_string().contains("--folder"));
         let first = settings(&folder, 1);

@@ -49,7 +49,7 @@ impl Recover {
     pub async fn run(&self) -> anyhow::Result<()> {
         let settings = Settings::read(&self.layers)?;
         check_folder(&settings.data_dir)?;
-        let disk = disk::open_unmended(&settings, OpenFiles::raise()).await.context("stop the node first")??;
+        let disk = disk::open_without_repair(&settings, OpenFiles::raise()).await.context("stop the node first")??;
         let members = if let Some(Join::Members(members)) = &settings.join { members } else { &settings.peers };
         let configured = members.iter().map(|peer| (peer.id, peer.grpc.clone())).collect();
         let recovery = Recovery::plan(&settings.data_dir, disk, &configured, Trust::open(&settings)?.node).await?;

@@ -93,7 +93,7 @@ impl Catalog {
             let definition = native.group(&id.name, &expression).map_err(|mistake| mistake.error)?;
             return Ok((definition, Some(native)));
         }
-        read_group(text, &self.options()).map(|definition| (definition, None)).map_err(in_words)
+        read_group(text, &self.options()).map(|definition| (definition, None)).map_err(join_problems)
     }
 
     fn ready(&self, id: RuleGroupId, version: u64, definition: GroupDefinition, native: Option<NativeRule>) -> Option<Arc<RuleGroup>> {
@@ -111,13 +111,13 @@ impl Catalog {
 
     /// Parses the definition that is saved in a group's state.
     pub fn group_of_state(&self, id: &RuleGroupId, definition: &str) -> Result<Group, String> {
-        let definition = read_group(definition, &self.options()).map_err(in_words)?;
+        let definition = read_group(definition, &self.options()).map_err(join_problems)?;
         let file = if id.source == Source::Native { NAMESPACE } else { &id.namespace };
         Group::new(file, &definition, &self.defaults)
     }
 }
 
 /// Joins problems into one error message.
-pub fn in_words(problems: Vec<Problem>) -> String {
+pub fn join_problems(problems: Vec<Problem>) -> String {
     problems.iter().map(Problem::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -105,7 +105,7 @@ impl RuleDriver {
             barrier: SharedBarrier::default(),
             states: BatchWriter::new(Arc::clone(&node)),
             node,
-            places: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
+            permits: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,

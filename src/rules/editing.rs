@@ -9,7 +9,7 @@ use raft::meta::kv::{Expect, KvChange, KvCondition, TOTAL_BYTES_MAX};
 use tokio::time::Instant;
 use yaml::Node;
 
-use super::catalog::in_words;
+use super::catalog::join_problems;
 use super::driver::RuleDriver;
 use super::keys::{self, RULES, RuleGroupId, Source, folder};
 use super::native_rule::{InvalidRule, NAMESPACE, NativeRule, shown_address};
@@ -54,7 +54,7 @@ impl RuleDriver {
         let options = self.catalog().options();
         let read = move || {
             check_sizes(&yaml)?;
-            let definition = read_group(&yaml, &options).map_err(in_words)?;
+            let definition = read_group(&yaml, &options).map_err(join_problems)?;
             let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
             Ok::<(GroupDefinition, String), String>((definition, text))
         };

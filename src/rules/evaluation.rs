@@ -37,7 +37,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The query timeout is the group's interval, but at least this.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Results up to this size are processed on the async thread, larger ones on a blocking thread.
-const SAMPLES_IN_PLACE: usize = 200;
+const INLINE_SAMPLES_MAX: usize = 200;
 /// Buffered samples are flushed at this count, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
 /// The results of all queries in one rendering of a template.
@@ -49,7 +49,7 @@ pub struct Evaluator {
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
     /// Limits concurrent groups.
-    pub places: Semaphore,
+    pub permits: Semaphore,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
@@ -144,7 +144,7 @@ impl Evaluator {
             return outcome;
         }
         let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
-        if let Err(error) = self.end_series(ended).await {
+        if let Err(error) = self.write_stale_markers(ended).await {
             tracing::warn!(group = group.id.name, error, "failed to write stale markers for removed rules");
         }
         outcome
@@ -238,7 +238,7 @@ impl Evaluator {
             Ok(_) => 1,
             Err(_) => 0,
         };
-        let is_small = samples + state.alerts.len() <= SAMPLES_IN_PLACE;
+        let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX;
         let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
             let reserve = |bytes| allowance.reserve(bytes);
@@ -388,7 +388,7 @@ impl Evaluator {
     }
 
     /// Writes stale markers.
-    pub async fn end_series(&self, samples: Vec<Sample>) -> Result<(), String> {
+    pub async fn write_stale_markers(&self, samples: Vec<Sample>) -> Result<(), String> {
         self.write(samples, None).await.map_err(EvalError::text)
     }
 }

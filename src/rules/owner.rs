@@ -164,7 +164,7 @@ impl Owner {
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Ok(place) = evaluator.places.acquire().await else { return Err(NotOwner) };
+        let Ok(permit) = evaluator.permits.acquire().await else { return Err(NotOwner) };
         if self.may_have_missed_slots {
             self.stored.state.end_absence(slot_ms, self.group.group.interval_ms);
         }
@@ -183,7 +183,7 @@ impl Owner {
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
         self.commit_and_send(slot_ms, outcome).await?;
         self.continue_backfill().await;
-        drop(place);
+        drop(permit);
         Ok(())
     }
 
@@ -328,7 +328,7 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
             let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
             let ended = stored.state.all_series(&group).into_iter().filter(|series| !is_alive(series, &alive));
             let markers = ended.map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) });
-            if let Err(error) = evaluator.end_series(markers.collect()).await {
+            if let Err(error) = evaluator.write_stale_markers(markers.collect()).await {
                 tracing::warn!(group = id.name, error, "failed to write stale markers for a deleted rule group");
             }
             let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);

@@ -163,7 +163,7 @@ impl Engine {
     }
 
     /// Replaces a shard's content with an empty one, for a replica whose log is complete from its first entry.
-    pub fn begin_anew(&self, id: ShardId) -> Result<Arc<Shard>> {
+    pub fn reset_shard(&self, id: ShardId) -> Result<Arc<Shard>> {
         let install = || {
             let owner = Owner { shard: id, generation: self.db.next_generation()? };
             self.install(ShardState::load(self.db.clone(), owner)?, || {})
@@ -230,15 +230,15 @@ impl Engine {
     }
 
     /// Rolls up the days that a shard's log has ordered, drops their raw samples, and returns the number of days. This is heavy on I/O.
-    /// Once `goes_on` returns false it fails, and the next call starts that day again.
-    pub fn roll_up(&self, shard: ShardId, goes_on: &dyn Fn() -> bool) -> Result<usize> {
-        self.roll_up_within(shard, &|| None, goes_on)
+    /// Once `should_continue` returns false it fails, and the next call starts that day again.
+    pub fn roll_up(&self, shard: ShardId, should_continue: &dyn Fn() -> bool) -> Result<usize> {
+        self.roll_up_within(shard, &|| None, should_continue)
     }
 
     /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `room` returns (`None`: there is enough).
-    pub fn roll_up_within(&self, shard: ShardId, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<usize> {
+    pub fn roll_up_within(&self, shard: ShardId, room: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
-        let days = shard.roll_up(room, goes_on)?;
+        let days = shard.roll_up(room, should_continue)?;
         if let Some(last) = days.last() {
             self.drop_empty_families(last.saturating_add(1))?;
         }
@@ -257,8 +257,8 @@ impl Engine {
     }
 
     /// Rewrites all files that hold deleted samples, and returns the number of samples written. Deletions that are not sealed yet are
-    /// sealed first. Stops early once `goes_on` returns false.
-    pub fn clean_tombstones(&self, goes_on: &dyn Fn() -> bool) -> Result<u64> {
+    /// sealed first. Stops early once `should_continue` returns false.
+    pub fn clean_tombstones(&self, should_continue: &dyn Fn() -> bool) -> Result<u64> {
         let mut samples = 0;
         for shard in self.shards() {
             shard.state().forget_digest_view();
@@ -266,10 +266,10 @@ impl Engine {
                 shard.freeze().map_or(Ok(()), Frozen::seal)?;
             }
             for day in shard.state().unclean_days() {
-                samples += shard.compact_day(day, goes_on)?;
+                samples += shard.compact_day(day, should_continue)?;
             }
             for bucket in shard.state().unclean() {
-                if !goes_on() {
+                if !should_continue() {
                     return Ok(samples);
                 }
                 samples += shard.compact(bucket)?;
@@ -311,7 +311,7 @@ impl Engine {
     }
 
     /// Marks the directory as damaged, so that the next start refuses it.
-    pub fn condemn(&self, reason: &str) -> Result<()> {
+    pub fn mark_damaged(&self, reason: &str) -> Result<()> {
         match &self.db.directory {
             Some(directory) => damage::leave_note(directory, reason),
             None => Ok(()),
@@ -321,10 +321,10 @@ impl Engine {
     /// Reads everything on disk and verifies checksums. `pace` gets the size of each piece and may sleep, or return false to stop.
     /// [`Self::damage`] and [`Self::damaged_shards`] report what was found. Returns false if `pace` stopped it.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<bool> {
-        let mut goes_on = true;
+        let mut should_continue = true;
         let mut pace = |bytes| {
-            goes_on = goes_on && pace(bytes);
-            goes_on
+            should_continue = should_continue && pace(bytes);
+            should_continue
         };
         for family in [FAMILY_SERIES, FAMILY_META] {
             let read = self.db.rocks.scan(family, &[], None, Caching::BypassWithDeleted).and_then(|mut scan| {
@@ -346,7 +346,7 @@ impl Engine {
                 tracing::error!(shard = shard.id(), %error, "failed to scrub the shard");
             }
         }
-        Ok(goes_on)
+        Ok(should_continue)
     }
 
     /// Sizes of everything.

@@ -312,11 +312,11 @@ impl Manager {
                 let pause_ms = pause_ms(&intent.key, intent.attempts).max(after_ms.unwrap_or(0));
                 intent.next_attempt_ms = now_ms + pause_ms;
                 intent.in_flight = false;
-                let goes_on = intent.next_attempt_ms < intent.deadline_ms;
+                let is_retried = intent.next_attempt_ms < intent.deadline_ms;
                 if has_fallback {
                     entry.fail(&cause, now_ms.saturating_add(recipient.receiver.fallback_after_ms));
                 }
-                if goes_on {
+                if is_retried {
                     return false;
                 }
                 entry.give_up(true);

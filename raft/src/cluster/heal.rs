@@ -166,7 +166,7 @@ async fn heal(context: &Arc<NodeContext>, id: GroupId) -> Result<(), NodeError> 
         Some(received) => install(context, id, &log, received).await?,
         None => {
             write_marker(&context.common.writer, id, &Marker::default()).await.map_err(|e| NodeError::storage("write marker", e))?;
-            blocking(move || engine.begin_anew(shard)).await.map_err(|e| NodeError::storage("begin the shard anew", e))?;
+            blocking(move || engine.reset_shard(shard)).await.map_err(|e| NodeError::storage("begin the shard anew", e))?;
         }
     }
     drop(log);

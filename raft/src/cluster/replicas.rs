@@ -347,7 +347,7 @@ impl ReplicaManager {
 /// Marks the state database as damaged and exits. The next start begins with an empty one.
 fn end_with_damage(engine: &Engine, reason: &str) {
     tracing::error!(reason, "the state database is damaged; the process ends, and its next start fetches the shards from other nodes");
-    if let Err(error) = engine.condemn(reason) {
+    if let Err(error) = engine.mark_damaged(reason) {
         tracing::error!(%error, "failed to mark the state database as damaged");
     }
     runtime::end_process(reason);

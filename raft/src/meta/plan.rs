@@ -87,7 +87,7 @@ fn step(state: &MetaState, observed: &Observed, group: GroupId, placement: &Plac
             let wanted = Wanted { replicas: &change.replicas, members: change.members() };
             approach(observed, group, &wanted, view).unwrap_or_else(advance)
         }
-        MoveStage::Withdraw => remove_strangers(group, view, &placement.members()).map_or_else(advance, |remove| vec![remove]),
+        MoveStage::Withdraw => remove_extra_learners(group, view, &placement.members()).map_or_else(advance, |remove| vec![remove]),
     }
 }
 
@@ -111,7 +111,7 @@ fn approach(observed: &Observed, group: GroupId, wanted: &Wanted, view: &Observe
         return Some(missing);
     }
     if view.voters == *wanted.replicas {
-        return remove_strangers(group, view, &wanted.members).map(|remove| vec![remove]);
+        return remove_extra_learners(group, view, &wanted.members).map(|remove| vec![remove]);
     }
     // Do not wait for a node that has died if the others suffice: the move could never end, and no other could start.
     let is_passed_over = |node| observed.is_down(node) && observed.has_quorum(wanted.replicas);
@@ -138,7 +138,7 @@ fn transferee(observed: &Observed, replicas: &BTreeSet<NodeId>, view: &ObservedG
 }
 
 /// Removes learners that are not in `members`.
-fn remove_strangers(group: GroupId, view: &ObservedGroup, members: &BTreeSet<NodeId>) -> Option<Action> {
+fn remove_extra_learners(group: GroupId, view: &ObservedGroup, members: &BTreeSet<NodeId>) -> Option<Action> {
     let nodes: BTreeSet<NodeId> = view.learners.difference(members).copied().collect();
     (!nodes.is_empty()).then_some(Action::RemoveLearners { group, nodes })
 }

@@ -57,7 +57,7 @@ impl Target<'_> {
         let mut learners: Nodes = placement.learners.iter().copied().filter(|node| !leaves(node)).collect();
         learners.extend(self.arriving_at_meta());
         self.promote(&mut voters, &mut learners);
-        self.relieve(&mut voters, &mut learners);
+        self.demote_away_voters(&mut voters, &mut learners);
         let changed = voters != placement.replicas || learners != placement.learners;
         (changed && self.observed.has_quorum(&voters)).then_some((META_GROUP, voters, learners))
     }
@@ -95,7 +95,7 @@ impl Target<'_> {
 
     /// A voter that has been down for long swaps roles with a live learner. If the number of voters is even it is demoted without one,
     /// which lets the group survive one more failure.
-    fn relieve(&self, voters: &mut Nodes, learners: &mut Nodes) {
+    fn demote_away_voters(&self, voters: &mut Nodes, learners: &mut Nodes) {
         let able = |node: &&NodeId| self.observed.is_live(**node) && !self.is_draining(**node);
         let away: Vec<NodeId> = voters.iter().copied().filter(|&node| self.observed.is_away(node) && !self.is_draining(node)).collect();
         for node in away.into_iter().filter(|_| self.most_answer()) {

@@ -57,7 +57,7 @@ pub enum Lane {
 const LANES: usize = 5;
 
 /// A stamped connection.
-pub type PeerChannel = InterceptedService<Link, Stamp>;
+pub type PeerChannel = InterceptedService<Link, CallHeaders>;
 
 /// All peers of this node.
 pub struct Peers {
@@ -175,13 +175,13 @@ impl Peers {
                 peer.lanes[lane as usize].insert(link).clone()
             }
         };
-        Ok(InterceptedService::new(channel, Stamp::new(self.local, node, &self.cluster.load())))
+        Ok(InterceptedService::new(channel, CallHeaders::new(self.local, node, &self.cluster.load())))
     }
 
     /// A connection of its own to an address at which a node may be.
     pub fn channel_at(&self, node: NodeId, address: &str) -> Result<PeerChannel, Status> {
         let link = dial::link(address, node, self.tls.as_ref(), self.connect_timeout)?;
-        Ok(InterceptedService::new(link, Stamp::new(self.local, node, &self.cluster.load())))
+        Ok(InterceptedService::new(link, CallHeaders::new(self.local, node, &self.cluster.load())))
     }
 }
 
@@ -193,20 +193,20 @@ impl Peer {
 
 /// Writes the stamp on every outgoing call.
 #[derive(Clone)]
-pub struct Stamp {
+pub struct CallHeaders {
     from: AsciiMetadataValue,
     to: AsciiMetadataValue,
     cluster: Option<AsciiMetadataValue>,
 }
 
-impl Stamp {
+impl CallHeaders {
     fn new(from: NodeId, to: NodeId, cluster: &str) -> Self {
         let cluster = (!cluster.is_empty()).then(|| cluster.parse().ok()).flatten();
         Self { from: AsciiMetadataValue::from(from), to: AsciiMetadataValue::from(to), cluster }
     }
 }
 
-impl Interceptor for Stamp {
+impl Interceptor for CallHeaders {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let stamp = request.metadata_mut();
         stamp.insert(AsciiMetadataKey::from_static(KEY_FROM), self.from.clone());
@@ -244,7 +244,7 @@ impl StampCheck {
     }
 
     /// Marks a refusal, so that the caller reconnects, or stops if the cluster was recovered without it.
-    fn explain(&self, stamp: Stamped<'_>, refusal: Status) -> Status {
+    fn explain(&self, stamp: ReceivedHeaders<'_>, refusal: Status) -> Status {
         // A call in another format, or for another node, must not stop its sender.
         let is_for_this_node = stamp.format_version == FORMAT_VERSION && stamp.to == Some(self.peers.local());
         let (key, mut refusal) =
@@ -268,7 +268,7 @@ pub fn is_left_behind(refusal: &Status) -> bool {
 
 /// A stamp as received; missing or malformed fields are `None`.
 #[derive(Clone, Copy)]
-struct Stamped<'a> {
+struct ReceivedHeaders<'a> {
     from: Option<NodeId>,
     to: Option<NodeId>,
     cluster: Option<&'a str>,
@@ -276,11 +276,11 @@ struct Stamped<'a> {
     format_version: u32,
 }
 
-fn stamp_of(headers: &HeaderMap) -> Stamped<'_> {
+fn stamp_of(headers: &HeaderMap) -> ReceivedHeaders<'_> {
     let text = |key| headers.get(key).and_then(|value| value.to_str().ok());
     let id = |key| text(key).and_then(|id| id.parse().ok());
     let format_version = text(KEY_FORMAT).and_then(|version| version.parse().ok()).unwrap_or(0);
-    Stamped { from: id(KEY_FROM), to: id(KEY_TO), cluster: text(KEY_CLUSTER), format_version }
+    ReceivedHeaders { from: id(KEY_FROM), to: id(KEY_TO), cluster: text(KEY_CLUSTER), format_version }
 }
 
 /// Refuses a call in another format version, see [`storage::format_version`]. A call that names none has version 0.
@@ -294,8 +294,8 @@ pub fn check_format_version(version: u32) -> Result<(), Status> {
     Err(Status::failed_precondition(format!("the caller {caller}, and the called node uses version {FORMAT_VERSION}: {cure}")))
 }
 
-fn check_stamp(stamp: Stamped<'_>, local: NodeId, cluster: &str) -> Result<(), Status> {
-    let Stamped { from, to, cluster: theirs, format_version } = stamp;
+fn check_stamp(stamp: ReceivedHeaders<'_>, local: NodeId, cluster: &str) -> Result<(), Status> {
+    let ReceivedHeaders { from, to, cluster: theirs, format_version } = stamp;
     check_format_version(format_version)?;
     if to != Some(local) {
         let meant = to.map_or_else(|| "names no node".to_owned(), |to| format!("is for node {to}"));
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     fn stamped(to: NodeId, cluster: &str) -> HeaderMap {
-        Stamp::new(7, to, cluster).call(Request::new(())).unwrap().metadata().clone().into_headers()
+        CallHeaders::new(7, to, cluster).call(Request::new(())).unwrap().metadata().clone().into_headers()
     }
 
     #[test]

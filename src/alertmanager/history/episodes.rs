@@ -47,8 +47,8 @@ pub fn episodes<'a>(stored: impl IntoIterator<Item = (&'a str, &'a [u8])>, query
         match event {
             Event::Began { at_ms, alert, labels } => {
                 // An alert that fires for longer than the history's retention is recorded again.
-                let goes_on = latest.get(&alert).is_some_and(|index| found[*index].1.ended_ms.is_none());
-                if !goes_on && all_match_within(&query.matchers, &labels, &mut work).map_err(|_| TOO_MUCH_WORK)? {
+                let should_continue = latest.get(&alert).is_some_and(|index| found[*index].1.ended_ms.is_none());
+                if !should_continue && all_match_within(&query.matchers, &labels, &mut work).map_err(|_| TOO_MUCH_WORK)? {
                     latest.insert(alert, found.len());
                     // Invariant: maps with text as keys can always be written as JSON.
                     let labels = serde_json::to_string(&labels).unwrap_or_default();

@@ -133,9 +133,9 @@ impl Search {
     }
 
     /// The matching items with their scores, in order, at most one more than the limit. `items` must be sorted. Scoring stops once
-    /// `goes_on` returns false.
-    fn choose(&self, items: Vec<Arc<str>>, goes_on: impl Fn() -> bool) -> Vec<(Arc<str>, f64)> {
-        let scored = |item: Arc<str>| goes_on().then(|| self.filter.score(&item))?.map(|score| (item, score));
+    /// `should_continue` returns false.
+    fn choose(&self, items: Vec<Arc<str>>, should_continue: impl Fn() -> bool) -> Vec<(Arc<str>, f64)> {
+        let scored = |item: Arc<str>| should_continue().then(|| self.filter.score(&item))?.map(|score| (item, score));
         let wanted = self.limit.saturating_add(1);
         match self.order {
             Order::Rising => items.into_iter().filter_map(scored).take(wanted).collect(),

@@ -48,7 +48,7 @@ impl Reachability {
         let began = Instant::now();
         let checking = async {
             tokio::time::sleep(PEER_CHECK_DELAY).await;
-            self.is_at_fault(job, target, began).await;
+            self.is_target_down(job, target, began).await;
             std::future::pending().await
         };
         let answer = tokio::select! {
@@ -62,7 +62,7 @@ impl Reachability {
     }
 
     /// Whether a target that has not responded since `began` is really down. Waits up to twice [`CHECK_TIMEOUT`] for the peers.
-    pub async fn is_at_fault(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
+    pub async fn is_target_down(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
         if reaches_other_targets(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
             return true;
         }

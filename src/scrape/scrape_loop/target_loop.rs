@@ -268,8 +268,8 @@ impl TargetLoop {
         if let Some(no_room) = parsed.no_room {
             metrics.scrapes_lost.add(1);
             // If other targets or buffered samples have filled the memory, this target is not at fault.
-            let is_at_fault = no_room.is_large() && !outbox.is_backed_up();
-            return self.submit(parsed, true, had_contact && is_at_fault, commands);
+            let is_target_down = no_room.is_large() && !outbox.is_backed_up();
+            return self.submit(parsed, true, had_contact && is_target_down, commands);
         }
         if !had_no_response {
             return self.submit(parsed, has_failed, had_contact, commands);
@@ -277,8 +277,8 @@ impl TargetLoop {
         // The next scrape does not wait for the peers' answers.
         let (this, assignment, commands) = (Arc::clone(self), Arc::clone(assignment), commands.clone());
         tokio::spawn(async move {
-            let is_at_fault = this.context.reachability.is_at_fault(&assignment.job, &assignment.target, began).await;
-            this.submit(parsed, true, had_contact && is_at_fault, &commands);
+            let is_target_down = this.context.reachability.is_target_down(&assignment.job, &assignment.target, began).await;
+            this.submit(parsed, true, had_contact && is_target_down, &commands);
         });
     }
 

@@ -236,8 +236,8 @@ impl Head {
         let mut stripe_marks = Vec::new();
         let taken = if columns.histograms.is_empty() { 0 } else { markers(&columns.values[..*next]) };
         let mut histograms = columns.histograms[taken..].iter();
-        let mut goes_on = true;
-        while goes_on && *next < columns.len() {
+        let mut should_continue = true;
+        while should_continue && *next < columns.len() {
             let number = columns.targets[*next] / STRIPE_SERIES;
             let stripe = (columns.targets[*next] < series_count).then(|| stripes[number as usize].write());
             let Some(mut stripe) = stripe.filter(|stripe| !stripe.is_removed()) else {
@@ -257,7 +257,7 @@ impl Head {
             };
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             let mut context = AppendContext { position: *next, sealed: &ask, hidden: &hidden, marks: &mut stripe_marks };
-            goes_on = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
+            should_continue = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
             marks.extend(stripe_marks.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
             // The size shrinks when a histogram is replaced by a smaller one; the addition wraps.

@@ -40,7 +40,7 @@ pub struct Mark {
 
 /// The high-water marks of the whole log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reach {
+pub(crate) struct HighWaterMarks {
     /// By group.
     pub marks: BTreeMap<u64, Mark>,
     /// The number of the database's last write; 0 when unknown.
@@ -56,7 +56,7 @@ pub(crate) struct HighWater {
     sequence: u64,
     /// The older slot.
     next_slot: usize,
-    durable: Reach,
+    durable: HighWaterMarks,
     /// Whether `durable` was written only to `latest`.
     is_unsynced: bool,
 }
@@ -109,7 +109,7 @@ impl HighWater {
     }
 
     /// The newest mark in any of the files: the one that a restart would compare the log with.
-    pub fn durable(&self) -> &Reach {
+    pub fn durable(&self) -> &HighWaterMarks {
         &self.durable
     }
 
@@ -119,7 +119,7 @@ impl HighWater {
     }
 
     /// Replaces the mark, durably.
-    pub fn replace(&mut self, reach: Reach) -> Result<()> {
+    pub fn replace(&mut self, reach: HighWaterMarks) -> Result<()> {
         if reach == self.durable && !self.is_unsynced {
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl HighWater {
     }
 
     /// Replaces the mark without waiting for the disk.
-    pub fn note(&mut self, reach: Reach) -> Result<()> {
+    pub fn note(&mut self, reach: HighWaterMarks) -> Result<()> {
         let Some((path, file)) = &self.latest else { return Ok(()) };
         self.sequence += 1;
         file.write_all_at(&encode(self.sequence, &reach), 0).map_err(|e| StorageError::file("write high-water mark", path, e))?;
@@ -160,7 +160,7 @@ fn read_if_there(path: &Path) -> Result<Vec<u8>> {
     }
 }
 
-fn encode(sequence: u64, reach: &Reach) -> Vec<u8> {
+fn encode(sequence: u64, reach: &HighWaterMarks) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + reach.marks.len() * RECORD_BYTES + 4);
     bytes.extend_from_slice(&MAGIC.to_le_bytes());
     bytes.extend_from_slice(&sequence.to_le_bytes());
@@ -178,7 +178,7 @@ fn encode(sequence: u64, reach: &Reach) -> Vec<u8> {
 
 /// The mark in a slot, or `None` when the slot is empty, torn or damaged. Bytes after the checksum are left over from a longer record and
 /// ignored.
-fn decode(bytes: &[u8]) -> Option<(u64, Reach)> {
+fn decode(bytes: &[u8]) -> Option<(u64, HighWaterMarks)> {
     let half = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     if half(0)? != MAGIC {
@@ -193,19 +193,19 @@ fn decode(bytes: &[u8]) -> Option<(u64, Reach)> {
     for at in (HEADER_BYTES..end).step_by(RECORD_BYTES) {
         marks.insert(word(at)?, Mark { index: word(at + 8)?, term: word(at + 16)? });
     }
-    Some((sequence, Reach { marks, last_write }))
+    Some((sequence, HighWaterMarks { marks, last_write }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn reach(pairs: &[(u64, u64)]) -> Reach {
+    fn reach(pairs: &[(u64, u64)]) -> HighWaterMarks {
         let marks = pairs.iter().map(|&(group, index)| (group, Mark { index, term: 7 })).collect();
-        Reach { marks, last_write: 99 }
+        HighWaterMarks { marks, last_write: 99 }
     }
 
-    fn durable(directory: &Path) -> Reach {
+    fn durable(directory: &Path) -> HighWaterMarks {
         HighWater::open(directory).unwrap().durable().clone()
     }
 

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 
 use crate::disk::damage;
 use crate::fault::{Result, StorageError};
-use crate::log_db::high_water::{HighWater, Mark, Reach};
+use crate::log_db::high_water::{HighWater, HighWaterMarks, Mark};
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::rocks::{Caching, Durability, FAMILY_DEFAULT, LogTuning, Rocks};
 
@@ -189,7 +189,7 @@ impl LogDb {
         self.check_poison()?;
         let (covered, shortenings, saved_at) = {
             let pending = self.pending.lock();
-            (Reach { marks: pending.written.clone(), last_write: self.rocks.last_write() }, pending.shortenings, pending.saved_at)
+            (HighWaterMarks { marks: pending.written.clone(), last_write: self.rocks.last_write() }, pending.shortenings, pending.saved_at)
         };
         self.poisoning(self.rocks.sync_wal())?;
         let mut pending = self.pending.lock();
@@ -222,7 +222,7 @@ impl LogDb {
     ///
     /// Errors: `Corrupt` when a checksum does not match.
     pub fn read_entries(&self, group: u64, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
-        self.noting(self.scan_entries(group, range, bytes_max))
+        self.record_damage(self.scan_entries(group, range, bytes_max))
     }
 
     fn scan_entries(&self, group: u64, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
@@ -274,12 +274,12 @@ impl LogDb {
 
     /// A metadata value stored with `LogBatch::put_meta`.
     pub fn get_meta(&self, group: u64, name: &str) -> Result<Option<Bytes>> {
-        self.noting(self.find_checked(&meta_key(group, name)))
+        self.record_damage(self.find_checked(&meta_key(group, name)))
     }
 
     /// A part stored with `LogBatch::put_part`.
     pub fn get_part(&self, group: u64, number: u64) -> Result<Option<Bytes>> {
-        self.noting(self.find_checked(&part_key(group, number)))
+        self.record_damage(self.find_checked(&part_key(group, number)))
     }
 
     fn find_checked(&self, key: &[u8]) -> Result<Option<Bytes>> {
@@ -411,7 +411,7 @@ impl LogDb {
         if changes.iter().all(|(_, change)| matches!(change, MarkChange::Reached(_))) {
             return Ok(());
         }
-        let Reach { mut marks, last_write } = pending.file.durable().clone();
+        let HighWaterMarks { mut marks, last_write } = pending.file.durable().clone();
         for (group, change) in changes {
             let (is_shortening, keeps_mark) = match change {
                 MarkChange::Reached(_) => (false, true),
@@ -423,14 +423,14 @@ impl LogDb {
                 marks.remove(group);
             }
         }
-        pending.file.replace(Reach { marks, last_write })
+        pending.file.replace(HighWaterMarks { marks, last_write })
     }
 
     /// Reads everything, purged entries too, and verifies checksums. `pace` gets each piece's size and may sleep, or return false to stop.
     ///
     /// Errors: `Corrupt`, which is also recorded on disk, so that the next start refuses this log.
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
-        self.noting(self.read_all(pace))
+        self.record_damage(self.read_all(pace))
     }
 
     fn read_all(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
@@ -450,7 +450,7 @@ impl LogDb {
     }
 
     /// If the error is damage, records it on disk for the next start.
-    fn noting<T>(&self, result: Result<T>) -> Result<T> {
+    fn record_damage<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result
             && error.is_damage()
             && let Some(directory) = &self.directory
@@ -473,7 +473,7 @@ impl LogDb {
         if let Err(error) = &result {
             let _first_reason_stays = self.poison.set(error.to_string());
         }
-        self.noting(result)
+        self.record_damage(result)
     }
 }
 
@@ -486,7 +486,7 @@ impl Drop for LogDb {
         let last_write = self.rocks.last_write();
         let pending = self.pending.get_mut();
         let marks = pending.written.clone();
-        if let Err(error) = pending.file.replace(Reach { marks, last_write }) {
+        if let Err(error) = pending.file.replace(HighWaterMarks { marks, last_write }) {
             tracing::warn!(%error, "failed to save the high-water mark on close");
         }
     }

@@ -106,19 +106,19 @@ impl ShardState {
     }
 
     /// Merges all tables of a day into a day table, without deleted samples. Returns the samples written; 0 when there was nothing to do,
-    /// or when `goes_on` returned false.
-    pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
+    /// or when `should_continue` returned false.
+    pub fn compact_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<u64> {
         let mut dense_days = self.tables.compacting();
         let mut samples = None;
         if !dense_days.contains(&day) {
             let list = self.tables.list();
-            samples = self.merge_day(&list, &list.in_day(day).cloned().collect::<Vec<_>>(), DAY_SERIES_SAMPLES_MAX, goes_on)?;
+            samples = self.merge_day(&list, &list.in_day(day).cloned().collect::<Vec<_>>(), DAY_SERIES_SAMPLES_MAX, should_continue)?;
         }
-        if samples.is_none() && goes_on() {
+        if samples.is_none() && should_continue() {
             dense_days.insert(day);
             // The day is too dense to merge, but deleted samples must still be removed from its day table, if it has one.
             let list = self.tables.list();
-            samples = self.merge_day(&list, list.day_table(day).cloned().as_slice(), usize::MAX, goes_on)?;
+            samples = self.merge_day(&list, list.day_table(day).cloned().as_slice(), usize::MAX, should_continue)?;
         }
         self.remove_replaced()?;
         Ok(samples.unwrap_or(0))
@@ -130,7 +130,7 @@ impl ShardState {
         list: &TableList,
         tables: &[Arc<SortedTable>],
         samples_max: usize,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<Option<u64>> {
         let Some(newest) = tables.iter().map(|table| table.key).max_by_key(|key| key.seal) else { return Ok(Some(0)) };
         let level = match newest.is_day() {
@@ -140,18 +140,18 @@ impl ShardState {
         };
         let Some(level) = level else { return Ok(Some(0)) };
         let bucket = *buckets_of_day(day_of_bucket(newest.bucket)).start();
-        self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, samples_max, goes_on)
+        self.merge_tables(list, tables, TableKey { bucket, level, ..newest }, samples_max, should_continue)
     }
 
     /// Replaces `tables` with one table and returns its number of samples. Returns `None` and changes nothing when a series has more than
-    /// `samples_max` samples or `goes_on` returns false.
+    /// `samples_max` samples or `should_continue` returns false.
     fn merge_tables(
         &self,
         list: &TableList,
         tables: &[Arc<SortedTable>],
         key: TableKey,
         samples_max: usize,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<Option<u64>> {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
         let mut hints = self.sealing.lock().hints.clone();
@@ -159,7 +159,7 @@ impl ShardState {
         let mut merged = MergedTables::open(self, tables, &tombstones, samples_max)?;
         loop {
             let (metric, series) = match merged.read_next()? {
-                Next::Series(series) if goes_on() => series,
+                Next::Series(series) if should_continue() => series,
                 Next::Series(_) | Next::TooLarge(_) => return Ok(None),
                 Next::End => break,
             };

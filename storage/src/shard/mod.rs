@@ -89,9 +89,9 @@ impl Shard {
             if state.series.image().applied.index < order.index {
                 Frozen::freeze(&state).map_or(Ok(()), Frozen::seal)?;
             }
-            state.noting(state.roll_up(day, order, &|| true))?;
+            state.record_damage(state.roll_up(day, order, &|| true))?;
         }
-        state.noting(state.apply(index, payload, &mut scratch))
+        state.record_damage(state.apply(index, payload, &mut scratch))
     }
 
     /// Call before each log entry, of any kind, with its term. If the image has an entry of an earlier term at this index, it was made from
@@ -137,7 +137,7 @@ impl Shard {
     /// the replica no longer has its view of that entry. Reads all samples of the named series.
     pub fn digest(&self, index: u64, now_ms: i64) -> Result<Option<Digest>> {
         let state = self.state();
-        state.noting(state.digest(index, now_ms))
+        state.record_damage(state.digest(index, now_ms))
     }
 
     /// How many series there ever were; all numbers are smaller.
@@ -356,7 +356,7 @@ impl Shard {
     /// Merges the tables of one bucket into long chunks, on any thread. Returns the samples written.
     pub fn compact(&self, bucket: TimeBucket) -> Result<u64> {
         let state = self.state();
-        state.noting(state.compact(bucket))
+        state.record_damage(state.compact(bucket))
     }
 
     /// Past days (since 1970) that `compact_day` would improve and whose tables have `bytes_max` at most, newest first.
@@ -364,11 +364,11 @@ impl Shard {
         self.state().compactable_days(now_ms, bytes_max)
     }
 
-    /// Merges the tables of one day into one. Returns the samples written. Runs on any thread. If `goes_on` returns false, it changes
+    /// Merges the tables of one day into one. Returns the samples written. Runs on any thread. If `should_continue` returns false, it changes
     /// nothing and returns 0.
-    pub fn compact_day(&self, day: i64, goes_on: &dyn Fn() -> bool) -> Result<u64> {
+    pub fn compact_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<u64> {
         let state = self.state();
-        state.noting(state.compact_day(day, goes_on))
+        state.record_damage(state.compact_day(day, should_continue))
     }
 
     /// Days before this one (since 1970) that have raw samples on disk and are not pending: what
@@ -386,14 +386,14 @@ impl Shard {
         self.state().tables.list().in_day(day).map(|table| table.bytes).sum()
     }
 
-    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `goes_on` returns false.
-    pub fn day_bytes(&self, day: i64, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<DayBytes> {
+    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `should_continue` returns false.
+    pub fn day_bytes(&self, day: i64, now_ms: i64, should_continue: &dyn Fn() -> bool) -> Result<DayBytes> {
         let state = self.state();
-        state.noting(state.day_bytes(day, now_ms, goes_on))
+        state.record_damage(state.day_bytes(day, now_ms, should_continue))
     }
 
     /// See [`crate::Engine::roll_up_within`]; returns the days. Also removes deleted data from days that are already rolled up.
-    pub(crate) fn roll_up(&self, room: &dyn Fn() -> Option<u64>, goes_on: &dyn Fn() -> bool) -> Result<Vec<i64>> {
+    pub(crate) fn roll_up(&self, room: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<Vec<i64>> {
         let (state, pending, frozen) = {
             let _no_apply_runs = self.scratch.lock();
             let state = self.state();
@@ -403,11 +403,11 @@ impl Shard {
             (state, pending, frozen)
         };
         frozen.map_or(Ok(()), Frozen::seal)?;
-        state.noting(state.clean_rolled_days(goes_on))?;
+        state.record_damage(state.clean_rolled_days(should_continue))?;
         let mut done = Vec::new();
         for (day, order) in pending {
-            if room().map_or(Ok(true), |room| state.noting(state.fits(day, order, room, goes_on)))? {
-                state.noting(state.roll_up(day, order, goes_on))?;
+            if room().map_or(Ok(true), |room| state.record_damage(state.fits(day, order, room, should_continue)))? {
+                state.record_damage(state.roll_up(day, order, should_continue))?;
                 // The next day may need the disk space that this one frees.
                 state.remove_retired()?;
                 done.push(day);
@@ -447,7 +447,7 @@ impl Shard {
     /// Reads everything on disk and compares checksums; see [`crate::Engine::scrub`].
     pub(crate) fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
         let state = self.state();
-        state.noting(state.tables.read_all(&state.db.rocks, pace).and_then(|()| state.read_rollups(pace)))
+        state.record_damage(state.tables.read_all(&state.db.rocks, pace).and_then(|()| state.read_rollups(pace)))
     }
 
     /// The version of the image: it grows with every durable seal and every installed snapshot. A shard with a smaller one than before has
@@ -465,7 +465,7 @@ impl Shard {
     /// Begins to export the image as of the last seal. Waits for a seal that is in progress.
     pub fn export(&self) -> Result<SnapshotReader> {
         let state = self.state();
-        state.noting(SnapshotReader::new(Arc::clone(&state)))
+        state.record_damage(SnapshotReader::new(Arc::clone(&state)))
     }
 
     /// Sizes.

@@ -245,7 +245,7 @@ impl Reader {
         let read = self.merge_all(series, range.0, range.1, times, values);
         // Timestamps that were decoded stay for the next series.
         self.state.limit_table_memory();
-        self.state.noting(read)
+        self.state.record_damage(read)
     }
 
     /// As [`Self::read`] without the head. The result is valid only at the `wanted` times, which must be sorted.
@@ -261,7 +261,7 @@ impl Reader {
         self.wanted_times = Some(wanted);
         let read = self.read_beside(series, &HeadSamples::default(), (start_ms, end_ms), timestamps, values);
         self.wanted_times = None;
-        self.state.noting(read)
+        self.state.record_damage(read)
     }
 
     fn merge_all(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
@@ -282,9 +282,9 @@ impl Reader {
         let deleted = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
             let read = rolled.read(&self.state, &self.tables, series, (start_ms, end_ms), &deleted);
-            read.or_else(
-                |error| if self.skips_damage && error.is_damage() { self.state.noting(Err(error)).or(Ok(())) } else { Err(error) },
-            )?;
+            read.or_else(|error| {
+                if self.skips_damage && error.is_damage() { self.state.record_damage(Err(error)).or(Ok(())) } else { Err(error) }
+            })?;
             self.found.append(&rolled.histograms, timestamps, values)?;
         }
         deleted.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
@@ -376,7 +376,7 @@ impl Reader {
                         if !self.skips_damage || !error.is_damage() {
                             return Err(error);
                         }
-                        let _ = state.noting::<()>(Err(error));
+                        let _ = state.record_damage::<()>(Err(error));
                         // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
                         let range = start_ms..=end_ms;
                         skip_damage(table.read_one(rocks, metric, series, range.clone(), timestamps, values))?;

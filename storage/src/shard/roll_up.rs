@@ -56,7 +56,7 @@ impl ShardState {
     }
 
     /// See [`crate::Shard::day_bytes`].
-    pub fn day_bytes(&self, day: i64, now_ms: i64, goes_on: &dyn Fn() -> bool) -> Result<DayBytes> {
+    pub fn day_bytes(&self, day: i64, now_ms: i64, should_continue: &dyn Fn() -> bool) -> Result<DayBytes> {
         let list = self.tables.list();
         let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
         let mut bytes = DayBytes { raw: tables.iter().map(|table| table.bytes).sum(), rollups: [0; 2] };
@@ -66,7 +66,7 @@ impl ShardState {
         let mut encoder = Encoder::new();
         let kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
         let mut merged = MergedTables::open(self, &tables, &list.tombstones, SERIES_SAMPLES_MAX)?;
-        while let Some((_, rolled)) = roll_up_next(&mut merged, day, kept, goes_on)? {
+        while let Some((_, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
             rollups::add_record_bytes(&mut encoder, day, &rolled, &mut bytes.rollups)?;
         }
         self.measured_days.lock().insert(day, bytes);
@@ -74,9 +74,9 @@ impl ShardState {
     }
 
     /// Whether the aggregates of a pending day take at most `room` bytes.
-    pub fn fits(&self, day: i64, order: RollUpOrder, room: u64, goes_on: &dyn Fn() -> bool) -> Result<bool> {
+    pub fn fits(&self, day: i64, order: RollUpOrder, room: u64, should_continue: &dyn Fn() -> bool) -> Result<bool> {
         let finest = self.finest_written(day, order);
-        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, goes_on)?.rollups_from(finest) <= room)
+        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, should_continue)?.rollups_from(finest) <= room)
     }
 
     /// The finest aggregates that an order writes. A day that has five-minute aggregates keeps them: hiding them frees no space.
@@ -87,7 +87,7 @@ impl ShardState {
     }
 
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
-    pub fn roll_up(&self, day: i64, order: RollUpOrder, goes_on: &dyn Fn() -> bool) -> Result<()> {
+    pub fn roll_up(&self, day: i64, order: RollUpOrder, should_continue: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
         if self.series.applied().pending_days.get(&day) != Some(&order) {
             return Ok(());
@@ -101,8 +101,8 @@ impl ShardState {
         self.head.release(list.sealed);
         if list.in_day(day).next().is_some() {
             let tombstones = list.durable_tombstones();
-            self.clean(list.sealed as u32, &tombstones, goes_on)?;
-            let written = self.write_rollups(day, order, (list.sealed as u32, &tombstones), goes_on);
+            self.clean(list.sealed as u32, &tombstones, should_continue)?;
+            let written = self.write_rollups(day, order, (list.sealed as u32, &tombstones), should_continue);
             self.changes.note(day.saturating_mul(DAY_MS));
             written?;
             tracing::info!(shard = self.owner.shard, day, "rolled up old samples");
@@ -118,7 +118,7 @@ impl ShardState {
         day: i64,
         order: RollUpOrder,
         (number, tombstones): (u32, &Tombstones),
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<()> {
         let list = self.tables.list();
         let tables: Vec<Arc<SortedTable>> = list.in_day(day).cloned().collect();
@@ -145,7 +145,7 @@ impl ShardState {
             }
             let mut writer = RollupWriter::new(&self.db.rocks, self.owner, day, before.is_some());
             let mut merged = MergedTables::open(self, &tables, tombstones, SERIES_SAMPLES_MAX)?;
-            while let Some((series, rolled)) = roll_up_next(&mut merged, day, kept, goes_on)? {
+            while let Some((series, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
                 writer.push(series, rolled)?;
             }
             writer.finish()?;
@@ -205,13 +205,13 @@ impl ShardState {
     }
 
     /// Rewrites records without the buckets that durable deletions touch.
-    pub fn clean_rolled_days(&self, goes_on: &dyn Fn() -> bool) -> Result<()> {
+    pub fn clean_rolled_days(&self, should_continue: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
         let list = self.tables.list();
-        self.clean(list.sealed as u32, &list.durable_tombstones(), goes_on)
+        self.clean(list.sealed as u32, &list.durable_tombstones(), should_continue)
     }
 
-    fn clean(&self, number: u32, tombstones: &Tombstones, goes_on: &dyn Fn() -> bool) -> Result<()> {
+    fn clean(&self, number: u32, tombstones: &Tombstones, should_continue: &dyn Fn() -> bool) -> Result<()> {
         if !self.has_hidden_in_rolled_days() {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl ShardState {
             for (month, days_of_month) in months {
                 for resolution in Resolution::ALL {
                     for kind in [RollupKind::Buckets, RollupKind::Histograms] {
-                        if !goes_on() {
+                        if !should_continue() {
                             return Err(closing());
                         }
                         self.clean_month(&RollupMonth { owner: self.owner, resolution, kind, month }, days_of_month, tombstone)?;
@@ -309,10 +309,10 @@ fn roll_up_next(
     merged: &mut MergedTables<'_>,
     day: i64,
     kept: [bool; 2],
-    goes_on: &dyn Fn() -> bool,
+    should_continue: &dyn Fn() -> bool,
 ) -> Result<Option<((MetricId, SeriesId), RolledSeries)>> {
     let mut rolled = RolledSeries::new(kept);
-    let mut add = |samples: &SeriesSamples| match goes_on() {
+    let mut add = |samples: &SeriesSamples| match should_continue() {
         true => rolled.add(&samples.timestamps, &samples.values, &samples.histograms),
         false => Err(closing()),
     };

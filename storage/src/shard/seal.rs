@@ -75,7 +75,7 @@ impl Frozen {
 
     /// Writes everything to disk, where it is durable and readable on return. Call it once, on any thread.
     pub fn persist(&self) -> Result<Sealed> {
-        self.state.noting(self.write())
+        self.state.record_damage(self.write())
     }
 
     fn write(&self) -> Result<Sealed> {

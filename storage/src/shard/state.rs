@@ -189,7 +189,7 @@ impl ShardState {
     }
 
     /// Records the error if it indicates damage on this disk.
-    pub fn noting<T>(&self, result: Result<T>) -> Result<T> {
+    pub fn record_damage<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error) = &result
             && !self.is_replaced.load(Ordering::SeqCst)
         {

@@ -128,7 +128,7 @@ impl ShardTables {
             let rolled = Arc::clone(&list.rolled);
             let is_needed = |it: &Tombstone| {
                 frozen.is_some_and(|seal| seal <= it.bound)
-                    || tables.iter().any(|table| table.may_hide(it))
+                    || tables.iter().any(|table| table.may_hold_deleted(it))
                     || rolled.has_hidden(it.start_ms, it.end_ms, it.bound)
             };
             list.tombstones.retain(|it| it.number > upto || is_needed(it));

@@ -108,7 +108,7 @@ impl SortedTable {
     }
 
     /// Whether it may hold samples that a tombstone hides.
-    pub fn may_hide(&self, tombstone: &Tombstone) -> bool {
+    pub fn may_hold_deleted(&self, tombstone: &Tombstone) -> bool {
         let overlaps = bucket_of(tombstone.start_ms) <= self.key.last_bucket() && self.key.bucket <= bucket_of(tombstone.end_ms);
         u64::from(self.key.seal) <= tombstone.bound && self.cleaned < tombstone.number && overlaps
     }
@@ -473,7 +473,7 @@ impl TableList {
 
     /// Whether one of these tables may hold samples that a durable tombstone hides.
     pub fn is_unclean<'t>(&self, tables: impl IntoIterator<Item = &'t Arc<SortedTable>>) -> bool {
-        tables.into_iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hide(it)))
+        tables.into_iter().any(|table| self.tombstones.iter().any(|it| it.bound < self.sealed && table.may_hold_deleted(it)))
     }
 
     /// Removes the tables that `replaced` names, and returns them.

@@ -239,11 +239,11 @@ fn a_stale_marker_never_cuts_a_series_that_goes_on() {
 
 #[test]
 fn a_digest_is_of_its_entry_and_shows_any_other_sample() {
-    let digest = |name: &str, time: i64, value: f64, goes_on: bool| {
+    let digest = |name: &str, time: i64, value: f64, should_continue: bool| {
         let mut node = Replica::new();
         node.apply(&sample(name, time, value));
         node.apply(&command(&batch::Command::Digest { series: 0..9 }));
-        if goes_on {
+        if should_continue {
             node.apply(&deletion(Matcher::equal("job", name), i64::MIN, i64::MAX));
             node.apply(&sample(name, time + 5, value));
             node.seal();

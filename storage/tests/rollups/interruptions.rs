@@ -133,11 +133,11 @@ fn a_stop_while_a_day_is_merged_counts_nothing_twice() {
     world.write_many(FIRST_DAY, DAY_MS / 2, 1_007);
     world.seal();
     let seen = std::cell::Cell::new(0);
-    let goes_on = || {
+    let should_continue = || {
         seen.set(seen.get() + 1);
         seen.get() < MANY
     };
-    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &goes_on).unwrap_err();
+    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &should_continue).unwrap_err();
     world.restart();
     world.maintain(FIRST_DAY + 4);
     assert_eq!(count(&read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes).0), 288);
@@ -150,11 +150,11 @@ fn what_was_deleted_while_a_rollup_was_cut_short_stays_away() {
     world.write_many(FIRST_DAY, 300_000, 7);
     world.seal();
     let seen = std::cell::Cell::new(0);
-    let goes_on = || {
+    let should_continue = || {
         seen.set(seen.get() + 1);
         seen.get() < MANY
     };
-    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &goes_on).unwrap_err();
+    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &should_continue).unwrap_err();
     world.restart();
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
     let matchers = vec![Matcher::equal("__name__", "many"), Matcher::equal("n", "0")];

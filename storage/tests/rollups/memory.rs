@@ -37,11 +37,11 @@ fn a_rollup_keeps_to_the_memory_of_tables() {
     (world.engine, world.shard) = open_with(&world.disk, EngineOptions { recent_bytes_max: LIMIT as _, ..options() });
     let greatest = std::cell::Cell::new(0);
     let engine = Arc::clone(&world.engine);
-    let goes_on = || {
+    let should_continue = || {
         greatest.set(greatest.get().max(engine.stats().unwrap().recent_bytes));
         true
     };
-    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &goes_on).unwrap();
+    world.roll_up((FIRST_DAY + 4) * DAY_MS + 3_600_000, &should_continue).unwrap();
     assert!(greatest.get() < 2 * LIMIT as u64, "{} bytes, {LIMIT} are allowed", greatest.get());
 }
 

@@ -131,9 +131,9 @@ impl World {
         self.roll_up(now_ms, &|| true).unwrap()
     }
 
-    pub fn roll_up(&mut self, now_ms: i64, goes_on: &dyn Fn() -> bool) -> tern_storage::Result<usize> {
+    pub fn roll_up(&mut self, now_ms: i64, should_continue: &dyn Fn() -> bool) -> tern_storage::Result<usize> {
         self.order_roll_up(now_ms);
-        self.engine.roll_up(0, goes_on)
+        self.engine.roll_up(0, should_continue)
     }
 
     /// As the leader does.

@@ -73,7 +73,7 @@ impl SnapshotReader {
     /// The next frame, of about 1 MiB at most; `None` after the last.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>> {
         let frame = self.read_frame();
-        self.state.noting(frame)
+        self.state.record_damage(frame)
     }
 
     fn read_frame(&mut self) -> Result<Option<Bytes>> {
