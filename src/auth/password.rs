@@ -76,7 +76,7 @@ impl PasswordChecker {
         known.insert(tag);
     }
 
-    /// Each part with its length, so that no two lists of parts are the same bytes.
+    /// The cache key: an HMAC of the parts. Each is prefixed with its length, so that different lists give different input.
     fn tag(&self, parts: &[&str]) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.secret);
         for part in parts {

@@ -1,6 +1,6 @@
 //! A memory limit that many senders inside a node share: scrape targets, or rule groups. The sender that uses most is refused first.
 //!
-//! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nobody waits. Two rules keep room for the others:
+//! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nothing blocks. Two rules keep room for the others:
 //! - a sender may hold three times what it leaves free, so one alone gets three quarters of the budget;
 //! - the last eighth is for senders that hold little.
 
@@ -37,7 +37,7 @@ pub struct Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{wanted} bytes of memory do not fit into {setting} ({bytes_max} bytes, shared with others)")]
 pub struct NoRoom {
-    /// What the sender would hold in all.
+    /// The total that the sender would hold.
     wanted: usize,
     bytes_max: usize,
     setting: &'static str,

@@ -9,8 +9,8 @@ use std::sync::Arc;
 pub enum Client {
     /// The node's own work: scrapes and rules.
     Node,
-    /// A sender of HTTP requests. `address` is the one that a trusted proxy names, else the connection's. `account` is `user NAME` or
-    /// `token NAME`, and `None` without `auth.file`.
+    /// A sender of HTTP requests. `address` comes from a trusted proxy's `X-Forwarded-For`, else from the connection. `account` is `user
+    /// NAME` or `token NAME`, and `None` without `auth.file`.
     Remote { address: IpAddr, account: Option<Arc<str>> },
 }
 

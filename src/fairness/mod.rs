@@ -4,7 +4,7 @@
 //! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes among clients, and [`FairBudget`] among
 //! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the same way.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod client;
 mod shares;

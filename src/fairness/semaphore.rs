@@ -3,8 +3,9 @@
 //! A free permit goes to the waiting client that holds the fewest, and among equals to each in turn. Work that holds a permit may run for
 //! minutes, so a quarter more permits are reserved for clients that hold none: they need not wait for another client's work to end.
 //!
-//! Where work is usually short, the holder reports the time that it took ([`Permit::charge`]). After long work a client gives way for a
-//! multiple of that time, and gets no reserved permit. So clients with long work cannot take all permits, however many they are.
+//! Where work is usually short, the holder reports the time that it took ([`Permit::charge`]). After long work a client has a lower
+//! priority for a multiple of that time, and gets no reserved permit. So clients with long work cannot take all permits, however many they
+//! are.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -18,12 +19,12 @@ use tokio::sync::oneshot;
 const PERMITS_PER_RESERVED: usize = 4;
 /// A client may have this many times as many requests in the queue as there is room left in it, and always one.
 const QUEUE_MULTIPLE: usize = 3;
-/// After work that took longer, its client gives way,
+/// Work that takes longer than this lowers its client's priority.
 const TURN: Duration = Duration::from_millis(100);
-/// for this many times as long as the work.
+/// The priority stays lower for this multiple of the work's duration.
 const GIVE_WAY_FACTOR: u32 = 20;
 
-/// Bounds how much work runs at once. `K` tells clients apart.
+/// Bounds how much work runs at once. `K` identifies a client.
 pub struct FairSemaphore<K> {
     permits: usize,
     queue_max: usize,
@@ -44,7 +45,7 @@ struct State<K> {
     /// Grows with every arrival and every grant.
     sequence: u64,
     clients: HashMap<K, Queue>,
-    /// Until when clients give way. It outlasts their requests.
+    /// Until when each client has a lower priority. Entries remain after the client's requests end.
     giving_way: HashMap<K, Instant>,
 }
 
@@ -171,7 +172,7 @@ impl<K: Hash + Eq> FairSemaphore<K> {
 }
 
 impl<K: Hash + Eq + Clone> Permit<K> {
-    /// Gives the permit back after work that `took` so long.
+    /// Releases the permit, and lowers the client's priority if the work `took` long.
     pub fn charge(self, took: Duration) {
         if took > TURN {
             let until = Instant::now() + took * GIVE_WAY_FACTOR;

@@ -18,7 +18,7 @@ const SMALL_BYTES: usize = 64 << 10;
 /// A sixteenth of the budget, divided by the number of clients, is a client's minimum.
 const MINIMUM_DIVISOR: usize = 16;
 
-/// The bytes that each client holds of a budget. The owner locks it.
+/// The bytes that each client holds of a budget. The caller provides the locking.
 #[derive(Debug)]
 pub struct Shares {
     capacity: usize,

@@ -114,7 +114,7 @@ fn influx_authorization(uri: &Uri) -> Option<String> {
 fn tell(request: &Request, refused: &Refused, app: &App) {
     if matches!(refused, Refused::Unknown(AuthFailure::Wrong)) && app.wrong_credentials.is_due() {
         let peer = request.extensions().get::<PeerAddress>().map(|peer| peer.0.to_string()).unwrap_or_default();
-        tracing::warn!(peer, path = request.uri().path(), "somebody sent wrong credentials");
+        tracing::warn!(peer, path = request.uri().path(), "authentication failed: wrong credentials");
     }
 }
 

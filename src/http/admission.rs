@@ -237,7 +237,7 @@ struct Call {
 impl Call {
     async fn run(self, app: &App, admitted: Admitted) -> Result<Response, Failure> {
         let Call { mut parts, body, next, delivery, lane, is_inline } = self;
-        // The query may have left the cache while it was queued.
+        // The query may have been evicted from the parse cache while it was queued.
         let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());

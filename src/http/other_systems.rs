@@ -135,8 +135,8 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     next.run(request).await
 }
 
-/// VictoriaMetrics imports with any method: `curl -T` sends PUT, and its own `-pushmetrics.url` GET. A proxy such as Grafana's may take
-/// every GET for a read, so a forwarded one counts only where accounts decide who writes.
+/// VictoriaMetrics imports with any method: `curl -T` sends PUT, and its own `-pushmetrics.url` GET. A proxy such as Grafana's may treat
+/// every GET as a read, so a forwarded GET is an import only if authentication is enabled.
 fn stands_for_post(app: &App, path: &str, request: &Request) -> bool {
     let is_forwarded = || request.headers().keys().any(|name| name.as_str().contains("forwarded") || name == "via" || name == "x-real-ip");
     match *request.method() {
@@ -146,10 +146,10 @@ fn stands_for_post(app: &App, path: &str, request: &Request) -> bool {
     }
 }
 
-/// Removes the second slash after a base URL that ends with one, as VictoriaMetrics does; senders take a redirect for success. Only for
-/// writes and the paths of other systems, so that no admin call gets another spelling.
+/// Removes the second slash after a base URL that ends with one, as VictoriaMetrics does; senders treat a redirect as success. Only for
+/// writes and the paths of other systems, so that admin calls cannot be reached by a second path.
 fn without_double_slash<'a>(method: &Method, path: &'a str) -> Cow<'a, str> {
-    // In a grouping key it is an empty value.
+    // In a Pushgateway grouping key, `//` is an empty label value.
     let halves = path.split_once("//").filter(|(base, _)| !base.contains("/metrics/") && own_path(method, path).is_none());
     let is_served = |path: &String| {
         own_path(method, path).is_some_and(|own| method.is_safe() || !own.starts_with(RULER))

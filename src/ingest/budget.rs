@@ -19,8 +19,7 @@ pub struct ByteBudget {
 #[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
 pub struct OverBudget(usize);
 
-/// Reserved bytes. They never exceed the client's share of the budget, unless this is the only request: a large one must not be rejected
-/// forever.
+/// Reserved bytes. They never exceed the client's share of the budget, unless no other reservation holds bytes.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<ByteBudget>,
@@ -59,7 +58,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Grows to `bytes` in all, if it holds fewer.
+    /// Grows to a total of `bytes`, if it holds fewer.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), OverBudget> {
         if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
     }

@@ -64,7 +64,7 @@ type EntriesOfClient = HashMap<(Protocol, String, RefusalCause), Entry>;
 
 #[derive(Default)]
 struct State {
-    /// Denied requests share the key `None`, so that strangers with many addresses cannot push out the entries of others.
+    /// Denied requests share the key `None`, so that unauthenticated clients with many addresses cannot evict the entries of others.
     entries: HashMap<Option<Client>, EntriesOfClient>,
     /// The numbers of samples and of requests.
     totals: BTreeMap<(Protocol, RefusalCause), (u64, u64)>,
@@ -100,7 +100,7 @@ impl RefusalLog {
         }
     }
 
-    /// `example` names one of them, with its series and value where these are known.
+    /// Records rejected samples. `example` describes one of them, with its series and value if known.
     pub fn record_samples(&self, origin: &Origin, cause: RefusalCause, samples: u64, example: &str) {
         let ingest = &self.metrics.ingest;
         match cause {

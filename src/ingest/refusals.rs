@@ -23,11 +23,11 @@ pub struct RefusalGroup {
     pub samples: u64,
     /// The first distinct reasons; never empty.
     pub reasons: Vec<String>,
-    /// How often a reason was offered.
+    /// The number of [`Refusals::add`] calls for this group.
     offered: usize,
 }
 
-/// Whether the sender gets an error. The other causes are warnings: the request did what the protocol or the settings say.
+/// Whether the sender gets an error. The other causes are warnings: the protocol or the settings call for that outcome.
 pub fn is_error(cause: RefusalCause) -> bool {
     use RefusalCause::*;
     !matches!(cause, Replaced | Expired | Downsampled | InvalidExemplar | Warning)

@@ -28,7 +28,7 @@ use crate::ingest::series_limit::NO_ROOM;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use exemplars::Exemplars;
 
-/// Series that are prefetched together: the first have arrived when the last are hashed.
+/// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
 const FETCHED_AT_ONCE: usize = 64;
 
 const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
@@ -45,7 +45,7 @@ pub struct Bounds {
     pub newest_ms: i64,
 }
 
-/// Canonical labels of the request's series that the cache did not know.
+/// Canonical labels of the request's series that were not in the cache.
 #[derive(Default)]
 struct Resolved {
     series: Vec<u32>,
@@ -252,7 +252,7 @@ impl Routed {
         foreign
     }
 
-    /// Caches the ids of the series that this request created, as far as `lookup` knows them by now, so that the next request need not sort
+    /// Caches the ids of the series that this request created, if `lookup` already finds them, so that the next request need not sort
     /// their labels again.
     pub fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
         let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;

@@ -90,9 +90,9 @@ impl Router {
         }
     }
 
-    /// Finds the shard of each series, and its id as far as this node knows it. `body` is what the columns point into, `part_starts` the
-    /// first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is added to
-    /// `reservation`.
+    /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
+    /// `part_starts` the first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is
+    /// added to `reservation`.
     ///
     /// Errors: the budget is used up, or the request turns out to be malformed.
     pub fn route(
@@ -149,7 +149,7 @@ impl Router {
         }
     }
 
-    /// Rejects what may not be stored, and returns the batches of the rest in the order of their shards.
+    /// Applies the selector limits and time bounds, and returns batches of the remaining samples, ordered by shard.
     pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), routed.topology.shards);

@@ -121,7 +121,7 @@ impl SeriesCache {
 }
 
 impl SeriesCacheView {
-    /// The location that was set since the cache was last cleared.
+    /// The location in `reference`, unless the cache was cleared after it was set.
     #[inline]
     pub fn get_reference(&self, reference: &AtomicU64) -> Option<SeriesLocation> {
         let (generation, location) = unpack(reference.load(Ordering::Relaxed))?;
@@ -142,7 +142,7 @@ impl SeriesCacheView {
     pub fn get(&self, key: u128) -> Option<SeriesLocation> {
         let key = ShortKey::of(key);
         let lines = self.0.lines(key);
-        // Which slot has a key cannot be predicted, so it is chosen without branches, by 16 bits. Only if that fails are all compared.
+        // The matching slot is unpredictable, so it is chosen without branches, by 16 bits of the key. On a miss, all slots are compared.
         let mut likely = &lines[0].slots[0];
         for line in lines {
             for slot in &line.slots {

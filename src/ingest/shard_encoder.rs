@@ -10,7 +10,7 @@ use storage::{Exemplar, Metadata};
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
 const BATCH_SAMPLES_MAX: usize = 64 << 10;
 
-/// The same for label sets of new series, in bytes. The index may take forty times as many.
+/// The same for label sets of new series, in bytes. In the index they may take forty times as much memory.
 const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
 
 /// The same for exemplars and metadata, in bytes.
@@ -39,7 +39,7 @@ impl ShardBatch {
     }
 }
 
-/// Groups batches that come in the order of their shards.
+/// Groups batches by shard. They must be sorted by shard.
 pub fn by_shard(batches: Vec<ShardBatch>) -> Vec<Vec<ShardBatch>> {
     let mut parts: Vec<Vec<ShardBatch>> = Vec::new();
     for batch in batches {
@@ -72,7 +72,7 @@ impl ShardEncoder {
         self.builder.set_ha_replica(replica, interval_ms);
     }
 
-    /// Makes room for so many samples of known series.
+    /// Reserves memory for this many samples of known series.
     pub fn reserve(&mut self, samples: usize) {
         self.builder.reserve(samples.min(BATCH_SAMPLES_MAX));
     }

@@ -27,7 +27,7 @@ struct Import<'a> {
     columns: &'a mut SampleColumns,
     /// The offset of the current series in the body.
     place: usize,
-    /// The limit of the columns that has ended the reading.
+    /// The size limit error that stopped parsing, if any.
     limit: Option<DecodeError>,
 }
 

@@ -119,7 +119,7 @@ pub fn is_accounted(outcome: &PartOutcome, samples: u64) -> bool {
 
 pub fn unaccounted(shard: ShardId, outcome: &PartOutcome) -> WriteFailure {
     let problem = outcome.first_problem.as_deref().unwrap_or("without a reason");
-    tracing::error!(shard, ?outcome, "the replicas did not take a batch");
+    tracing::error!(shard, ?outcome, "the shard did not apply a whole batch");
     WriteFailure::Internal(format!("shard {shard} did not take all samples: {problem}"))
 }
 

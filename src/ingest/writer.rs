@@ -44,7 +44,7 @@ const WAITING_FACTOR: usize = 14;
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;
-/// How far writes that are under way may exceed `ingest.series_bytes_max`.
+/// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
@@ -167,8 +167,8 @@ impl Writer {
         result
     }
 
-    /// A wrong clock would date samples without timestamps, and refuse good ones as too new, which senders do not retry.
-    /// Fails with `Unavailable` unless the cluster confirms `reading` soon.
+    /// Fails with `Unavailable` unless the cluster confirms the clock `reading` soon. A wrong clock would assign wrong timestamps, and
+    /// reject valid samples as too far in the future, which senders do not retry.
     pub async fn confirm_time(&self, reading: Option<Unconfirmed>) -> Result<(), WriteFailure> {
         let Some(reading) = reading else { return Ok(()) };
         let wait = if self.node.is_ready() { self.timeout } else { self.timeout.min(TIME_WAIT) };
@@ -217,8 +217,8 @@ impl Writer {
         report
     }
 
-    /// Runs `job` on a blocking thread once the client has one of `parsers`, which it holds until it ends, even if the client disconnects.
-    /// The size of a body says little about its work, so the client is charged for the time that it took.
+    /// Runs `job` on a blocking thread with a permit from `parsers`. The job holds the permit until it ends, even if the client
+    /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
     async fn aside<T: Send + 'static>(
         &self,
         parsers: &Arc<FairSemaphore<Client>>,
@@ -252,7 +252,7 @@ impl Writer {
         let is_inline = is_small && !self.pause.is_on(begun);
         let job = move || -> Result<_, WriteFailure> {
             if !is_inline {
-                // Reserve the decompressed size before decompressing.
+                // Reserve the decompressed size in advance, if the body declares it.
                 reservation.grow(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
             }
             let routed = writer.router.route(writer.decode(body, parse)?, topology, part_starts, rules.has_pairs, &mut reservation)?;
@@ -386,7 +386,7 @@ impl Writer {
         let waited = tokio::select! {
             biased;
             waited = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())) => waited,
-            // If they failed in turn, they would keep the write slots from the other shards.
+            // Fail all waiting batches at once, or they would hold write slots that other shards need.
             error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
         };
         let Ok(Ok(turn)) = waited else {
@@ -394,7 +394,7 @@ impl Writer {
                 "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
             )));
         };
-        // In the retry, new series are rejected by name and the others are stored.
+        // On retry, new series are rejected and reported, and existing ones are stored.
         if commit.had_room && self.router.series_excess_bytes() > Some(SERIES_EXCESS_BYTES_MAX) {
             return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
         }

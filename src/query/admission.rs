@@ -89,7 +89,7 @@ impl Admitted {
         self.began + self.timeout
     }
 
-    /// The items that are `wanted`. Fails at the deadline: a client's regular expression can take hours for a long list.
+    /// Returns the items for which `wanted` is true. Fails at the deadline: a client's regular expression can take hours for a long list.
     pub fn filter<T>(&self, items: impl IntoIterator<Item = T>, wanted: impl Fn(&T) -> bool) -> Result<Vec<T>, QueryFailure> {
         let mut found = Vec::new();
         for item in items {
@@ -115,7 +115,7 @@ pub struct QueryDeadline {
 }
 
 impl QueryDeadline {
-    /// A deadline that nobody cancels.
+    /// A deadline that is never canceled.
     pub fn at(at: Instant) -> QueryDeadline {
         QueryDeadline { at, is_canceled: Arc::default() }
     }
@@ -125,7 +125,7 @@ impl QueryDeadline {
         if self.is_canceled.load(Ordering::Relaxed) || Instant::now() >= self.at { Err(self.error(doing)) } else { Ok(()) }
     }
 
-    /// The error of work that has stopped for this deadline.
+    /// The error for work that timed out or was canceled.
     pub fn error(&self, doing: &str) -> SourceError {
         match self.is_canceled.load(Ordering::Relaxed) {
             true => SourceError::Canceled(format!("query was canceled while {doing}")),
@@ -134,8 +134,8 @@ impl QueryDeadline {
     }
 }
 
-/// Cancels its deadlines when it is dropped. It is kept by what waits for the work: a handler's future and a response's body are dropped
-/// when their client disconnects.
+/// Cancels its deadlines when it is dropped. Keep it in the handler's future or the response body: both are dropped when the client
+/// disconnects.
 #[derive(Default)]
 pub struct Cancel(Arc<AtomicBool>);
 

@@ -43,7 +43,8 @@ impl InlineExecution {
     }
 
     /// Runs `work` inline if `may` is set and work with this hash was quick the last time, otherwise on a blocking thread. `work` receives
-    /// the time at which it must fail with [`QueryFailure::Timeout`], and whether it runs inline. There it may fail on purpose.
+    /// the time at which it must fail with [`QueryFailure::Timeout`], and whether it runs inline. After an inline error it is retried on a
+    /// blocking thread, if time remains.
     pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, mut work: F) -> Result<T, QueryFailure>
     where
         T: Send + 'static,

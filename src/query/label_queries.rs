@@ -37,7 +37,7 @@ pub struct Scope {
     pub consistency: Consistency,
 }
 
-/// What is asked about the labels of a scope.
+/// Whether to list label names, or the values of one label.
 #[derive(Clone, Debug, Hash)]
 pub enum LabelQuery {
     Names,

@@ -20,7 +20,7 @@ const UNMEASURED: usize = 3;
 /// The size charged for a pattern that fails to compile.
 const REFUSED_BYTES: usize = BYTES_MAX / 8;
 const PATTERNS_MAX: usize = 4096;
-/// Of one text, and of all texts of one request.
+/// Token limits for one expression, and for all expressions of a request.
 const TOKENS_MAX: usize = 64 << 10;
 const REQUEST_TOKENS_MAX: usize = 512 << 10;
 

@@ -47,7 +47,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 
-/// The gRPC query service. It is created before the node, which needs it to start; until the node is attached, peers are told to retry.
+/// The gRPC query service. It is created before the node, which needs it to start; until the node is attached, it returns `Unavailable`.
 #[derive(Clone)]
 pub struct PeerService {
     node: Arc<OnceCell<Arc<Node>>>,
@@ -242,7 +242,7 @@ fn limit_of(limit: u64) -> usize {
     usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX)
 }
 
-/// Runs `send` on a blocking thread and streams what it sends. `cancel` lives until the caller has read everything or has gone.
+/// Runs `send` on a blocking thread and streams what it sends. `cancel` lives until the caller has read everything or disconnected.
 fn stream_blocking<T, F>(cancel: Cancel, send: F) -> Response<FrameStream<T>>
 where
     T: Send + 'static,

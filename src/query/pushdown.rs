@@ -53,7 +53,7 @@ pub fn send_evaluated(
         let frame = wire::EvaluateFrame { frame: frame.into() };
         sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))
     };
-    // This fails only if the receiver is gone, so there is nobody to report to.
+    // This fails only if the receiver was dropped, so the error cannot be reported.
     let _ = engine.evaluate_part(source, subplan, &limits, &send);
     Ok(())
 }

@@ -86,7 +86,7 @@ pub type SubqueryStep = Box<dyn Fn() -> Duration + Send + Sync>;
 /// Runs queries; one per node.
 pub struct Runner {
     engine: Arc<Engine>,
-    /// With [`INLINE_BYTES_MAX`].
+    /// The engine for inline evaluation, limited to [`INLINE_BYTES_MAX`].
     inline_engine: Arc<Engine>,
     parser: ParserOptions,
     subquery_step: SubqueryStep,
@@ -378,8 +378,8 @@ impl Runner {
     }
 }
 
-/// Deadlines are checked between series. But one series of a subquery can have millions of steps, and one match of `label_replace` or a sort
-/// by long labels can take seconds.
+/// Whether evaluation stops soon after its deadline. Deadlines are checked between series, but one series of a subquery can have millions
+/// of steps, and one match of `label_replace` or a sort by long labels can take seconds.
 fn stops_at_deadline(expression: &Expr) -> bool {
     let mut stops = true;
     expression.walk(&mut |part| match part {

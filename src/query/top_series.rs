@@ -40,7 +40,7 @@ pub struct HeadTotals {
 }
 
 impl Runner {
-    /// Lists of `limit` entries. The scope has one selector at most.
+    /// Returns lists of up to `limit` entries. The scope has one selector at most.
     pub async fn top_series(
         &self,
         scope: Scope,

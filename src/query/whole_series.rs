@@ -26,10 +26,10 @@ use crate::query::shards::source::ClusterSource;
 
 /// Limit on selectors for a remote shard: every series that arrives is matched against them.
 const REMOTE_SELECTORS_MAX: usize = 100;
-/// Reads that hold more memory take turns: two at a time, and one more of another client.
+/// Reads that hold more memory than this need a permit. There are two, and one more is reserved for a client that has none.
 const LARGE_BYTES: usize = 48 << 20;
 static LARGE_READS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
-/// How often such a read checks for its turn and its deadline.
+/// How often a waiting read checks for a permit and for its deadline.
 const TURN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A read of whole series, with the replicas that it reads.
@@ -57,7 +57,7 @@ impl Runner {
 }
 
 impl WholeSeries {
-    /// Reports how much memory the read holds by now. A large read blocks until it is its turn, and keeps that until it is dropped.
+    /// Reports the read's current memory use. A large read blocks until it gets a permit, and keeps it until the read is dropped.
     pub fn hold(&self, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
         let mut waiting = pin!(LARGE_READS.acquire(self.admitted.queue_id()));
         while bytes > LARGE_BYTES && self.turn.get().is_none() {
@@ -105,7 +105,7 @@ impl WholeSeries {
             )));
         }
         let (source, Some((first, others))) = (&self.source, selectors.split_first()) else { return Ok(None) };
-        // A peer of 0.1.0 knows only the selection. So that gets the matchers with which all selectors begin, and its series are filtered.
+        // A 0.1.0 peer ignores `selectors`. So the selection has the matchers that begin every selector, and the result is filtered here.
         let common = (0..first.len()).take_while(|at| others.iter().all(|other| other.get(*at) == first.get(*at))).count();
         let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
         let several = if others.is_empty() { &[] } else { selectors };
@@ -154,7 +154,7 @@ impl SeriesStream {
         Ok(SeriesStream { heads, deadline })
     }
 
-    /// The next series. One of more than some megabytes comes in pieces, one after the other in the order of time. Blocks.
+    /// The next series. A series larger than a few megabytes is returned in consecutive pieces, in time order. Blocks.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         self.deadline.check("reading whole series (bulk_read.timeout)")?;
         let Some(first) = self.position_of_first() else { return Ok(None) };

@@ -63,7 +63,7 @@ impl Origin {
 }
 
 impl Address {
-    /// Takes any scheme. Errors do not show the text.
+    /// Accepts any scheme. Errors do not quote the URL.
     pub fn parse(text: &str) -> Result<Address, &'static str> {
         let (scheme, rest) = text.trim().split_once("://").ok_or("it must begin with http:// or https://")?;
         let rest = rest.split('#').next().unwrap_or_default();
@@ -82,7 +82,7 @@ impl Address {
         })
     }
 
-    /// Takes `http` and `https` only.
+    /// Accepts only `http` and `https`.
     pub fn parse_http(text: &str) -> Result<Address, &'static str> {
         let address = Address::parse(text)?;
         if ["http", "https"].contains(&address.origin.scheme.as_str()) {
@@ -92,7 +92,7 @@ impl Address {
         }
     }
 
-    /// Where the header `Location` of an answer from this address leads.
+    /// Resolves a `Location` header against this address.
     pub fn join(&self, location: &str) -> Result<Address, &'static str> {
         if location.starts_with("//") {
             return Address::parse_http(&format!("{}:{location}", self.origin.scheme));
@@ -110,7 +110,7 @@ impl Address {
 fn read_host(text: &str) -> Option<(String, Option<String>)> {
     if let Some(inner) = text.strip_prefix('[') {
         let inner = inner.strip_suffix(']')?;
-        // RFC 6874 writes the sign as %25; people do not.
+        // RFC 6874 requires `%25` before the zone, but a plain `%` is common.
         let (address, zone) = inner.split_once('%').map_or((inner, None), |(address, zone)| (address, Some(zone)));
         let zone = zone.map(|zone| zone.strip_prefix("25").filter(|rest| !rest.is_empty()).unwrap_or(zone).to_owned());
         return Some((address.parse::<Ipv6Addr>().ok()?.to_string(), zone));

@@ -16,20 +16,20 @@ const QUOTED_CHARACTERS: usize = 200;
 /// Shorter header values are not treated as secrets: they would be found in any text.
 const SECRET_BYTES_MIN: usize = 6;
 
-/// The head of an answer, and its body, which is still to be read.
+/// A response whose body has not been read.
 pub type Response = hyper::Response<Incoming>;
 
 /// Where a response came from. Every [`Response`] of the client has it as an extension.
 #[derive(Clone, Default)]
 pub(super) struct Provenance {
-    /// Not known for a Unix socket, nor for a name that a proxy has looked up.
+    /// `None` for a Unix socket, and for a name that a proxy resolved.
     pub server: Option<IpAddr>,
     pub is_redirected: bool,
     /// The sensitive headers of the request.
     pub secrets: Vec<HeaderValue>,
 }
 
-/// Why there is no body.
+/// Why a body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadFailure {
     #[error("the answer has more than {0} bytes")]
@@ -62,7 +62,7 @@ pub async fn next_piece(response: &mut Response) -> Result<Option<Bytes>, String
     Ok(None)
 }
 
-/// Reads up to `bytes_max` bytes, each of them counted.
+/// Reads the whole body and charges it to `held`. Fails beyond `bytes_max`.
 pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Lease) -> Result<Bytes, ReadFailure> {
     let mut first = None;
     let mut body = BytesMut::new();
@@ -84,7 +84,7 @@ pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut L
     Ok(first.unwrap_or_else(|| body.freeze()))
 }
 
-/// The same for answers that are asked for one at a time.
+/// The same without a memory budget, for callers that send one request at a time.
 pub async fn read_whole(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, String> {
     let body = read_beginning(&mut response, bytes_max.saturating_add(1)).await?;
     if body.len() > bytes_max { Err(ReadFailure::TooLarge(bytes_max).to_string()) } else { Ok(body) }

@@ -1,4 +1,4 @@
-//! Makes requests as an `http_config` says.
+//! Sends requests with the settings of an `http_config`.
 
 use std::path::Path;
 
@@ -64,7 +64,7 @@ impl WebClient {
         self.send(Request::new(Method::POST, url)?.with_headers(headers).with_body(body)).await
     }
 
-    /// Asks for a list of at most `bytes_max` bytes; only status 200 will do.
+    /// Sends a GET and returns the body. Fails if the status is not 200 or the body exceeds `bytes_max`.
     pub async fn get_list(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap, bytes_max: usize) -> Result<Vec<u8>, String> {
         let mut response = self.get(url, unix_socket, headers).await?;
         if response.status() == StatusCode::OK {

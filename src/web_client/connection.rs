@@ -44,7 +44,7 @@ pub struct Limits {
     pub connect_timeout: Duration,
     /// A connection ends when the other machine acknowledges nothing for this long.
     pub silence_timeout: Duration,
-    /// Whether connections must leave the last open files to others. For scrapes, whose number service discovery decides.
+    /// Whether connections must not use the reserved file descriptors. Set for scrapes, whose number depends on service discovery.
     pub leaves_file_reserve: bool,
 }
 
@@ -129,7 +129,7 @@ impl Route<'_> {
             let (stream, address) = dial(self.server, self.destinations, self.limits).await?;
             return Ok((Box::new(stream), Some(address)));
         };
-        // The proxy looks the name up. Where this node can too, a redirect is held to the same rules as without one.
+        // The proxy resolves the name. If this node can resolve it too, a redirect is checked as it would be without a proxy.
         if literal.is_none() && matches!(self.destinations, Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere) {
             let found =
                 tokio::time::timeout(std::time::Duration::from_secs(1), self.destinations.resolve(&self.server.host, self.server.port()));
@@ -191,7 +191,7 @@ impl Connection {
         }
     }
 
-    /// Answers with the head of the response.
+    /// Sends a request and returns the response with its body unread.
     pub async fn send(&mut self, route: &Route<'_>, request: &Request) -> Result<Response, Broken> {
         let message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
         let secrets = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
@@ -255,7 +255,7 @@ async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
     builder.title_case_headers(true).max_headers(HEADERS_MAX).ignore_invalid_headers_in_responses(true);
     builder.allow_obsolete_multiline_headers_in_responses(true).allow_spaces_after_header_name_in_responses(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-    // Ends with the sender and the last answer.
+    // The task ends when the sender is dropped and the last response has been read.
     tokio::spawn(connection);
     Ok(Sender::Http1(sender))
 }
@@ -294,7 +294,7 @@ async fn connect(address: SocketAddr, limits: Limits) -> io::Result<TcpStream> {
     limits.admit(socket)?.connect(address).await
 }
 
-/// Tries IPv6 and IPv4 in turns: a network that drops one of them then costs a moment, not the request.
+/// Alternates between IPv6 and IPv4 addresses, so that a network that drops one family only delays the request.
 async fn first_to_answer(addresses: Vec<SocketAddr>, limits: Limits) -> io::Result<TcpStream> {
     let preferred = addresses.first().map(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|address| Some(address.is_ipv6()) == preferred);

@@ -21,7 +21,7 @@ impl Credentials {
         Credentials { config: config.clone(), tokens: config.oauth2.as_ref().map(|oauth2| Tokens::new(oauth2, limits)) }
     }
 
-    /// An `Authorization` that is there already, such as a signature, stays.
+    /// An existing `Authorization` header, such as a signature, is kept.
     pub async fn add_to(&self, headers: &mut HeaderMap) -> Result<(), String> {
         if !headers.contains_key(AUTHORIZATION) {
             let value = self.header().await?;

@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Clouds answer with credentials here; most others do at 169.254.169.254, which is link-local.
+/// Cloud metadata endpoints that are not link-local. Most clouds use 169.254.169.254, which is.
 const METADATA: [IpAddr; 3] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
@@ -19,9 +19,10 @@ pub enum Destinations {
     Any,
     /// Notifications and their redirects, whose configuration may have come over HTTP.
     Notifications { allow_link_local: bool },
-    /// A redirect by a server on this machine, which may lead to others there.
+    /// Redirects after a first response from this machine. They may lead to loopback.
     RedirectFromThisMachine,
-    /// A redirect by any other server, which may not lead to loopback: services there rely on being unreachable from outside.
+    /// Redirects after a first response from any other server. They must not lead to loopback: services there rely on being unreachable
+    /// from outside.
     RedirectFromElsewhere,
 }
 

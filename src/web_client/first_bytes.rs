@@ -38,7 +38,7 @@ pub struct WatchedStream<S> {
     stream: S,
     first: FirstBytes,
     has_written: bool,
-    /// Waits for the first request to be written.
+    /// Woken when the first request is written.
     reader: Option<Waker>,
 }
 
@@ -73,7 +73,7 @@ impl FirstBytes {
         self.0.lock().first.clone()
     }
 
-    /// Notes bytes that were read, takes surplus blanks out of them, and answers how many are left.
+    /// Records bytes that were read, normalises the status line in place, and returns the new length.
     fn note(&self, bytes: &mut [u8]) -> usize {
         let State { first, head_bytes, .. } = &mut *self.0.lock();
         // The first read may include much of the body.

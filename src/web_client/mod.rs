@@ -1,15 +1,15 @@
-//! The one HTTP client: of scrapes, discovery, alerts, notifications, forwarding, backups and `tern admin`. It makes requests as an
-//! `http_config` of Prometheus says.
+//! The HTTP client for scrapes, discovery, alerts, notifications, forwarding, backups and `tern admin`. It is configured by a Prometheus
+//! `http_config`.
 //!
 //! Users have servers that work with Prometheus, so it accepts what Go's `net/http` accepts. `reqwest` cannot be configured that way, which
 //! is why this is built on `hyper`'s connections.
 //!
-//! The way of a request: `client` adds credentials → `redirects` → `transport` takes a connection from the `pool`, or has one opened
+//! A request passes through: `client` adds credentials → `redirects` → `transport` takes a connection from the `pool`, or has one opened
 //! (`connection`: `destinations`, `proxy`, TLS) → the caller reads the body with `answer`.
 //!
 //! No error shows a URL: it may contain a password or, for a webhook, be a secret itself.
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 mod address;
 pub mod destinations;

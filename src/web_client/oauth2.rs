@@ -1,4 +1,5 @@
-//! Tokens for client credentials (OAuth 2.0, RFC 6749, 4.4). One token serves all requests of an `http_config` until shortly before its end.
+//! Tokens for client credentials (OAuth 2.0, RFC 6749, 4.4). One token serves all requests of an `http_config` until shortly before it
+//! expires.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const RENEWED_BEFORE: Duration = Duration::from_secs(10);
 /// The lifetime of a token whose response has no `expires_in`.
 const LIFETIME: Duration = Duration::from_secs(300);
 const LIFETIME_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// A younger token is kept when it is refused: one target that refuses all tokens must not cost a new one at every request.
+/// A token younger than this is kept after a 401, so that a target that rejects all tokens does not cause a token request each time.
 const REPLACED_AFTER: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -33,7 +34,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 pub struct Tokens {
     config: OAuth2,
     transport: Transport,
-    /// Held while a token is asked for, so that others wait for the same one.
+    /// Held during a token request, so that concurrent callers share its token.
     state: Mutex<State>,
 }
 
@@ -46,7 +47,7 @@ struct State {
 
 struct Token {
     header: HeaderValue,
-    /// The client's secret that it was given for.
+    /// The client secret that the token was issued for.
     secret: String,
     asked: Instant,
     used_for: Duration,
@@ -84,7 +85,7 @@ impl Tokens {
 
     /// Call after a status 401: the token may have been revoked, and the next request gets a new one.
     pub fn note_refusal(&self) {
-        // While it is locked a new token is on its way.
+        // If the lock is held, a new token is probably being fetched.
         if let Ok(mut state) = self.state.try_lock() {
             state.token.take_if(|token| token.asked.elapsed() >= REPLACED_AFTER);
         }
@@ -121,7 +122,7 @@ impl Tokens {
         let OAuth2 { client_id, scopes, endpoint_params, token_url, .. } = &self.config;
         let mut request = Request::new(Method::POST, &token_url.0)?;
         request.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        // Tokens are asked for seldom, and a POST is not repeated when its kept connection has just ended.
+        // Token requests are rare, and a POST is not retried if the server has just closed its pooled connection.
         request.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         // `endpoint_params` may replace the grant type.
         let mut form = endpoint_params.clone();

@@ -21,7 +21,7 @@ const KEPT_MAX: usize = 64;
 pub struct Key {
     pub server: Origin,
     pub unix_socket: Option<String>,
-    /// A connection was checked against these only.
+    /// The restrictions that the connection's address was checked against.
     pub destinations: Destinations,
     pub tls_generation: Option<u64>,
 }

@@ -14,7 +14,7 @@ use crate::auth;
 
 /// The proxies of one `http_config`.
 pub struct Proxies {
-    /// Errors wait for a request that needs this proxy.
+    /// A configuration error is reported only when a request needs this proxy.
     http: Option<Result<Proxy, String>>,
     https: Option<Result<Proxy, String>>,
     /// In lower case. None: every request goes through the proxy, also one to this machine.
@@ -31,7 +31,7 @@ pub struct Proxy {
 }
 
 impl Proxies {
-    /// `variable` answers those of the environment.
+    /// `variable` looks up an environment variable.
     pub fn new(config: &ProxyConfig, variable: impl Fn(&str) -> Option<String>) -> Proxies {
         let either =
             |name: &str| [name.to_uppercase(), name.to_owned()].iter().filter_map(|name| variable(name)).find(|set| !set.is_empty());

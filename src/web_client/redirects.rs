@@ -14,7 +14,7 @@ use super::transport::Transport;
 
 const REDIRECTS_MAX: usize = 10;
 
-/// Sends a request, and answers with the head of the last response.
+/// Sends a request, follows redirects, and returns the last response with its body unread.
 pub async fn follow(transport: &Transport, mut request: Request) -> Result<Response, String> {
     let own = transport.limits.destinations;
     let mut response = transport.send(&request, own).await.map_err(|failure| failure.to_string())?;
@@ -45,8 +45,8 @@ fn location(response: &Response) -> Option<String> {
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
 }
 
-/// Where `next` may be. `server` is the address that answered the first request. The configured host is allowed wherever it is; but a
-/// name that led to an ordinary address may not lead to a guarded one the second time.
+/// The allowed destinations for `next`. `server` is the address that answered the first request. The configured host is allowed wherever it
+/// is; but a name that led to an ordinary address must not resolve to a link-local or metadata address later.
 fn destinations(configured: &Origin, server: Option<IpAddr>, next: &Origin) -> Destinations {
     let is_configured_host = (&next.host, &next.zone) == (&configured.host, &configured.zone);
     if is_configured_host && (next.literal().is_some() || server.is_some_and(is_guarded)) {
@@ -55,7 +55,7 @@ fn destinations(configured: &Origin, server: Option<IpAddr>, next: &Origin) -> D
     if server.is_some_and(is_this_machine) { Destinations::RedirectFromThisMachine } else { Destinations::RedirectFromElsewhere }
 }
 
-/// Makes a request the one that follows a redirect. Credentials stay with the server that they were meant for.
+/// Rewrites a request to follow a redirect. Credentials are not sent to another server.
 fn redirect(request: &mut Request, status: u16, next: Address) {
     let (from, to) = (&request.address.origin, &next.origin);
     let is_other_host = from.host != to.host;

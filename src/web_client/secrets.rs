@@ -8,7 +8,7 @@ use scraping::prometheus_config::{FilePath, Setting};
 
 use crate::system::blocking::spawn_blocking;
 
-/// No secret and no bundle of certificates is larger.
+/// Size limit for a secret or a certificate bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What the file holds if one is named, else the text.

@@ -1,4 +1,4 @@
-//! A `tls_config` with what its files hold now. Nothing is read before a connection needs TLS.
+//! A `tls_config` with the current contents of its files. Nothing is read before a connection needs TLS.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! Sends one request to its server, on a pooled connection or a new one.
 //!
 //! A server may close an idle connection just as a request is on its way; with an idle limit equal to the scrape interval that is common.
-//! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other
-//! requests are repeated only if they never left: their callers know whether they may arrive twice.
+//! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other requests
+//! are retried only if they were never sent: the caller decides whether a duplicate is safe.
 
 use hyper::{Method, StatusCode};
 use scraping::prometheus_config::HttpConfig;
@@ -37,7 +37,7 @@ impl Transport {
         }
     }
 
-    /// Answers with the head of the response, whatever its status.
+    /// Returns the response with its body unread, whatever its status.
     pub async fn send(&self, request: &Request, destinations: Destinations) -> Result<Response, Failure> {
         let (server, unix_socket) = (&request.address.origin, request.unix_socket.as_deref());
         let proxy = if unix_socket.is_some() { None } else { self.proxies.to(server)? };
@@ -60,7 +60,7 @@ impl Transport {
             let is_kept = kept.is_some();
             let mut connection = match kept.take() {
                 Some(connection) => connection,
-                // Boxed, or each of thousands of scrape loops would have room for a TLS handshake.
+                // Boxed, or the future of each of thousands of scrape loops would include the state of a TLS handshake.
                 None => Box::pin(Connection::open(&route)).await?,
             };
             let sent = connection.send(&route, request).await;
@@ -73,7 +73,7 @@ impl Transport {
     }
 }
 
-/// Some servers say 408 when they close an idle connection.
+/// Some servers send 408 when they close an idle connection.
 fn may_be_repeated(method: &Method, sent: &Result<Response, Broken>) -> bool {
     match sent {
         Ok(response) => method == Method::GET && response.status() == StatusCode::REQUEST_TIMEOUT,

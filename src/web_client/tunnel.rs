@@ -43,7 +43,7 @@ async fn http_connect(stream: &mut impl Stream, proxy: &Proxy, server: &Origin) 
         request.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
     }
     send(stream, &[&request, b"\r\n"]).await?;
-    // Byte by byte: what follows the head is the server's.
+    // Read byte by byte: data after the headers belongs to the tunnel.
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
         if head.len() == HEAD_BYTES_MAX {

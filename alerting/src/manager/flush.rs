@@ -17,13 +17,13 @@ use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// No attempt starts while those of its queue hold this much. They keep their alerts in memory, even alerts that were evicted.
+/// No attempt starts while the in-flight attempts of its queue hold this much memory. They keep even evicted alerts in memory.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
 /// The memory of an attempt without its alerts and labels.
 const ATTEMPT_BYTES: usize = 8 << 10;
-/// How long such an attempt is postponed.
+/// How long an attempt is postponed at most before its full queue is checked again.
 const POSTPONED_MS: i64 = 100;
 
 /// The result of a notification attempt.

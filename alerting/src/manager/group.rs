@@ -26,7 +26,7 @@ pub struct Group {
     pub group_interval_ms: i64,
     /// The latest flush that is recorded in the store.
     pub flushed_ms: Option<i64>,
-    /// A notification of the last flush was rejected, so all alerts are kept for the next flush.
+    /// A notification of the last flush was rejected or ran out of retries, so resolved alerts are kept for the next flush.
     #[serde(default)]
     pub failed: bool,
     /// The notification log, by integration name, such as `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.

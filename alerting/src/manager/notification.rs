@@ -58,7 +58,7 @@ pub struct Notification {
     pub held_bytes: Arc<usize>,
 }
 
-/// An alert as it was when the notification was decided.
+/// An alert as it was when the attempt began; `firing` is as it was when the notification was decided.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NotifiedAlert {
     /// Without the label that only selects its receiver.
@@ -221,7 +221,7 @@ fn note_left_out(alerts: &mut [NotifiedAlert], count: usize) {
 }
 
 impl NotifiedAlert {
-    /// As clients know it: 16 hexadecimal digits.
+    /// The fingerprint as the API shows it: 16 hexadecimal digits.
     pub fn fingerprint_text(&self) -> String {
         format!("{:016x}", self.fingerprint)
     }

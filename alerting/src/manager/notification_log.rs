@@ -216,7 +216,7 @@ impl NotificationLogEntry {
         [&mut self.firing, &mut self.resolved, &mut self.owed, &mut self.ended].into_iter().chain(of_intent)
     }
 
-    /// Removes an alert that the manager no longer stores.
+    /// Removes an alert that has resolved or was evicted, so that it counts as new if it fires again. Returns whether anything changed.
     pub fn forget(&mut self, fingerprint: u64) -> bool {
         let mut changed = false;
         for set in [&mut self.firing, &mut self.owed, &mut self.ended] {

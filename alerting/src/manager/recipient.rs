@@ -36,7 +36,7 @@ pub enum FlushTrigger {
 pub struct PendingNotification {
     pub reason: Reason,
     pub alerts: UnmutedAlerts,
-    /// See [`Intent::is_apart`](super::told::Intent::is_apart).
+    /// See [`Intent::is_apart`](super::notification_log::Intent::is_apart).
     pub is_apart: bool,
 }
 

@@ -56,7 +56,7 @@ impl Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaExceeded;
 
-/// The accounts of one kind of item. Invariant: the last three maps follow from `claims`.
+/// The memory accounting for alerts, or for silences. Invariant: the last three maps follow from `claims`.
 pub struct Quota<Id> {
     bytes_max: usize,
     claims: BTreeMap<Id, Claim>,

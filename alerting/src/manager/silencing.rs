@@ -20,7 +20,7 @@ const SILENCE_STEPS_MAX: usize = 100_000_000;
 /// The steps that a new leader spends matching alerts before its first flush, and between later flushes.
 const LOAD_STEPS: usize = 100_000_000;
 const TICK_STEPS: usize = 20_000_000;
-/// How long a flush waits for its alerts to be matched, in milliseconds. Then it proceeds without them.
+/// How long a flush waits for its alerts to be matched, in milliseconds. After that, unmatched alerts count as muted.
 const MATCHING_WAIT_MS: i64 = 5_000;
 
 impl Manager {

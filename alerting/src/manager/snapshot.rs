@@ -103,7 +103,7 @@ impl Snapshot {
 /// What the gauges `alertmanager_alerts` and `alertmanager_silences` show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AlertCounts {
-    /// Snapshots do not know groups: see [`Manager::group_count`](super::Manager::group_count).
+    /// Not set by [`Snapshot::counts`]: see [`Manager::group_count`](super::Manager::group_count).
     pub groups: usize,
     pub alerts_active: usize,
     pub alerts_suppressed: usize,

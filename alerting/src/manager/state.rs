@@ -21,7 +21,7 @@ const ALERTS_BYTES_MAX: usize = 96 << 20;
 pub(super) const RESOLVED_KEPT_MS: i64 = 20 * 60_000;
 /// The interval of garbage collection and of updates to the `clock` document, in milliseconds.
 pub(super) const MAINTENANCE_MS: i64 = 30_000;
-/// At most this many overdue groups are flushed in the same instant.
+/// If more groups than this are overdue, their flushes are spread over one second.
 const OVERDUE_AT_ONCE: usize = 100;
 
 /// The alert manager: a state machine that changes only through its methods, each of which is given the time (Unix milliseconds).
@@ -253,7 +253,7 @@ impl Manager {
             let node = &self.current.tree.nodes()[*index];
             let id = group_id(&RouteName::of(node), &node.group_labels(&record.alert.labels));
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            // So the next eviction finds a remaining alert at once. The next flush forgets this one.
+            // Moved out of `members` to keep the search below short at the next eviction. The next flush removes it.
             group.former.extend(group.members.take(&fingerprint));
             if !group.members.iter().chain(&group.former).any(|member| self.current.alerts.contains_key(member)) {
                 self.groups.remove(&id);
@@ -377,7 +377,7 @@ impl Manager {
             match (is_muted, record.alert.is_resolved(at_ms)) {
                 (false, false) => drop(view.visible.firing.insert(*fingerprint)),
                 (false, true) => drop(view.visible.resolved.insert(*fingerprint)),
-                // Else a later flush decides.
+                // An alert that is not yet matched against silences is left to a later flush.
                 (true, true) if record.silences.is_some() => view.muted_ends.push(*fingerprint),
                 (true, _) => {}
             }

@@ -16,8 +16,8 @@ use crate::template::{Context, Record, Template, TemplateLabels, Value};
 
 /// The label that holds an alert's name.
 pub const ALERT_NAME: &str = "alertname";
-/// An alert with this label goes to the receiver, webhook URL or email address that it names, bypassing the routing tree. Only a rule's
-/// own labels can set it. It is never displayed.
+/// An alert with this label goes to the receiver, webhook URL or email address that it names, bypassing the routing tree. A rule's own
+/// labels can set it, but a series cannot. In an alert posted to the API it can only name a receiver. It is never displayed.
 pub const NOTIFY_LABEL: &str = "__notify__";
 /// The series with the state of every alert.
 const STATE_SERIES: &str = "ALERTS";
@@ -143,7 +143,7 @@ pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Ve
     alerts.iter_mut().filter(|alert| is_due(alert, slot)).map(|alert| send(alert, slot, &link)).collect()
 }
 
-/// The alerts that the query's result calls for, by labels.
+/// The value and the expanded annotations of each series in the query's result, by the labels of its alert.
 fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
     let external_labels =
@@ -168,7 +168,7 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale
         };
         let mut labels = LabelsBuilder::from_labels(&sample.labels);
         labels.remove(METRIC_NAME);
-        // Otherwise whoever writes a series could choose an address for the server to call.
+        // Otherwise any client that writes a series could make the server call an address of its choice.
         labels.remove(NOTIFY_LABEL);
         for (name, template) in &rule.labels {
             labels.set(name.clone(), expanded(name, template)?);

@@ -30,7 +30,7 @@ impl Rule {
         step
     }
 
-    /// Whether [`Rule::step`] may ask [`Slot::query`] about the targets of alerts in this state.
+    /// Whether [`Rule::step`] may call [`Slot::query`] to check the targets of the alerts in this state.
     pub fn asks_for_targets(&self, state: &RuleState) -> bool {
         matches!(self.definition.kind, RuleKind::Alert { keep_firing_unscraped_for_ms: 1.., .. })
             && state.alert_state() == AlertState::Firing

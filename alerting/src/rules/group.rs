@@ -58,7 +58,7 @@ pub struct Rule {
 type ParsedTemplates = HashMap<(String, String), Result<Template, String>>;
 
 impl Group {
-    /// Builds a group from a validated definition. An error means that it was validated with other options.
+    /// Builds a group from a validated definition. Fails if the parser options differ, or if a group label is an invalid template.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
         let mut parsed = ParsedTemplates::new();
         let rule = |rule: &RuleDefinition| {

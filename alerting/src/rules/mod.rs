@@ -21,7 +21,7 @@
 //!     // Write `step.samples`, which the next rule must see; keep `step.alerts`.
 //! }
 //! let ended_series = state.finish_slot(&group, time_ms, true);
-//! // Write `ended_series`; commit `state` if a step had a `transition`; then tell the alert manager.
+//! // Write `ended_series`; commit `state` if a step had a `transition`; then send the alerts.
 //! ```
 //!
 //! Nothing here reads a clock: the slot's time determines everything, so evaluating a slot again gives the same result.

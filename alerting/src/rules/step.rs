@@ -68,7 +68,7 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// The result of an evaluation. Persist the state first, then write the samples, then send the alerts: no notification may depend on state
+/// The result of an evaluation. Write the samples, commit the state, and only then send the alerts: no notification may depend on state
 /// that could be lost.
 #[derive(Clone, Debug, Default)]
 pub struct Step {

@@ -1,4 +1,4 @@
-//! The templates of labels and annotations, with the variables that they know.
+//! The templates of labels and annotations, with their predefined variables.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,7 @@
 //! `keep_firing_unscraped_for`: distinguishes an alert whose condition is false from one whose samples are missing.
 //!
 //! A failed scrape or a replaced pod marks all series of a target stale, which would resolve its alerts. The series `up` distinguishes the
-//! two cases, whoever scrapes. An alert's targets are those with its `job` and `instance` labels; without `job`, those of the jobs whose
+//! two cases, for any scraper. An alert's targets are those with its `job` and `instance` labels; without `job`, those of the jobs whose
 //! series the rule selects. Series that are not scraped have no `up`, and their alerts resolve as usual. All of this is queried again at
 //! each evaluation, so a failover loses nothing.
 

@@ -30,7 +30,7 @@ pub struct Move {
     pub timestamp_ms: Option<i64>,
 }
 
-/// The points that have to move, by position. Points of exactly the same time stay together: as in InfluxDB, the last replaces the others.
+/// The points that have to move, by position. Points of exactly the same time stay together: as in InfluxDB, they are the same point.
 pub fn moves(mut points: Vec<PointTime>) -> Vec<Move> {
     let mut moves = Vec::new();
     if points.iter().all(|point| point.fraction_ns == 0) {

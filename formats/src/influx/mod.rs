@@ -402,7 +402,7 @@ impl<'a> Reader<'a> {
         options.precision.split(timestamp).ok_or(Problem::TimestampRange)
     }
 
-    /// Up to an unescaped byte that `ends` it, or the end of the line; without its escapes.
+    /// Reads up to the first unescaped byte for which `ends` is true, or to the end of the line, and unescapes the result.
     #[inline]
     fn word(&mut self, ends: impl Fn(u8) -> bool) -> Cow<'a, [u8]> {
         let bytes = self.body;

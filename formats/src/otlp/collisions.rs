@@ -4,7 +4,9 @@
 //!
 //! - Two points of a sum or histogram differ only in their scope, or in attributes that become the same labels (`200` and `"200"`, `a.b`
 //!   and `a_b`): they are added up, as an SDK does when a view drops an attribute. They come from one process, so they also reset together.
-//! - Any other second point for the same series and millisecond is rejected with advice ([`StagedPoints`]).
+//! - Any other second point for the same series and millisecond is rejected with advice, unless it is an exact copy ([`StagedPoints`]).
+//!
+//! Points of one resource from different scopes or metrics count as simultaneous if they are less than a second apart.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -134,8 +136,8 @@ impl<'a> StagedPoints<'a> {
         })
     }
 
-    /// The time of another scope's or metric's point of the same series and collection, if there is one; else the point's own. And
-    /// whether another resource has a point of it in that collection.
+    /// Returns the time of an earlier point of this series and collection from another scope or metric, or else the point's own time.
+    /// Also returns whether another resource wrote the series within [`COLLECTION_MS`].
     fn collection_time(&mut self, series: u64, timestamp_ms: i64, origin: &Origin) -> (i64, bool) {
         let own = (origin.resource, origin.scope ^ origin.name, timestamp_ms);
         let first = self.collections.entry(series).or_insert(own);

@@ -33,7 +33,7 @@ pub struct Exemplars {
 }
 
 impl Exemplars {
-    /// Those under a field. `timestamp_ms` is for those without a time of their own.
+    /// Reads the exemplars in `field` of a point. `timestamp_ms` is used for those without a timestamp.
     pub fn of(mut point: Cursor, field: Option<u32>, timestamp_ms: i64) -> Result<Exemplars, DecodeError> {
         let mut all = Exemplars::default();
         while field.is_some() && !point.is_empty() {

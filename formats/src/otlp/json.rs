@@ -112,7 +112,7 @@ struct Content<'o> {
 }
 
 impl Content<'_> {
-    /// Reads a message whose wrong values affect nothing outside it. One that `holds_points` keeps them, so that they can be counted.
+    /// Reads a message in which an invalid value rejects only that message. With `holds_points` its points are kept, to be counted.
     fn read_alone<'de, A: MapAccess<'de>>(self, map: A, holds_points: bool) -> Result<(), A::Error> {
         let Content { message, out } = self;
         let (start, was_lenient, outer) = (out.bytes.len(), std::mem::replace(&mut out.is_lenient, true), out.problem.take());
@@ -356,7 +356,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         let wrong = |this: &Self| E::invalid_value(serde::de::Unexpected::Str(&excerpt(text.as_bytes())), this);
         match self.field.kind {
             Kind::Text => self.bytes(text.as_bytes()),
-            // Only exemplars have ids. Protobuf's own JSON printers write them in base64; what is neither is left out.
+            // Only exemplars have ids. Protobuf's own JSON printers write them in base64; an id in neither form is dropped.
             Kind::Hex => self.bytes(&hex(text).or_else(|| base64(text).filter(|id| matches!(id.len(), 8 | 16))).unwrap_or_default()),
             Kind::Base64 => match base64(text) {
                 Some(bytes) => self.bytes(&bytes),

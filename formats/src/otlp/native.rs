@@ -1,7 +1,7 @@
 //! OpenTelemetry's histograms as native histograms: exponential ones by their scale, explicit ones as custom buckets.
 //!
-//! OpenTelemetry counts buckets densely, Prometheus in spans with gaps between them; and what is bucket 0 there, (1, base], is
-//! bucket 1 here.
+//! OpenTelemetry counts buckets densely, Prometheus in spans with gaps between them; and OpenTelemetry's bucket 0, (1, base], is
+//! Prometheus' bucket 1.
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
 use storage::Histogram;

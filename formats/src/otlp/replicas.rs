@@ -20,7 +20,7 @@ pub struct Period {
     pub end_ns: u64,
 }
 
-/// Who wrote each series, by its hash. One per node.
+/// The recent writers of each series, by its hash. One per node.
 #[derive(Debug, Default)]
 pub struct StartTimes(Mutex<HashMap<u64, Writers>>);
 
@@ -29,7 +29,7 @@ struct Writers {
     /// The period and the hash of the resource of the last point.
     period: Period,
     resource: u64,
-    /// The resource whose return is awaited. It is replaced ever more rarely, so a cycle of any length is found (Brent, 1980).
+    /// An earlier resource; seeing it again shows a cycle. It is replaced at doubling intervals (Brent's cycle detection).
     earlier: u64,
     changes: u8,
 }

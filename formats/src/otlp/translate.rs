@@ -62,7 +62,7 @@ fn arena_bytes_max(body_bytes: usize) -> usize {
 }
 
 /// Stages a whole request. Points that cannot be stored are listed in `columns.refused`; entries without samples there are warnings about
-/// points that are stored. `lookback` is that of queries: `target_info` has samples close enough for it, at the times
+/// points that are stored. `target_info` gets a sample every half `lookback` (the query lookback delta), and only at times
 /// in `accepted_ms`.
 pub fn decode(
     body: &[u8],
@@ -221,7 +221,7 @@ impl<'a> Translation<'_, 'a> {
         Ok(())
     }
 
-    /// Rejects the points of a message whose JSON had a wrong value, which may itself have been points. `depth` as for [`count_points`].
+    /// Rejects the points of a message with an invalid JSON value, counting at least one. `depth` as for [`count_points`].
     fn refuse_malformed(&mut self, whole: Cursor<'a>, depth: usize, problem: &[u8]) -> Result<(), DecodeError> {
         let count = count_points(whole, depth)?.max(1);
         self.refuse(RefusalCause::Malformed, count, &String::from_utf8_lossy(problem));
@@ -229,7 +229,7 @@ impl<'a> Translation<'_, 'a> {
         self.writer.columns.check_refusals()
     }
 
-    /// Rejects all points of the metrics under a field, or, with `inner`, of those under a field of the parts under it.
+    /// Rejects all points of the metrics in `field`. If `inner` is not 0, `field` holds scopes, and their metrics are in `inner`.
     fn refuse_parts(&mut self, mut whole: Cursor<'a>, field: u32, inner: u32, reason: &str) -> Result<(), DecodeError> {
         while !whole.is_empty() {
             let found = whole.tag()?;

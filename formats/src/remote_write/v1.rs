@@ -44,7 +44,7 @@ const METRIC_NAME: u32 = tag(2, LENGTH);
 const HELP: u32 = tag(4, LENGTH);
 const UNIT: u32 = tag(5, LENGTH);
 
-/// Stages a whole request; histograms that break the rules are listed in `columns.refused`. After an error nothing that was staged may be used.
+/// Stages a whole request; invalid histograms are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeError> {
     decode_with(body, columns, parse_series)
 }

@@ -172,7 +172,7 @@ fn parse_series(
     attached.metadata.map_or(Ok(()), |metadata| stage_metadata(body, metadata, staged, columns))
 }
 
-/// The bytes that a reference means; none when there is no such symbol.
+/// The symbol that a reference points to; `None` if it is outside the symbol table.
 fn symbol<'a>(body: &'a [u8], columns: &SampleColumns, reference: u32) -> Option<&'a [u8]> {
     let &(start, end) = columns.symbols.get(reference as usize)?;
     Cursor::new(&body[start as usize..end as usize]).bytes().ok()
@@ -193,7 +193,7 @@ fn metadata_text(symbol: &[u8]) -> &str {
 
 /// None when a reference is wrong, the labels are longer than allowed, or the request has no room for more exemplars.
 fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> Result<Option<Exemplar>, DecodeError> {
-    /// Even, so that a list that was cut after one more is invalid.
+    /// Must be even: a longer list is truncated to one more than this, and then rejected for its odd length.
     const REFERENCES_MAX: usize = 1024;
     let mut exemplar = Exemplar { timestamp_ms: 0, value: 0.0, labels: Vec::new() };
     let mut references = Vec::new();

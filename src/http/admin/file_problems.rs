@@ -15,7 +15,7 @@ use crate::http::App;
 /// Key prefix, followed by a node id. The value is a JSON list of strings; a node without errors has no key.
 const PREFIX: &str = "tern/file-problems/";
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The log has all of them, in full.
+/// Limits on the number and length of reported errors. The log has all errors in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
 

@@ -1,6 +1,7 @@
-//! What `tern admin status` needs to know of each node beside Raft's status: when its certificates expire, and what takes the room on a full disk.
+//! Node details for `tern admin status`, in addition to the Raft status: certificate expiry, and disk usage when the disk is full.
 //!
-//! Each node writes this to the meta group's store. So the others can still tell why it is silent once its certificate has expired.
+//! Each node writes this to the meta group's store. So other nodes can still report why it is unreachable after its certificate has
+//! expired.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
 use crate::trust::Certificate;
 
-/// Followed by a node's id. The value is [`NodeFacts`] as JSON; without any there is no key.
+/// Key prefix, followed by a node id. The value is [`NodeFacts`] as JSON; a node with nothing to report has no key.
 const PREFIX: &str = "tern/node-facts/";
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const COPIES_MAX: usize = 10;
 
-/// See the module's documentation.
+/// The details that one node publishes.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeFacts {
@@ -34,7 +35,7 @@ pub struct NodeFacts {
     pub disk_use: Option<DiskUse>,
 }
 
-/// What could free room.
+/// What could be deleted to free disk space.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DiskUse {
@@ -62,7 +63,7 @@ pub async fn publish_node_facts(app: Arc<App>) {
     }
 }
 
-/// What a node has published last. This node's certificates are the present ones: it may be unable to publish them.
+/// What a node last published. For this node the current certificates are used, because it may be unable to publish them.
 pub fn of_node(app: &App, node: u64) -> NodeFacts {
     let facts = stored(app, node);
     if node == app.node.id() { NodeFacts { certificates: app.trust.certificates(), ..facts } } else { facts }

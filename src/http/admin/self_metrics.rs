@@ -81,8 +81,8 @@ async fn collect(app: &App) -> Page {
     match spawn_blocking(move || engine.stats()).await {
         Ok(Ok(stats)) => write_storage(&mut page, &stats),
         // Continue: the other metrics are needed most when the disk fails.
-        Ok(Err(error)) => tracing::error!(%error, "read sizes of the engine"),
-        Err(error) => tracing::error!(%error, "read sizes of the engine"),
+        Ok(Err(error)) => tracing::error!(%error, "read storage statistics"),
+        Err(error) => tracing::error!(%error, "read storage statistics"),
     }
     write_process(&mut page, app);
     page

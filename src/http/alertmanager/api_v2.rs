@@ -39,7 +39,7 @@ pub async fn write(
 }
 
 async fn answer(app: &App, call: ApiCall) -> Response {
-    // InfluxDB has the same prefix.
+    // InfluxDB's API also uses `/api/v2`.
     if let Some(advice) = other_systems::known_advice(&format!("/api/v2{:.100}", call.path)) {
         return refusal(StatusCode::NOT_FOUND, advice);
     }

@@ -23,7 +23,7 @@ use crate::query::movement::ranking::{GROUPS_MAX, Group};
 const GROUPS_DEFAULT: usize = 100;
 /// All samples of one series in the range are in memory at once, up to `query.memory_bytes`.
 const RANGE_MS_MAX: i64 = 48 * 3_600_000;
-/// About so many numbers and texts describe a group.
+/// Estimated number of JSON values per group.
 const VALUES_PER_GROUP: usize = 32;
 
 pub async fn moved(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {

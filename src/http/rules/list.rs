@@ -137,7 +137,7 @@ impl Filter {
 }
 
 fn has_labels(rule: &Rule, selectors: &[Vec<Matcher>]) -> bool {
-    // As they are shown: otherwise a reader could guess a secret, one character after the other.
+    // Match the redacted labels, or a client could guess a secret one character at a time.
     let mut labels = rule.definition.labels.clone();
     shown::hide_address(&mut labels);
     let passes = |matcher: &Matcher| matcher.matches(labels.get(&*matcher.name).map_or("", String::as_str));

@@ -49,7 +49,7 @@ pub struct Delivery {
 /// The writer for a response body.
 pub struct AnswerWriter {
     compressor: Compressor<Pieces>,
-    /// For work during which nothing is written: it also passes when the client disconnects.
+    /// For work that writes nothing for a while. It also expires when the client disconnects.
     pub deadline: QueryDeadline,
 }
 

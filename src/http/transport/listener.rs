@@ -152,7 +152,7 @@ where
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for = has_streams.then(|| PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies));
-        // A request of HTTP/1 runs only when its connection is polled, and that would wait for the turn that the request holds.
+        // HTTP/2 only: an HTTP/1 request runs when its connection is polled, which could wait for the permit that the request holds.
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {

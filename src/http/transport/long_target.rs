@@ -1,7 +1,7 @@
 //! `GET` requests whose target is longer than the 64 KiB that hyper accepts. Prometheus accepts 1 MiB, and Grafana asks for label values
 //! only by `GET`, with every pod of "All" in the selector.
 //!
-//! `raw_target` shows hyper the first [`SHOWN_BYTES`] of an HTTP/1 target and collects the rest here. Then the whole query string becomes
+//! `raw_target` passes hyper the first [`SHOWN_BYTES`] of an HTTP/1 target and collects the rest here. Then the whole query string becomes
 //! the request's body, which is accounted for and parsed like a form. A request is never served with a part of its target.
 
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use crate::ingest::budget::{ByteBudget, Reservation};
 pub const SHOWN_BYTES: usize = 65_000;
 const REST_BYTES_MAX: usize = 1 << 20;
 const BLOCK_BYTES: usize = 64 << 10;
-/// What all connections may hold together. It is shared by the connection's address, because the headers come after the target.
+/// The memory limit for long targets of all connections. Shares are by peer address, because the headers have not arrived yet.
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
 /// The paths whose handlers read all their parameters through `Params`. One that ends with a slash is a prefix.
 const PATHS: &str = "/api/v1/query /api/v1/query_range /api/v1/query_exemplars /api/v1/format_query /api/v1/parse_query /api/v1/series \
@@ -69,7 +69,7 @@ impl Rest {
     }
 }
 
-/// The rests of one connection's targets, on their way from its reader to its requests. Clones share them.
+/// Passes the cut-off parts of one connection's targets from its reader to its requests. Clones share the queue.
 #[derive(Clone)]
 pub struct LongTargets {
     address: IpAddr,

@@ -156,7 +156,7 @@ impl State {
         true
     }
 
-    /// What the connection has taken already is counted until it is sent.
+    /// Drops a response. Pieces that the connection has already taken stay counted until they are sent.
     fn remove(&mut self, id: u64) {
         let Some(answer) = self.answers.remove(&id) else { return };
         self.shares.remove(&answer.client, answer.pieces.iter().map(Bytes::len).sum());
@@ -335,7 +335,7 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        // Waiting writers find the room at their next look. Otherwise every request would wake them all.
+        // Waiting writers are not notified, or every request would wake them all. They check again after `LOOK_INTERVAL`.
         self.budget.state.lock().shares.remove(&self.client, self.bytes);
     }
 }

@@ -1,7 +1,7 @@
-//! Limits what HTTP/2 streams take: an HTTP/1 connection has one request and one response at a time, an HTTP/2 connection a hundred.
+//! Limits the resources of HTTP/2 streams: an HTTP/1 connection has one request and one response at a time, an HTTP/2 connection a hundred.
 //!
-//! Each stream is a task, and tasks run in the order in which they became ready. So connections take turns to start theirs, or a health
-//! check would wait behind the streams of all of them.
+//! Each stream is a task, and tasks run in the order in which they became ready. So a connection needs a permit to start streams, or a
+//! health check would wait behind the streams of all connections.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
 
@@ -20,16 +20,16 @@ use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 
 /// Enough for 4 096 responses.
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
-/// Longer header values are counted by themselves.
+/// Longer header values get their own reservation.
 const SHORT_BYTES_MAX: usize = 512;
 
 /// How many connections may have streams that have not begun to run.
 pub const TURNS: usize = 16;
 
-/// The turn of a connection while it is polled. Each new stream keeps a clone until it begins to run.
+/// The permit that a connection holds while it is polled. Each new stream keeps a clone until it begins to run.
 pub type Turn = Mutex<Option<Arc<Permit<IpAddr>>>>;
 
-/// Polls `connection` only in its turns.
+/// Polls `connection` only while it holds a permit from `turns`.
 pub async fn take_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: IpAddr, turn: &Turn, connection: F) -> F::Output {
     let mut connection = pin!(connection);
     loop {
@@ -44,7 +44,7 @@ pub async fn take_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: 
     }
 }
 
-/// Reserves room for a response; its body has to keep the result. Fails if the address has used up its share.
+/// Reserves memory for a response; its body must hold the reservation. Fails if the address has used up its share.
 pub fn count(address: IpAddr, headers: &mut HeaderMap) -> Result<Reservation, OverBudget> {
     let reserve = |bytes| {
         let mut room = BUDGET.reservation(Client::Remote { address, account: None });

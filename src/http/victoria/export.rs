@@ -1,5 +1,5 @@
-//! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: whole series out of the store, as VictoriaMetrics gives them.
-//! `GET /api/v1/export/digest` is Tern's own: it tells `tern backup` whether an export would differ from the last one.
+//! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: exports whole series in VictoriaMetrics' formats.
+//! `GET /api/v1/export/digest` is Tern's own: `tern backup` uses it to check whether an export would differ from the last one.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -45,9 +45,9 @@ pub async fn csv(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, pa
     export(&app, read, &headers, &params, "text/csv; charset=utf-8", write).await
 }
 
-/// `match[]`, `start`, `end`. Reads what an export would, and answers `samples`, a `hash` over labels, times and values, `aged`: whether
-/// retention has dropped or rolled up samples from `start` on, as far as this node's replicas tell, `refilled`: whether the day of `start`
-/// is within the raw retention and has raw samples on disk, and `historyMs`: the longest retention.
+/// `match[]`, `start`, `end`. Reads the same data as an export, and returns `samples`, a `hash` over labels, times and values, `aged`:
+/// whether retention has dropped or rolled up samples from `start` on, according to this node's replicas, `refilled`: whether the day of
+/// `start` is within the raw retention and has raw samples on disk, and `historyMs`: the longest retention.
 pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
     let start_ms = params.time("start")?.unwrap_or(EARLIEST_MS);
     let (engine, history_ms) = (Arc::clone(&app.engine), app.settings.storage.history().as_millis() as i64);
@@ -74,7 +74,7 @@ pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
                 histograms.reset();
             }
         }
-        // After the reading: samples may have aged meanwhile.
+        // Checked last, because samples may have expired during the read.
         let oldest_ms = engine.expired_ms().max(clock::now_ms().saturating_sub(history_ms));
         let aged = start_ms < oldest_ms || engine.shards().iter().any(|shard| shard.has_rollups_since(start_ms));
         let refilled = start_ms >= clock::now_ms().saturating_sub(retention_ms)

@@ -83,7 +83,7 @@ struct Format {
     decode: DecodeBlock,
     labels: ExtraLabels,
     quotes: Quotes,
-    /// Whether a small block is sure to be decoded quickly. Each row of CSV pays for the columns that `format=` describes.
+    /// Whether a small block is sure to be decoded quickly. The cost of a CSV row grows with the columns in `format=`.
     may_be_inline: bool,
     hint: &'static str,
 }
@@ -92,7 +92,7 @@ struct Format {
 async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<Response, NativeFailure> {
     let origin = Arc::clone(&upload.origin);
     let abort = |failure: Failure, hint: &'static str| {
-        // Otherwise the rejections of earlier blocks would be taken for the record of this failure.
+        // Otherwise `origin::track` would see an earlier block's rejection and not record this failure.
         origin.forget_refusal();
         NativeFailure::of_write(failure, hint)
     };

@@ -17,7 +17,7 @@ use crate::http::{App, other_systems};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
 
-/// A write path is recognised after a wrong prefix of fewer segments.
+/// A write path is still recognised after a wrong prefix of fewer than this many segments.
 const PREFIX_SEGMENTS_MAX: usize = 8;
 
 /// Marks the response to a request that has passed the gate.
@@ -43,7 +43,8 @@ pub async fn track(State(app): State<Arc<App>>, mut request: Request, next: Next
     record(&app, &origin, cause, response).await
 }
 
-/// Middleware around all routes: records the writes that do not pass the gate, as for lack of an account or for another tenant.
+/// Middleware around all routes: records the writes that do not pass the gate, for example because of wrong credentials or an unknown
+/// tenant.
 pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     if method.is_safe() && request.body().is_end_stream() {
@@ -60,7 +61,7 @@ pub async fn track_denied(State(app): State<Arc<App>>, request: Request, next: N
     if !is_write || !is_final(response.status()) || response.extensions().get::<Admitted>().is_some() {
         return response;
     }
-    // Anybody can cause these. The record keeps few entries of this cause, so that strangers do not push out those of real senders.
+    // Any client can cause these. The refusal log counts them all as one client's, so that they do not evict other senders' entries.
     record(&app, &origin, RefusalCause::Denied, response).await
 }
 
@@ -99,7 +100,7 @@ fn user_agent(headers: &HeaderMap) -> String {
     headers.get(header::USER_AGENT).map_or_else(String::new, |value| excerpt(value.as_bytes()))
 }
 
-/// Senders retry after 408, 429 and 5xx.
+/// Whether the status is a client error other than 408 and 429, which are treated as retryable.
 fn is_final(status: StatusCode) -> bool {
     status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
 }

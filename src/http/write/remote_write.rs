@@ -51,7 +51,7 @@ impl Version {
 
     fn decode(self, body: &[u8], may_get_labels: bool, columns: &mut SampleColumns) -> Result<(), DecodeError> {
         match self {
-            // A request whose presumption fails is decoded again, which would lose the added labels.
+            // `decode_presuming` may have to decode the request again, which would lose the added labels.
             Version::One if may_get_labels => v1::decode(body, columns),
             Version::One => v1::decode_presuming(body, columns),
             Version::Two => v2::decode(body, columns),
@@ -110,7 +110,7 @@ fn encoding_of(headers: &HeaderMap) -> Result<&'static str, String> {
 
 fn answer(version: Version, report: &WriteReport) -> (Response, Written) {
     let stored = report.stored();
-    // The shards do not say which of the samples conflicted; without conflicts this is exact.
+    // The shards do not report which samples conflicted; without conflicts this is exact.
     let histograms = report.histograms.min(stored);
     let written = Written { samples: stored - histograms, histograms, exemplars: report.outcome.exemplars };
     // 1.0 senders expect success even if some series have invalid labels, as with Prometheus; `X-Tern-Warning` reports those series.

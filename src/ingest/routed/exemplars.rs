@@ -37,7 +37,7 @@ impl Routed {
 /// The exemplars of one request.
 pub(super) struct Exemplars<'a> {
     routed: &'a Routed,
-    /// Series that the cache did not know and that have a sample within the bounds.
+    /// Series that were not in the cache and that have a sample within the bounds.
     sampled: HashSet<SeriesHash>,
 }
 

@@ -1,4 +1,4 @@
-//! Turns what a shard did not keep into rejections, each attributed to the part of the write that it came from.
+//! Converts what a shard did not store into rejections, each attributed to the part of the write that it came from.
 
 use storage::PartOutcome;
 use storage::labels::ShardId;
@@ -10,7 +10,7 @@ const DOWNSAMPLED: &str = "they fall into hours of which their series have aggre
     delete the time range first";
 
 impl Routed {
-    /// Warns of duplicates that may be distinct points. They cannot be told from those of a request that was sent again.
+    /// Warns of duplicates that may be distinct points. They are indistinguishable from those of a retried request.
     pub fn explain_duplicates(&self, duplicates: u64, refusals: &mut Refusals) {
         if duplicates > 0 && self.columns.has_rounded_times {
             refusals.add(RefusalCause::Warning, 0, 0, || {
@@ -23,7 +23,7 @@ impl Routed {
         }
     }
 
-    /// Adds the losses in the outcome of a shard. Only writes of one sender report lost samples here.
+    /// Adds what a shard did not store to `refusals`. Samples are attributed to the first sender of the write.
     pub fn explain(&self, shard: ShardId, outcome: &PartOutcome, refusals: &mut Refusals) {
         if outcome.conflicts > 0 {
             let reason = || outcome.first_problem.clone().unwrap_or_else(|| "duplicate sample for timestamp".to_owned());

@@ -1,25 +1,25 @@
 //! Compares one series before and after a time: whether it moved, and how much.
 //!
 //! Gauges are compared by their values, counters by their rates. A series has moved when the two means differ by a tenth, by more than its
-//! variation before, and by more than chance would give among very many series (Welch's t). If the means do not, the longest run of
+//! variation before, and by more than chance would give among very many series (Welch's t). Otherwise the longest run of
 //! samples far outside the earlier range is compared in the same way, so that a short outage is found too.
 
 use model::sample::is_stale;
 
-/// Of the larger mean.
+/// The minimum change, as a fraction of the larger mean.
 const RELATIVE_MIN: f64 = 0.1;
-/// Standard deviations of the values before.
+/// The minimum change, in standard deviations of the earlier values.
 const DEVIATIONS_MIN: f64 = 2.0;
-/// Standard errors of the difference.
+/// The minimum change, in standard errors of the difference.
 const T_MIN: f64 = 4.0;
-/// A run has at least so many samples, after at least so many usual ones.
+/// The minimum number of samples in a run of outliers, and in the baseline before it.
 const RUN_SAMPLES_MIN: i64 = 3;
 const USUAL_SAMPLES_MIN: i64 = 8;
-/// A change that passed counts less than one that lasts.
+/// A temporary change scores lower than a lasting one.
 const RUN_WEIGHT: f64 = 0.6;
-/// A series has begun or ended when so many of its samples are missing at an edge of the range.
+/// A series has begun or ended when this many of its samples are missing at an edge of the range.
 const MISSING_SAMPLES_MIN: i64 = 4;
-/// What begins or ends is listed below a value that clearly doubles or more, and above smaller changes.
+/// A series that begins or ends ranks below a value that clearly doubles or more, and above smaller changes.
 const BEGAN_OR_ENDED_SCORE: f64 = 0.45;
 
 /// The times that are compared: `start_ms..time_ms` with `time_ms..=end_ms`.
@@ -48,7 +48,7 @@ pub struct Movement {
     pub score: f64,
     /// Whether `before` and `after` are rates per second.
     pub is_rate: bool,
-    /// Means, `after` perhaps of a run only; `None` without samples.
+    /// The means; `None` without samples. `after` may cover only a run of outliers.
     pub before: Option<f64>,
     pub after: Option<f64>,
 }
@@ -78,10 +78,10 @@ pub fn compare(metric: &str, timestamps: &[i64], values: &[f64], window: Window)
     let Sides { before, after, longest_run, .. } = sides;
     let movement = |direction, score| Some(Movement { direction, score, is_rate, before: before.mean(), after: after.mean() });
     let gaps = before.count + after.count - i64::from(!is_rate);
-    // Fewer samples do not tell how often the series has one.
+    // With fewer samples the sample interval is unknown.
     let missing_ms = if gaps >= 2 { (last_ms - first_ms) / gaps * MISSING_SAMPLES_MIN } else { i64::MAX };
     let has_ended = values.last().is_some_and(|&value| is_stale(value)) || window.end_ms - last_ms > missing_ms;
-    // The marked time is never exact, so the half of the range before it counts too.
+    // The requested time is approximate, so the second half of the range before it counts too.
     let near_ms = window.start_ms.midpoint(window.time_ms);
     if has_ended && last_ms >= near_ms {
         return movement(Direction::Ended, BEGAN_OR_ENDED_SCORE);
@@ -179,7 +179,7 @@ impl Moments {
         (self.count > 0).then(|| self.first + self.sum / self.count as f64)
     }
 
-    /// Of at least two values.
+    /// Requires at least two values.
     fn variance(&self) -> f64 {
         ((self.squares - self.sum * self.sum / self.count as f64) / (self.count - 1) as f64).max(0.0)
     }

@@ -1,9 +1,10 @@
-//! Which of all series moved most around a time: what the page's "What changed?" shows for the whole system.
+//! Finds the series that changed most around a given time, for "What changed?" in the web UI.
 //!
 //! PromQL cannot ask this: functions drop the metric name, so series of different metrics collide, and counters need another comparison than
-//! gauges. Here each series is read once into one buffer, compared ([`compare`]) and forgotten; only the strongest groups stay ([`ranking`]).
+//! gauges. Here each series is read once into one buffer, compared ([`compare`]) and discarded; only the highest-scoring groups are kept
+//! ([`ranking`]).
 //!
-//! Modules stand bottom-up: each imports only those above it.
+//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod compare;
 pub mod ranking;
@@ -68,7 +69,7 @@ fn scan(source: &ClusterSource, matchers: Vec<Matcher>, window: Window) -> Resul
 impl Movements {
     fn add(&mut self, series: &mut SeriesBuffer, window: Window) {
         let metric = series.labels.metric_name();
-        // `_count` and `_sum` tell what a histogram's buckets tell. A series whose raw samples have partly expired would seem to begin.
+        // `_count` and `_sum` already show a histogram's changes. A series whose raw samples have partly expired would seem to begin.
         if metric.ends_with("_bucket") || metric.ends_with("_created") || !series.buckets.is_empty() {
             return;
         }

@@ -27,7 +27,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Has every label that four in five of the series have, and none that fewer than three in five have.
+    /// The common labels: includes those on at least 80% of the series, and excludes those on fewer than 60%.
     pub fn shared(&self) -> impl Iterator<Item = &Label> {
         self.votes.iter().filter(|(_, lead)| lead * 5 >= self.series * 3).map(|(label, _)| label)
     }

@@ -73,7 +73,7 @@ pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions
     }
 }
 
-/// `None` if the request has another version. This node's own limits apply to the query text.
+/// `None` if the request has another version. The parser's default limits apply to the query text.
 pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     if request.version != SUBPLAN_VERSION {
         return None;

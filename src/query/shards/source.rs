@@ -37,7 +37,7 @@ pub struct ClusterSource {
     /// Lets peers distinguish the queries of different clients.
     pub client: u64,
     pub progress: Arc<Progress>,
-    /// The memory of one local series, where it must be less than usual.
+    /// Lowers the memory limit for one local series; `usize::MAX` keeps the default.
     pub series_bytes_max: usize,
 }
 

@@ -20,7 +20,7 @@ pub struct ActiveQuery {
     pub start: Instant,
 }
 
-/// All of them, by id.
+/// The active queries, by id.
 #[derive(Default)]
 pub struct ActiveQueries {
     next_id: AtomicU64,

@@ -13,7 +13,7 @@ const NAMES_MAX: usize = 100_000;
 /// Nor are longer names, so that the table stays below 32 MiB.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What is known about one name.
+/// How often a metric was queried, and when last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Use {
     pub requests: u64,

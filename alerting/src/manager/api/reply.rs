@@ -125,7 +125,7 @@ impl Parameters {
         self.pairs.all(name).last().is_none_or(|value| value.is_empty() || words.contains(&value.to_lowercase().as_str()))
     }
 
-    /// The matchers that alerts and silences must have.
+    /// The `filter` matchers: an alert must match them, and a silence must contain them.
     pub fn filter(&self) -> Result<&[AlertMatcher], Reply> {
         self.filter.as_deref().map_err(|error| Reply::refusal(400, error))
     }

@@ -82,8 +82,8 @@ impl Elements {
     }
 }
 
-/// Replaces what is left of a character that a sender has cut in two, as Go does: invalid UTF-8 by `?`, and the escape of a lone surrogate
-/// by that of U+FFFD. The length stays the same.
+/// Repairs truncated characters, which Go accepts too: each invalid UTF-8 byte becomes `?`, and an escaped lone surrogate
+/// becomes `\ufffd`. The length stays the same.
 fn with_whole_characters(body: &[u8]) -> Vec<u8> {
     let chunks = body.utf8_chunks().flat_map(|chunk| chunk.valid().bytes().chain(chunk.invalid().iter().map(|_| b'?')));
     let (mut body, mut at) = (chunks.collect::<Vec<u8>>(), 0);
@@ -226,7 +226,7 @@ fn parse_time(text: &str) -> Option<i64> {
     if text.is_empty() {
         return Some(0);
     }
-    // A common way to say "never", and a day beyond the times that can be written.
+    // A common way to say "never". That day is beyond `Timestamp::MAX`, so it is clamped.
     if text.starts_with("9999-12-31T") {
         return Some(Timestamp::MAX.as_second() * 1000);
     }

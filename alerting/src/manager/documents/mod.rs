@@ -1,4 +1,4 @@
-//! The manager's state as keyed documents for a replicated store. Values stay below 1 MiB, and only changed documents are written.
+//! The manager's state as keyed documents for a replicated store. Only changed documents are written; only a group can exceed 1 MiB.
 //!
 //! `alert/FINGERPRINT`, `silence/ID`, `group/ID`, `group-update/ID/NUMBER` and `clock`.
 
@@ -44,7 +44,7 @@ pub struct Change {
     pub value: Option<Vec<u8>>,
 }
 
-/// An alert with what the manager knows about it.
+/// An alert with its bookkeeping: sender, size, routes, inhibition roles and matching silences.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AlertRecord {
     #[serde(flatten)]
@@ -54,7 +54,7 @@ pub(super) struct AlertRecord {
     /// The groups that have already notified its resolution.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<AlertGroupId>,
-    /// Who sent it last.
+    /// The sender of its last update.
     #[serde(default)]
     pub sender: Sender,
     /// The end time that is in the store.
@@ -120,7 +120,7 @@ pub(super) struct Loaded {
     pub groups: BTreeMap<AlertGroupId, Group>,
     pub group_logs: BTreeMap<AlertGroupId, GroupLog>,
     pub clock_ms: Option<i64>,
-    /// Removes updates that follow no group. To be written before anything else.
+    /// Deletions of orphaned group updates and of unusable silences. To be written before anything else.
     pub repairs: Vec<Change>,
 }
 
@@ -156,7 +156,7 @@ impl Loaded {
                 self.alerts.insert(fingerprint(&record.alert.labels), record);
             }
             Some(("silence", _)) => match read(value) {
-                // 0.1.0 accepted such patterns. Without the silence, notifications go on; without the manager, they would not.
+                // 0.1.0 accepted such patterns. The silence is dropped, because failing to load would stop all notifications.
                 Err(cause) if cause.contains("expression nests too deeply") => {
                     self.repairs.push(Change { key: key.to_owned(), value: None })
                 }

@@ -19,8 +19,8 @@ const MATCHERS_MAX: usize = 100;
 /// Approximate overhead of a stored matcher.
 const MATCHER_BYTES: usize = 64;
 
-/// The room for all silences, in bytes of memory. Each limit below corresponds to the whole room, and a silence is charged for its largest
-/// fraction of any of them.
+/// The room for all silences, in bytes of memory. A silence is charged the same fraction of it as the largest fraction that it uses
+/// of this or any limit below.
 pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
 const SILENCES_MAX: usize = 100_000;
 /// Bytes in the store.

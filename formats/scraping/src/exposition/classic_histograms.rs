@@ -95,7 +95,7 @@ pub struct Collected {
 /// A histogram whose family has not ended.
 #[derive(Default)]
 struct Collecting {
-    /// Among those of the family.
+    /// The order of its first sample among the histograms of the family.
     position: usize,
     classic: Classic,
     sum: Option<f64>,

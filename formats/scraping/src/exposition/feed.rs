@@ -30,7 +30,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         Feed { cache_pass: CachePass::new(memory), sink, key: Vec::new(), run: Vec::new(), labels_left }
     }
 
-    /// The handle of a series whose key is known, or a new one for the labels that `labels` then reads.
+    /// The cached handle for `key`. On a cache miss, calls `labels` and registers the series with the sink.
     pub fn series(
         &mut self,
         key: &[u8],
@@ -110,7 +110,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         self.sink.leave_out(&reason);
     }
 
-    /// Reports a classic histogram that has no form with custom buckets.
+    /// Reports a classic histogram that cannot be converted to custom buckets.
     pub fn leave_out_histogram(&mut self, name: &str) {
         self.leave_out(|| {
             format!("the histogram {name:.200} cannot be converted to custom buckets: its counts fall, or its last bucket is not its count")

@@ -63,7 +63,7 @@ pub trait Sink {
         Ok(())
     }
 
-    /// Whether the sink wants to see the texts of series ([`Self::see_text`]).
+    /// Whether [`Self::see_text`] is called.
     const SEES_TEXTS: bool = false;
 
     /// Whether text is read as Prometheus reads a target's: labels may span lines until a line is malformed, and a NUL byte ends it.
@@ -75,8 +75,8 @@ pub trait Sink {
         Ok(None)
     }
 
-    /// Registers a series that is not cached, with all its labels, including empty ones. The sink may already know it under another
-    /// spelling. An error stops parsing and becomes [`super::Problem::Refused`].
+    /// Registers a series that is not cached, with all its labels, including empty ones. It may already be registered under another
+    /// series text. An error stops parsing and becomes [`super::Problem::Refused`].
     fn meet(&mut self, labels: &MutableLabels) -> Result<Self::Handle, String>;
 
     /// Called for every sample in the body, in order. An error stops parsing.

@@ -75,7 +75,7 @@ pub(super) struct CachePass<'m, H> {
     memory: &'m mut SeriesMemory<H>,
     /// The line of the last body that is expected now.
     next: usize,
-    /// The new body: so many lines from the start of the last one, then `read`.
+    /// The new body consists of the first `unchanged` lines of the previous one, followed by `read`.
     unchanged: usize,
     read: Vec<Line<H>>,
     by_hash: Option<HashTable<u32>>,
@@ -83,10 +83,10 @@ pub(super) struct CachePass<'m, H> {
     missed_bytes: usize,
 }
 
-/// After this many bytes hashed in vain, no line is expected any more: each of many short lines could cost the length of a long one.
+/// Matching by position stops after hashing this many bytes without a match: each short line could cost the length of a long one.
 const MISSED_BYTES_MAX: usize = 64 << 20;
 
-/// How many samples go to the sink at once, which counts their memory and time afterwards.
+/// Limit on the samples passed to the sink in one call, because it checks its memory and time budget only afterwards.
 const RUN_MAX: usize = 128;
 
 /// How many lines are tried before the hash table, to skip a few vanished series cheaply.

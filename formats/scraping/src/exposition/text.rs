@@ -91,12 +91,12 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             }
         }
         self.end_histogram()?;
-        // The Pushgateway and VictoriaMetrics ask for no `# EOF`.
+        // The Pushgateway and VictoriaMetrics do not require `# EOF`.
         let is_whole = has_end || !S::IS_SCRAPE && self.body.last().is_none_or(|last| *last == b'\n');
         if self.is_openmetrics && !is_whole { Err(Problem::NoEnd) } else { Ok(()) }
     }
 
-    /// Steps over the line that begins at `start`, if the sink wants that.
+    /// Skips the malformed line that begins at `start`, or fails if [`Sink::skip_malformed`] returns false.
     #[cold]
     fn skip_line(&mut self, start: usize, problem: Problem) -> Result<(), Problem> {
         let body = self.body;
@@ -246,7 +246,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         if self.is_line_end() {
             return Ok(());
         }
-        // The text format has no exemplars, but targets that call their OpenMetrics `text/plain` do.
+        // The text format has no exemplars, but some targets serve OpenMetrics as `text/plain`.
         let is_exemplar = self.is_openmetrics || self.body.get(skip_blanks(self.body, self.at + 1)) == Some(&b'{');
         if self.body[self.at] != b'#' || !is_exemplar {
             return Err(Problem::Trailing);

@@ -26,8 +26,8 @@ pub struct Health {
 /// The timestamp that means "never".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// An element of `activeTargets`. `outside` is host and port by which users reach this server, `own_port` the
-/// port it listens at.
+/// An element of `activeTargets`. `outside` is this server's external host and port, `own_port` the
+/// port that it listens on.
 pub fn active_target(job_name: &str, target: &Target, health: &Health, outside: &str, own_port: u16) -> Value {
     json!({
         "discoveredLabels": labels(&target.discovered),

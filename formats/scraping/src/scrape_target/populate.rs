@@ -25,7 +25,7 @@ const META: &str = "__meta_";
 const NATIVE: &str = "__scrape_native_histograms__";
 const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
-/// What the HTTP library accepts.
+/// The longest URL that the HTTP library accepts.
 const URL_BYTES_MAX: usize = 65_534;
 
 /// Why a discovered target cannot be scraped.
@@ -40,7 +40,7 @@ pub enum TargetFailure {
     TimeoutTooLong,
     BadSwitch(&'static str, String),
     Relabelling(LabelsTooLarge),
-    /// No request could have its URL, or no series its labels.
+    /// Its URL is too long, or it has too many labels.
     TooLarge,
 }
 

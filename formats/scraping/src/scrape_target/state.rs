@@ -38,7 +38,7 @@ const MALFORMED_MAX: usize = 100_000;
 /// The index of a series that relabelling drops.
 const DROPPED: u32 = u32::MAX;
 
-/// Few lines are shorter. Room is made in advance for no more samples than the body has of these.
+/// Few sample lines are shorter. Limits the preallocation to one sample per this many bytes of body.
 const SAMPLE_LINE_BYTES: usize = 24;
 /// The metadata of one target is kept up to this size: about 20 000 ordinary metric families.
 const METADATA_BYTES_MAX: usize = 4 << 20;
@@ -138,8 +138,8 @@ impl<S: Copy> ScrapeState<S> {
         self.try_apply(scrape, answer, store, batch, &|| false).unwrap_or_default()
     }
 
-    /// Like [`Self::apply`], but asks `is_late` before each new series and every few hundred samples. If so it gives up and returns `None`;
-    /// then the same response must be applied again, with the result that it would have had.
+    /// Like [`Self::apply`], but calls `is_late` before each new series and every few hundred samples, and returns `None` if that is true.
+    /// The same response must then be applied again; the aborted call does not affect the result.
     pub fn try_apply(
         &mut self,
         scrape: &Scrape<'_>,
@@ -171,7 +171,7 @@ impl<S: Copy> ScrapeState<S> {
             None if is_empty => self.series.fail(&mut end),
             None => self.series.succeed(self.scrape, &mut end),
             Some(_) if report.malformed > 0 => self.series.succeed(self.scrape, &mut end),
-            // The body was read to its end, so the scrape cache knows its series.
+            // The body was read to its end, so its series are in the scrape cache.
             Some(Failure::SampleLimit { .. }) => self.series.fail_after_reading(self.scrape, &mut end),
             Some(_) => self.series.fail(&mut end),
         }
@@ -223,12 +223,12 @@ impl<S: Copy> ScrapeState<S> {
             self.texts.clear();
         }
         if report.scraped == 0 {
-            // It is no page of metrics at all.
+            // No sample was parsed, so the scrape fails as a whole.
             report.malformed = 0;
         }
         let limit = scrape.job.sample_limit;
         if let Err(error) = read {
-            // The first malformed line says more than what follows from it.
+            // Report the first malformed line: later errors may be caused by it.
             let error = if let Some(Failure::Body(first)) = report.failure.take() { first } else { error };
             report.malformed = 0;
             report.failure = Some(budget.refusal.map_or(Failure::Body(error), Failure::Refused));

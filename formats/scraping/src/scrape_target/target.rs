@@ -24,7 +24,7 @@ pub struct Target {
 
 /// How late a scrape may begin and still get the scheduled timestamp: regular intervals compress better.
 const TOLERANCE_MIN_MS: i64 = 10;
-/// The longest distance between two times at which scrapes begin; see [`Target::start_ms`].
+/// Upper limit on the tick to which the start of a scrape is rounded up; see [`Target::start_ms`].
 const TICK_MAX_MS: i64 = 50;
 
 impl Target {
