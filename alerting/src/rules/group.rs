@@ -6,7 +6,7 @@ use std::sync::Arc;
 use promql::ast::Expr;
 use promql::parser::{ParserOptions, parse};
 
-use super::definition::{GroupDefinition, RuleDefinition, RuleKind};
+use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 use super::slots::Slots;
 use super::templates;
 use crate::template::{Template, table_link};
@@ -58,12 +58,14 @@ pub struct Rule {
 type ParsedTemplates = HashMap<(String, String), Result<Template, String>>;
 
 impl Group {
-    /// Builds a group from a validated definition. Fails if the parser options differ, or if a group label is an invalid template.
+    /// Builds a group from a validated definition. Fails if the parser options differ.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
         let mut parsed = ParsedTemplates::new();
+        let of_alerts: Texts = definition.labels.iter().map(|(name, text)| (name.clone(), template_or_error(name, text))).collect();
         let rule = |rule: &RuleDefinition| {
             let mut rule = rule.clone();
-            let inherited = definition.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
+            let of_group = if rule.is_alert() { &of_alerts } else { &definition.labels };
+            let inherited = of_group.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
             let inherited: Vec<(String, String)> = inherited.map(|(name, text)| (name.clone(), text.clone())).collect();
             rule.labels.extend(inherited);
             Rule::sharing(rule, defaults.parser, &mut parsed)
@@ -87,6 +89,12 @@ impl Group {
     pub fn slots(&self) -> Slots {
         Slots::of(&self.file, &self.name, self.interval_ms)
     }
+}
+
+/// Prometheus does not validate the templates in a group's labels. Its alerts get the error as the value, and still fire.
+fn template_or_error(name: &str, text: &str) -> String {
+    let error = templates::parse(name, text).err();
+    error.map_or_else(|| text.to_owned(), |error| format!("<error expanding template: {error}>").replace('{', "("))
 }
 
 impl Rule {
@@ -129,5 +137,21 @@ impl Rule {
     pub(super) fn continues(&self, other: &Rule) -> bool {
         let (new, old) = (&self.definition, &other.definition);
         new.is_alert() == old.is_alert() && new.name == old.name && new.labels == old.labels
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::{ReadOptions, read_group};
+
+    #[test]
+    fn a_broken_template_in_a_label_of_the_group_stops_no_rule() {
+        let text = "{name: g, labels: {team: '{{ $labels.team }'}, rules: [{alert: A, expr: up}, {record: b, expr: up}]}";
+        let definition = read_group(text, &ReadOptions::default()).expect("as valid as in Prometheus");
+        let defaults = GroupDefaults { interval_ms: 1000, query_offset_ms: 0, parser: ParserOptions::default() };
+        let group = Group::new("file", &definition, &defaults).expect("a group");
+        assert!(group.rules[0].definition.labels["team"].starts_with("<error expanding template: "));
+        assert_eq!(group.rules[1].definition.labels["team"], "{{ $labels.team }");
     }
 }
