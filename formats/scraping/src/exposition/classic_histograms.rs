@@ -25,8 +25,8 @@ pub struct Classic {
 }
 
 impl Classic {
-    /// Converts to a native histogram. `None` if counts decrease or are negative, or if the last one is not the total count. A missing
-    /// count or `+Inf` bucket is derived from the other.
+    /// Converts to a native histogram. `None` if counts decrease or are negative, if the last one is not the total count, or if the
+    /// bounds are invalid. A missing count or `+Inf` bucket is derived from the other.
     pub fn to_custom_buckets(&self) -> Option<Histogram> {
         let mut buckets = self.buckets.clone();
         sort_buckets(&mut buckets);
@@ -49,7 +49,7 @@ impl Classic {
         } else {
             Counts::Float { count, zero_count: 0.0, positive: filled().map(|(_, count)| *count).collect(), negative: Vec::new() }
         };
-        Some(Histogram {
+        let histogram = Histogram {
             reset_hint: CounterResetHint::Unknown,
             schema: CUSTOM_BUCKETS_SCHEMA,
             zero_threshold: 0.0,
@@ -58,7 +58,8 @@ impl Classic {
             positive_spans: spans_of(filled().map(|(index, _)| index as i32)),
             negative_spans: Vec::new(),
             custom_values: buckets[..buckets.len() - 1].iter().map(|bucket| bucket.0).collect(),
-        })
+        };
+        histogram.validate().is_ok().then_some(histogram)
     }
 }
 
@@ -194,6 +195,7 @@ mod tests {
         assert!(!of(&[(1.0, 2.0), (2.0, 1.0)], None), "counts that fall");
         assert!(!of(&[(1.0, -2.0)], None), "negative");
         assert!(!of(&[(f64::INFINITY, 2.0)], Some(3.0)), "count differs from the last bucket");
+        assert!(!of(&[(f64::NEG_INFINITY, 0.0), (1.0, 2.0)], None), "storage would refuse it, and the whole batch");
         assert!(of(&[], None), "a sum alone");
         assert!(of(&[(2.0, 3.0), (1.0, 2.0), (2.0, 9.0)], None), "in any order, the first of two equal ones");
     }
