@@ -51,7 +51,7 @@ pub struct NotificationLogEntry {
     /// Alerts that were sent as firing earlier and have been muted since, or that may have been delivered because a response was lost.
     /// Their resolution must still be sent.
     pub owed: Fingerprints,
-    /// The alerts in `firing` and `owed` that resolved while muted. If one fires again, it counts as new.
+    /// The alerts in `firing` and `owed` whose resolution was muted or may have been delivered. If one fires again, it is new.
     pub ended: Fingerprints,
     /// Counts delivered notifications, so that equal contents have different keys.
     pub count: u64,
@@ -203,10 +203,13 @@ impl NotificationLogEntry {
         self.failure.as_ref()?.fallback_ms
     }
 
-    /// Abandons the intent. If it may have been delivered without a response, the resolution of its alerts will still be sent.
+    /// Abandons the intent. If it may have been delivered without a response, the resolution of its firing alerts will still be sent, and
+    /// its resolved alerts count as new if they fire again.
     pub fn give_up(&mut self, may_have_arrived: bool) {
         if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
             self.owed.0.extend(intent.firing.0);
+            let ended: Vec<u64> = intent.resolved.0.into_iter().filter(|fingerprint| self.awaits_end(*fingerprint)).collect();
+            self.ended.0.extend(ended);
         }
     }
 
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_owed_to_who_may_have_been_told_the_beginning() {
+    fn a_notification_without_a_response_counts_as_possibly_delivered() {
         let intent = Intent {
             key: String::new(),
             reason: Reason::FirstNotification,
@@ -284,6 +287,11 @@ mod tests {
         entry.give_up(true);
         assert_eq!(decide(&entry, &[], &[1], 0), Some(Reason::AllResolved));
         assert_eq!(decide(&entry, &[1], &[], 0), Some(Reason::FirstNotification));
+        let resolution = Intent { firing: set(&[]), resolved: set(&[1]), ..intent.clone() };
+        let mut closed = NotificationLogEntry { at_ms: Some(0), firing: set(&[1]), intent: Some(resolution), ..Default::default() };
+        closed.give_up(true);
+        assert_eq!(decide(&closed, &[1], &[], 0), Some(Reason::NewAlerts), "the receiver may have closed the incident");
+        assert_eq!(decide(&closed, &[], &[1], 0), Some(Reason::AllResolved));
         let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
