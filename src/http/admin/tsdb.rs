@@ -17,6 +17,7 @@ use storage::Deletion;
 use crate::clock;
 use crate::http::App;
 use crate::http::admin::cluster::allow;
+use crate::http::enforced_matchers::enforce;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
@@ -27,13 +28,15 @@ use crate::system::blocking::spawn_blocking;
 /// The subdirectory of the data directory that holds snapshots.
 const SNAPSHOTS: &str = "snapshots";
 
-/// `POST`, `PUT /api/v1/admin/tsdb/delete_series?match[]=&start=&end=`
+/// `POST`, `PUT /api/v1/admin/tsdb/delete_series?match[]=&start=&end=`. `extra_label` and `extra_filters[]` narrow it.
 pub async fn delete_series(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
     params: Params,
 ) -> Result<Response, Failure> {
     permit(&app, peer)?;
+    // A bound or a filter that is skipped would delete more.
+    params.all_readable()?;
     if params.all("match[]").next().is_none() {
         return Err(Failure::bad_data("no match[] parameter provided"));
     }
@@ -42,13 +45,12 @@ pub async fn delete_series(
     if end_ms < start_ms {
         return Err(Failure::bad_data("end timestamp must not be before start time"));
     }
-    let mut deletions = Vec::new();
-    for selector in request::any_selectors(&app, &params)? {
-        if selector.is_empty() {
-            return Err(Failure::parameter("match[]", "a selector needs at least one matcher; {__name__=~\".*\"} selects everything"));
-        }
-        deletions.push(Deletion { matchers: selector, start_ms, end_ms });
+    let mut selectors = request::any_selectors(&app, &params)?;
+    if selectors.iter().any(Vec::is_empty) {
+        return Err(Failure::parameter("match[]", "a selector needs at least one matcher; {__name__=~\".*\"} selects everything"));
     }
+    enforce(&mut selectors, &app, &params)?;
+    let deletions: Vec<_> = selectors.into_iter().map(|matchers| Deletion { matchers, start_ms, end_ms }).collect();
     app.writer.delete(&deletions).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
