@@ -422,6 +422,9 @@ impl Routed {
                 self.append(&mut encoder, series, Some(&canonical), true, &exemplars);
             }
         }
+        // It may have been in a batch that was not sent.
+        let metadata = self.columns.metadata.iter().filter(|metadata| self.topology.shard_of_metric(&metadata.metric) == Some(shard));
+        metadata.for_each(|metadata| encoder.push_metadata(metadata));
         encoder.finish()
     }
 

@@ -104,11 +104,13 @@ impl Writer {
     pub fn new(node: Arc<Node>, router: Router, settings: &IngestSettings, refusals: Arc<RefusalLog>, parser_runtime: Handle) -> Writer {
         let metrics = Arc::clone(refusals.metrics());
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
+        // A gzip or zstd body counts against the budget only once it is decoded.
+        let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
             // Only requests that have a slot wait here.
-            parsers: FairSemaphore::new(cores, usize::MAX),
+            parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
             large_batches: Mutex::default(),
             parser_runtime,

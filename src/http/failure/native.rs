@@ -25,7 +25,7 @@ impl NativeFailure {
     /// The error of a write; `hint` shows an example body.
     pub fn of_write(failure: Failure, hint: &str) -> NativeFailure {
         let hint = match failure.kind {
-            Kind::Unavailable => "send the same request again after Retry-After seconds; repeating a write is harmless",
+            Kind::Unavailable => "send the same request again after Retry-After seconds; repeating samples with timestamps is harmless",
             Kind::Internal => "see the server's log",
             _ => hint,
         };

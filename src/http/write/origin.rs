@@ -100,9 +100,9 @@ fn user_agent(headers: &HeaderMap) -> String {
     headers.get(header::USER_AGENT).map_or_else(String::new, |value| excerpt(value.as_bytes()))
 }
 
-/// Whether the status is a client error other than 408 and 429, which are treated as retryable.
+/// Whether senders drop the request. Prometheus and OTLP exporters retry only after 429 and 5xx, not after 408.
 fn is_final(status: StatusCode) -> bool {
-    status.is_client_error() && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
 }
 
 /// Records a request with the text of its response as the example.
