@@ -17,8 +17,12 @@ use crate::runtime;
 use crate::transport::link::Link;
 use crate::types::NodeId;
 
-/// The HTTP/2 flow control window.
+/// The HTTP/2 flow control window of requests.
 pub const WINDOW_BYTES: u32 = 8 << 20;
+/// That of responses. An export is read as slowly as its client reads, so only the streams are limited: with a small window for the
+/// connection, two exports would block all other responses of a peer, and each other.
+const RESPONSE_WINDOW_BYTES: u32 = 2 << 20;
+const CONNECTION_WINDOW_BYTES_MAX: u32 = i32::MAX as u32;
 /// An idle connection is probed this often and dropped when the answer takes as long.
 pub const KEEPALIVE: Duration = Duration::from_secs(2);
 /// A TLS handshake takes two more round trips and some CPU time at both ends.
@@ -33,8 +37,8 @@ pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_tim
     let endpoint = endpoint
         .connect_timeout(if tls.is_some() { connect_timeout.max(HANDSHAKE_TIMEOUT) } else { connect_timeout })
         .tcp_nodelay(true)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .initial_stream_window_size(RESPONSE_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES_MAX)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
