@@ -144,7 +144,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let sending_alerts = tokio::spawn(supervised("notifier", &app, &stop, |app, stop| Arc::clone(&app.notifier).run(stop)));
     let forwarding = tokio::spawn(supervised("remote write", &app, &stop, |app, stop| Arc::clone(&app.forwarder).run(stop)));
     let scraping = scrape_runtime.spawn(supervised("scraping", &app, &stop, |app, stop| Arc::clone(&app.scraper).run(stop)));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(http::tell_file_problems(Arc::clone(&app))));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_config_errors(Arc::clone(&app))));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));

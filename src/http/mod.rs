@@ -30,7 +30,7 @@ mod routes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use admin::file_problems::tell_file_problems;
+pub use admin::file_problems::publish_config_errors;
 pub use admin::health::reload_files;
 pub use admin::node_facts::publish_node_facts;
 pub use admission::Lanes;

@@ -112,7 +112,7 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
     let uri = request.uri().clone();
     let path = &*without_double_slash(request.method(), uri.path());
     let own = own_path(request.method(), path).or_else(|| (path != uri.path()).then(|| path.to_owned()));
-    if stands_for_post(&app, own.as_deref().unwrap_or(path), &request) {
+    if is_import_as_post(&app, own.as_deref().unwrap_or(path), &request) {
         *request.method_mut() = Method::POST;
     }
     if own.is_none() && !is_below_any(path, &OWN_WITH_TENANT) {
@@ -137,7 +137,7 @@ pub async fn rewrite(State(app): State<Arc<App>>, mut request: Request, next: Ne
 
 /// VictoriaMetrics imports with any method: `curl -T` sends PUT, and its own `-pushmetrics.url` GET. A proxy such as Grafana's may treat
 /// every GET as a read, so a forwarded GET is an import only if authentication is enabled.
-fn stands_for_post(app: &App, path: &str, request: &Request) -> bool {
+fn is_import_as_post(app: &App, path: &str, request: &Request) -> bool {
     let is_forwarded = || request.headers().keys().any(|name| name.as_str().contains("forwarded") || name == "via" || name == "x-real-ip");
     match *request.method() {
         Method::GET => is_below_any(path, &IMPORTS) && !request.body().is_end_stream() && (app.accounts.is_some() || !is_forwarded()),

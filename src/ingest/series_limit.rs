@@ -16,7 +16,7 @@ use crate::system::process_stats::memory_limit_bytes;
 pub const NO_ROOM: SeriesId = UNKNOWN_SERIES - 1;
 
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
-const LIVES_MS: i64 = 3_600_000;
+const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 
 /// The series limits. Each shard gets an equal share of each, because series are spread evenly.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl SeriesLimits {
         let now_ms = clock::now_ms();
         let mut room = if self.excess_bytes(node).is_none() { usize::MAX } else { 0 };
         if series_max > 0 {
-            room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - LIVES_MS, now_ms) as usize));
+            room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize));
         }
         if new_series_max > 0
             && let Some(newcomers) = replica.newcomers(now_ms)
@@ -82,9 +82,15 @@ impl SeriesLimits {
     }
 
     /// The room left under each selector's limit, for one request. A shard without a local replica is assumed to be as full as a local one.
-    pub fn rooms<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> Rooms<'a> {
+    pub fn rooms<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> SelectorQuotas<'a> {
         let any = move |shard| replica_of(shard).or_else(|| (0..shards).find_map(&replica_of));
-        Rooms { limits: &self.settings.by_selector, replica_of: Box::new(any), shards, rooms: HashMap::new(), entered: HashSet::new() }
+        SelectorQuotas {
+            limits: &self.settings.by_selector,
+            replica_of: Box::new(any),
+            shards,
+            rooms: HashMap::new(),
+            entered: HashSet::new(),
+        }
     }
 }
 
@@ -94,7 +100,7 @@ fn share_of(limit: usize, shards: u32) -> usize {
 }
 
 /// The room left for new series under each selector's limit, during one request.
-pub struct Rooms<'a> {
+pub struct SelectorQuotas<'a> {
     limits: &'a [BySelector<usize>],
     replica_of: Box<dyn Fn(ShardId) -> Option<Arc<Shard>> + 'a>,
     shards: u32,
@@ -103,7 +109,7 @@ pub struct Rooms<'a> {
     entered: HashSet<SeriesHash>,
 }
 
-impl Rooms<'_> {
+impl SelectorQuotas<'_> {
     /// Counts a new series, once. Fails with the selector whose limit is reached.
     pub fn enter(&mut self, shard: ShardId, hash: SeriesHash, canonical: &[u8]) -> Result<(), &str> {
         if self.entered.contains(&hash) {
@@ -113,7 +119,7 @@ impl Rooms<'_> {
             let (replica_of, shards) = (&self.replica_of, self.shards);
             let room = self.rooms.entry((at, shard)).or_insert_with(|| {
                 let now_ms = clock::now_ms();
-                let living = replica_of(shard).map_or(0, |replica| replica.count(&limit.matchers, now_ms - LIVES_MS, now_ms));
+                let living = replica_of(shard).map_or(0, |replica| replica.count(&limit.matchers, now_ms - ACTIVE_WINDOW_MS, now_ms));
                 share_of(limit.value, shards).saturating_sub(living as usize)
             });
             match room.checked_sub(1) {

@@ -151,10 +151,10 @@ impl Evaluator {
     }
 
     /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
-    pub fn remind(&self, group: &RuleGroup, state: &mut GroupState, slot_ms: i64) -> Vec<OutgoingAlert> {
+    pub fn alerts_to_resend(&self, group: &RuleGroup, state: &mut GroupState, slot_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
         let slot = self.slot(group, &external_labels, slot_ms, false);
-        group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.remind(state, &slot)).collect()
+        group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.alerts_to_resend(state, &slot)).collect()
     }
 
     /// Returns false if the cluster is unavailable.

@@ -169,14 +169,14 @@ impl Owner {
             self.stored.state.end_absence(slot_ms, self.group.group.interval_ms);
         }
         if !self.backfill(due).await {
-            let alerts = self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms);
+            let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, slot_ms);
             return self.commit_and_send(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
         }
         let start = Instant::now();
         let mut outcome = self.evaluate(slot_ms, Rules::All).await;
         self.may_have_missed_slots = !outcome.is_complete;
         if self.may_have_missed_slots {
-            outcome.alerts.extend(self.evaluator.remind(&self.group, &mut self.stored.state, slot_ms));
+            outcome.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, slot_ms));
         }
         self.metrics.iterated(slot_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();

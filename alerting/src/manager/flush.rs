@@ -47,12 +47,12 @@ impl Manager {
         if now_ms >= self.maintenance_ms + MAINTENANCE_MS || now_ms < self.maintenance_ms {
             self.maintenance(now_ms);
         }
-        self.go_on_matching();
+        self.continue_matching();
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group)).map(|(id, _)| id.clone());
         let active = self.current.silences.active(now_ms);
         for id in due.collect::<Vec<_>>() {
-            self.look_at(&id, &active, now_ms);
+            self.process_due_group(&id, &active, now_ms);
         }
         self.start_attempts(now_ms)
     }
@@ -77,7 +77,7 @@ impl Manager {
     }
 
     /// Does what is due in a group: activates a fallback receiver, flushes, or sends resolved alerts at once.
-    fn look_at(&mut self, id: &str, active: &Slots, now_ms: i64) {
+    fn process_due_group(&mut self, id: &str, active: &Slots, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
         let (config, is_flush) = (Arc::clone(&self.current.setup.config), group.due_ms <= now_ms);
@@ -144,7 +144,9 @@ impl Manager {
         why: FlushTrigger,
         now_ms: i64,
     ) -> bool {
-        let Some(PendingNotification { reason, alerts, is_apart }) = to.news(entry, visible, self.timing(group), why, now_ms) else {
+        let Some(PendingNotification { reason, alerts, is_apart }) =
+            to.pending_notification(entry, visible, self.timing(group), why, now_ms)
+        else {
             // A recipient that is up to date needs no fallback.
             return why == FlushTrigger::Flush && entry.failure.take().is_some();
         };
@@ -305,7 +307,7 @@ impl Manager {
         let (has_fallback, is_done) = (recipient.receiver.fallback_receiver.is_some(), matches!(outcome, Outcome::Done { .. }));
         match outcome {
             Outcome::Done { memory } => {
-                entry.arrive(recipient.send_resolved(), now_ms);
+                entry.record_delivery(recipient.send_resolved(), now_ms);
                 entry.memory.extend(memory);
             }
             Outcome::Retry { cause, after_ms } => {

@@ -175,7 +175,7 @@ impl NotificationLogEntry {
     }
 
     /// Records that the intent was delivered.
-    pub fn arrive(&mut self, send_resolved: bool, now_ms: i64) {
+    pub fn record_delivery(&mut self, send_resolved: bool, now_ms: i64) {
         self.failure = None;
         let Some(intent) = self.intent.take() else { return };
         if !intent.is_apart {

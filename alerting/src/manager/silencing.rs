@@ -166,7 +166,7 @@ impl Manager {
     }
 
     /// Matches some of the alerts that are still unmatched.
-    pub(super) fn go_on_matching(&mut self) {
+    pub(super) fn continue_matching(&mut self) {
         self.match_alerts(TICK_STEPS);
     }
 

@@ -336,7 +336,8 @@ impl Manager {
         let nothing = NotificationLogEntry::default();
         recipients(self.config(), group).iter().any(|recipient| {
             let entry = group.log.get(&recipient.name).unwrap_or(&nothing);
-            entry.intent.is_none() && recipient.news(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
+            entry.intent.is_none()
+                && recipient.pending_notification(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
         })
     }
 

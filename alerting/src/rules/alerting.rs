@@ -37,17 +37,17 @@ const PAIR_BYTES: usize = 16;
 const ALERT_COPIES: usize = 4;
 
 /// Accounts for the size of one evaluation's alerts as they are created.
-struct Scale<'a> {
+struct SizeBudget<'a> {
     slot: &'a Slot<'a>,
     /// The base size of every alert: it is sent with its rule's link and the external labels.
     alert_bytes: usize,
     bytes: usize,
 }
 
-impl<'a> Scale<'a> {
-    fn new(rule: &Rule, slot: &'a Slot<'a>) -> Scale<'a> {
+impl<'a> SizeBudget<'a> {
+    fn new(rule: &Rule, slot: &'a Slot<'a>) -> SizeBudget<'a> {
         let external: usize = slot.alert_labels.iter().map(|(name, text)| pair_bytes(name, text)).sum();
-        Scale { slot, alert_bytes: ALERT_BYTES + slot.external_url.len() + rule.link.len() + external, bytes: 0 }
+        SizeBudget { slot, alert_bytes: ALERT_BYTES + slot.external_url.len() + rule.link.len() + external, bytes: 0 }
     }
 
     fn add(&mut self, bytes: usize) -> Result<(), String> {
@@ -90,7 +90,7 @@ struct Finding {
 }
 
 pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &Slot<'_>, holds: HoldDurations) -> Result<Step, String> {
-    let mut scale = Scale::new(rule, slot);
+    let mut scale = SizeBudget::new(rule, slot);
     let mut findings = findings(rule, vector, slot, &mut scale)?;
     let mut alerts = Vec::with_capacity(state.alerts.len().max(findings.len()));
     let mut kept = Vec::new();
@@ -144,7 +144,7 @@ pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Ve
 }
 
 /// The value and the expanded annotations of each series in the query's result, by the labels of its alert.
-fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut Scale<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
+fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeBudget<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
     let external_labels =
         Value::TextMap(TemplateLabels::new(slot.external_labels.iter().map(|(name, text)| (name.as_str(), text.as_str()))));

@@ -37,7 +37,7 @@ impl Rule {
     }
 
     /// The alerts to resend when the rule cannot be evaluated. Otherwise the alert manager would consider them resolved.
-    pub fn remind(&self, state: &mut RuleState, slot: &Slot<'_>) -> Vec<OutgoingAlert> {
+    pub fn alerts_to_resend(&self, state: &mut RuleState, slot: &Slot<'_>) -> Vec<OutgoingAlert> {
         alerting::outgoing(self, &mut state.alerts, slot)
     }
 

@@ -148,7 +148,7 @@ pub struct Labeller<'s, 'a> {
     /// A description of the first two attributes whose values were joined.
     pub first_joined: Option<String>,
     /// The label bytes of all points so far, including those that are not staged.
-    pub spelled_bytes: usize,
+    pub expanded_label_bytes: usize,
 }
 
 impl<'s, 'a> Labeller<'s, 'a> {
@@ -165,7 +165,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
             job: Rc::from("job"),
             instance: Rc::from("instance"),
             first_joined: None,
-            spelled_bytes: 0,
+            expanded_label_bytes: 0,
         }
     }
 
@@ -228,7 +228,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
             labels.impose(name, value);
         }
         let bytes = labels.bytes();
-        self.spelled_bytes += bytes;
+        self.expanded_label_bytes += bytes;
         if bytes > SERIES_BYTES_MAX {
             return Err(Fault::labels(LabelProblem::SeriesTooLong.to_string()));
         }

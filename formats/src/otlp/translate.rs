@@ -294,7 +294,7 @@ impl<'a> Translation<'_, 'a> {
                     self.tolerate(1, metric.name, |this| this.point(point, &context))?;
                     self.points += 1;
                     // Points that are rejected or added take no room in the columns, but cost time.
-                    self.writer.check_spelled(self.labeller.spelled_bytes)?;
+                    self.writer.check_spelled(self.labeller.expanded_label_bytes)?;
                     if self.points > SERIES_MAX {
                         return Err(DecodeError::TooManySeries(SERIES_MAX));
                     }
@@ -346,7 +346,7 @@ impl<'a> Translation<'_, 'a> {
 
     fn point(&mut self, point: Cursor<'a>, context: &Context<'_, 'a>) -> Result<(), Fault> {
         let Context { source, scope, metric, name, name_hash } = *context;
-        self.labeller.spelled_bytes += name.len();
+        self.labeller.expanded_label_bytes += name.len();
         check_json(point)?;
         let found = attributes(point, metric.kind.attributes()).map_err(Fault::of_point)?;
         let mut labels = self.labeller.point(found, &source.resource, &scope.labels)?;

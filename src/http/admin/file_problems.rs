@@ -20,7 +20,7 @@ const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
 
 /// Keeps the notifications and the store up to date until the future is dropped.
-pub async fn tell_file_problems(app: Arc<App>) {
+pub async fn publish_config_errors(app: Arc<App>) {
     let mut told: Vec<String> = Vec::new();
     loop {
         let problems = own(&app);

@@ -28,7 +28,7 @@ const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanag
 /// Changes within this interval are merged into one event.
 const EVERY: Duration = Duration::from_millis(500);
 /// Keep-alive interval: proxies close idle connections.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// `GET /ui/changes`: an event for each change, until the node stops. 204 if there are too many listeners.
 pub async fn changes(State(app): State<Arc<App>>, Extension(client): Extension<Client>) -> Response {
@@ -59,7 +59,7 @@ struct Listener {
 impl Listener {
     async fn next(&mut self) -> &'static [u8] {
         let since = Instant::now();
-        while since.elapsed() < SIGN_OF_LIFE {
+        while since.elapsed() < KEEP_ALIVE_INTERVAL {
             tokio::time::sleep(EVERY).await;
             let now = newest(&self.meta);
             if now != self.seen {

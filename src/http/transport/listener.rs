@@ -118,9 +118,9 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     let peer = accepted.peer;
     tokio::spawn(async move {
         let serving = async {
-            let Some(tls) = &web.tls else { return converse(stream, accepted, &slot, &web).await };
+            let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
             let stream = tokio::time::timeout(web.settings.header_timeout, tls.accept(stream)).await??;
-            converse(stream, accepted, &slot, &web).await
+            serve_connection(stream, accepted, &slot, &web).await
         };
         match slot.evicted.run_until_cancelled(serving).await {
             Some(Ok(())) => {}
@@ -132,7 +132,12 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
 }
 
 /// Serves all requests of one connection.
-async fn converse<S>(stream: S, accepted: Accepted, slot: &ConnectionSlot, web: &Arc<Web>) -> Result<(), Box<dyn Error + Send + Sync>>
+async fn serve_connection<S>(
+    stream: S,
+    accepted: Accepted,
+    slot: &ConnectionSlot,
+    web: &Arc<Web>,
+) -> Result<(), Box<dyn Error + Send + Sync>>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -245,7 +250,7 @@ mod tests {
         let ((incoming, mut client), (_unread, outgoing)) = (tokio::io::simplex(4096), tokio::io::simplex(1));
         let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
         let web = Arc::new(web(Router::new()));
-        let serving = tokio::spawn(async move { converse(tokio::io::join(incoming, outgoing), accepted, &slot, &web).await });
+        let serving = tokio::spawn(async move { serve_connection(tokio::io::join(incoming, outgoing), accepted, &slot, &web).await });
         // The first byte alone could be that of HTTP/2's preface.
         let requests = "PUT / HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n".repeat(3);
         for part in [&requests[..1], &requests[1..]] {

@@ -58,14 +58,19 @@ fn look(config: &FileSd, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, Kn
     }
     known.retain(|path, _| there.contains(path));
     for path in there {
-        if let Err(error) = look_at(&path, config.refresh_interval, room, known) {
+        if let Err(error) = process_due_group(&path, config.refresh_interval, room, known) {
             errors.push(error);
         }
     }
     errors
 }
 
-fn look_at(path: &Path, refresh_interval: Duration, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, KnownFile>) -> Result<(), String> {
+fn process_due_group(
+    path: &Path,
+    refresh_interval: Duration,
+    room: DiscoveryBudget,
+    known: &mut BTreeMap<PathBuf, KnownFile>,
+) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
