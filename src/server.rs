@@ -16,6 +16,7 @@ use raft::{Bootstrap, Node, NodeConfig, RateLimitedLog};
 use storage::LogDb;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin_client;
@@ -110,7 +111,6 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let stop = CancellationToken::new();
     let web =
         Web { router: Arc::clone(&router), settings: settings.web.clone(), tls: trust.web.clone(), evictions: RateLimitedLog::default() };
-    let (folder, space, scrub) = (settings.data_dir.clone(), settings.storage.space, settings.storage.scrub);
     let serving = tokio::spawn(http::serve(listener, web, stop.clone()));
     tracing::info!(version = version::TERN, http = %settings.http, grpc = %settings.grpc, data = %settings.data_dir.display(), "tern starts");
     if let Some(dialled) = settings.dialled_at_another_port() {
@@ -124,26 +124,9 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
         () = signals.wait() => return Ok(()),
     };
     router.store(Arc::new(http::below(&app.settings.web.route_prefix, http::router(Arc::clone(&app)))));
-    let watching = tokio::spawn(disk_space::watch(Arc::clone(&app.node), folder, space, stop.clone()));
-    let maintenance = supervised("maintenance", &app, &stop, |app, stop| {
-        maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), app.settings.data_dir.clone(), stop)
-    });
-    let shortening = supervised("retention by selector", &app, &stop, |app, stop| {
-        let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
-        short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop)
-    });
-    let repeating = supervised("push gateway", &app, &stop, |app, stop| push::run(Arc::clone(&app.pushes), stop));
-    let housekeeping = tokio::spawn(async { tokio::join!(maintenance, shortening, repeating) });
-    let scrubbing =
-        tokio::spawn(maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), scrub, stop.clone()));
     // Outlives the others: a stopping leader must still reassign its own work.
     let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
-    let notifying = tokio::spawn(supervised("alert manager", &app, &stop, |app, stop| app.alertmanager.clone().run(stop)));
-    let evaluating = supervised("rules", &app, &stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop));
-    let evaluating = rules_runtime.spawn(evaluating);
-    let sending_alerts = tokio::spawn(supervised("notifier", &app, &stop, |app, stop| Arc::clone(&app.notifier).run(stop)));
-    let forwarding = tokio::spawn(supervised("remote write", &app, &stop, |app, stop| Arc::clone(&app.forwarder).run(stop)));
-    let scraping = scrape_runtime.spawn(supervised("scraping", &app, &stop, |app, stop| Arc::clone(&app.scraper).run(stop)));
+    let tasks = start_tasks(&app, &stop, scrape_runtime, rules_runtime);
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_config_errors(Arc::clone(&app))));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
     tracing::info!(node = app.node.id(), "tern serves");
@@ -168,8 +151,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     app.stopping.store(true, Ordering::Relaxed);
     app.closing.cancel();
     stop.cancel();
-    let _ =
-        tokio::join!(serving, watching, housekeeping, scrubbing, reloading, notifying, evaluating, sending_alerts, forwarding, scraping);
+    let _ = tokio::join!(serving, reloading, futures::future::join_all(tasks));
     listing.abort();
     let node = Arc::clone(&app.node);
     let ending = raft_runtime.spawn(async move { node.shutdown().await });
@@ -179,6 +161,31 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
         Err(_) => tracing::warn!("the node did not stop in time; exiting"),
     }
     outcome
+}
+
+/// Starts the background tasks that a shutdown waits for.
+fn start_tasks(app: &Arc<App>, stop: &CancellationToken, scrape_runtime: &Handle, rules_runtime: &Handle) -> Vec<JoinHandle<()>> {
+    vec![
+        tokio::spawn(supervised("disk space", app, stop, |app, stop| {
+            disk_space::watch(Arc::clone(&app.node), app.settings.data_dir.clone(), app.settings.storage.space, stop)
+        })),
+        tokio::spawn(supervised("maintenance", app, stop, |app, stop| {
+            maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), app.settings.data_dir.clone(), stop)
+        })),
+        tokio::spawn(supervised("retention by selector", app, stop, |app, stop| {
+            let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));
+            short_retention::run(node, writer, engine, app.settings.storage.retention_by_selector.clone(), stop)
+        })),
+        tokio::spawn(supervised("scrub", app, stop, |app, stop| {
+            maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), app.settings.storage.scrub, stop)
+        })),
+        tokio::spawn(supervised("push gateway", app, stop, |app, stop| push::run(Arc::clone(&app.pushes), stop))),
+        tokio::spawn(supervised("alert manager", app, stop, |app, stop| app.alertmanager.clone().run(stop))),
+        rules_runtime.spawn(supervised("rules", app, stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop))),
+        tokio::spawn(supervised("notifier", app, stop, |app, stop| Arc::clone(&app.notifier).run(stop))),
+        tokio::spawn(supervised("remote write", app, stop, |app, stop| Arc::clone(&app.forwarder).run(stop))),
+        scrape_runtime.spawn(supervised("scraping", app, stop, |app, stop| Arc::clone(&app.scraper).run(stop))),
+    ]
 }
 
 /// The `external_labels` of the Prometheus configuration that is in use at each call.

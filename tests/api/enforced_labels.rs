@@ -130,9 +130,9 @@ async fn every_write_gets_the_proxys_label() -> TestResult {
 
 #[tokio::test]
 async fn a_deletion_keeps_to_the_enforced_label_and_to_its_bounds() -> TestResult {
-    let cluster = tern_jepsen::cluster::Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true"]).await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true"]).await?;
     let (client, at) = (cluster.client(1), recent_second());
-    let series = serde_json::json!([element("x", &[("team", "a")], at, 1), element("x", &[("team", "b")], at, 2)]);
+    let series = json!([element("x", &[("team", "a")], at, 1), element("x", &[("team", "b")], at, 2)]);
     expect_status(&client.ingest(&series).await?, 204);
     expect_status(&client.post("/api/v1/admin/tsdb/delete_series?match[]=x&end=%END%", &[], "").await?, 400);
     expect_status(&client.post("/api/v1/admin/tsdb/delete_series?match[]=x&extra_label=team=a", &[], "").await?, 204);
