@@ -44,7 +44,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// A snappy element of three bytes yields at most 64.
 const SNAPPY_RATIO_MAX: usize = 64;
 
-/// A bare deflate stream may keep the checksum of the zlib stream that it was cut from. A stream with a sample is longer.
+/// Bytes allowed after a stream: a bare deflate stream may still end in a zlib checksum. That is too short to hold a sample.
 const TRAILER_BYTES_MAX: usize = 4;
 
 /// The initial growth step of the output; later it grows by a quarter.

@@ -1,4 +1,4 @@
-//! Why a request's bytes could not be read. Every variant says where: a byte offset, a line or an element.
+//! Why a request's bytes could not be read. Syntax errors include a byte offset, a line or an element.
 //!
 //! All of them are client errors and must not be retried: 400, except [`DecodeError::TooLarge`] and [`DecodeError::TooManySeries`], which
 //! are 413, and [`DecodeError::UnknownEncoding`], which is 415.
@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::staged::RefusalCause;
 
-/// So much of a text is quoted in a message.
+/// The maximum length of input quoted in an error message.
 const EXCERPT_BYTES_MAX: usize = 120;
 
 #[derive(Debug, Error, Clone, PartialEq)]
@@ -17,7 +17,7 @@ pub enum DecodeError {
     #[error("malformed protobuf at byte {offset}: {reason}")]
     Protobuf { offset: usize, reason: &'static str },
 
-    /// A remote write request has only series of the other version, whose message this names.
+    /// A remote write request has only series of the other protocol version. Holds that version's message name.
     #[error("the body is a remote write message of another version; send it with Content-Type: application/x-protobuf;proto={0}")]
     OtherVersion(&'static str),
 

@@ -12,8 +12,7 @@ pub const LABEL_VALUE_BYTES_MAX: usize = 16 << 10;
 /// All names and values of one series together.
 pub const SERIES_BYTES_MAX: usize = 64 << 10;
 
-/// Why a series' labels are not acceptable. All are about this series alone except [`LabelProblem::Malformed`]: that one means that the
-/// request's bytes are damaged, and the whole request must be rejected.
+/// Why a series' labels are not acceptable. [`LabelProblem::Malformed`] means that they cannot be decoded at all.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum LabelProblem {
     #[error("malformed label encoding")]

@@ -21,7 +21,7 @@ pub enum Quotes {
     HoldLineBreaks,
 }
 
-/// The pieces that are not a block yet.
+/// Buffers the input until it forms a block.
 pub struct LineBlocks {
     quotes: Quotes,
     pending: Vec<u8>,
@@ -58,7 +58,7 @@ impl LineBlocks {
         &mut self.pending
     }
 
-    /// The next block, if enough has come. A line that is too long is an error, after which reading may go on with the next line.
+    /// The next block, if enough bytes are pending. A line that is too long is an error; later calls continue with the next line.
     pub fn next_block(&mut self) -> Result<Option<Block>, DecodeError> {
         self.skip_rest_of_line();
         if self.pending.len() < BLOCK_BYTES {

@@ -22,7 +22,7 @@ pub(crate) struct StagedSeries {
     pub key_end: u32,
     pub first_sample: u32,
     pub form: KeyForm,
-    /// Position among the kept labels.
+    /// For [`KeyForm::Kept`], the index of its `KeptLabels` in the request.
     pub keeper: u16,
 }
 
@@ -74,7 +74,7 @@ pub enum RefusalCause {
     Downsampled,
     /// An exemplar that breaks the rules; its sample is stored.
     InvalidExemplar,
-    /// No sample is rejected, but the sender should know: a string field that is not a sample, or series that are mixed up.
+    /// No sample is rejected, but the sender is warned: a string field that is not a sample, or series that are mixed up.
     Warning,
 }
 

@@ -10,7 +10,7 @@ use rcgen::{
 use crate::certificate::Fields;
 use crate::material;
 
-/// Certificates are good from a day ago, because clocks differ, and for ten years.
+/// Certificates are valid from a day ago, because clocks differ, and for ten years.
 const BACKDATED: Duration = Duration::from_secs(86_400);
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
@@ -43,11 +43,11 @@ impl Authority {
         Ok(Authority { name: name.to_owned(), issuer: Issuer::new(authority(name, now)?, key), now })
     }
 
-    /// A new certificate of the authority itself, in PEM. Name and key stay, so whoever trusts the old one or the new one accepts all that
-    /// either has issued.
+    /// A new certificate of the authority itself, in PEM. Name and key are unchanged, so issued certificates verify against both the old
+    /// and the new one.
     pub fn renewed(&self) -> Result<String, String> {
         let mut parameters = authority(&self.name, self.now)?;
-        // The default is made from the key, and two certificates of one issuer must not have the same (RFC 5280, 4.1.2.2).
+        // The default serial number is derived from the key, but must be unique per issuer (RFC 5280, 4.1.2.2).
         parameters.serial_number = Some(SerialNumber::from(self.now.as_millis() as u64));
         Ok(parameters.self_signed(self.issuer.key()).map_err(fault)?.pem())
     }
@@ -66,7 +66,7 @@ impl Authority {
     }
 }
 
-/// The DNS names and IP addresses of a certificate in PEM, as [`Authority::issue`] takes them. Errs if it is none.
+/// The DNS names and IP addresses of a certificate in PEM, as [`Authority::issue`] takes them. Fails if `pem` has no valid certificate.
 pub fn subjects(pem: &str) -> Result<Vec<String>, String> {
     let chain = material::chain(pem.as_bytes())?;
     let fields = Fields::read(&chain[0]).map_err(|error| format!("not a usable certificate: {error}"))?;

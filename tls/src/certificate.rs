@@ -11,7 +11,7 @@ const BASIC_CONSTRAINTS: [u64; 4] = [2, 5, 29, 19];
 const EXTENDED_KEY_USAGE: [u64; 4] = [2, 5, 29, 37];
 const ANY_PURPOSE: [u64; 5] = [2, 5, 29, 37, 0];
 const SERVER_AUTH: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 3, 1];
-/// The extensions below 2.5.29 that Go knows, and so allows to be critical.
+/// The extensions below 2.5.29 that Go supports, and so allows to be critical.
 const KNOWN_EXTENSIONS: [u64; 12] = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
 /// `keyCertSign` in the first byte of the key usage.
 const SIGNS_CERTIFICATES: u8 = 0b100;
@@ -29,7 +29,7 @@ pub struct Fields {
     pub subject: Vec<u8>,
     /// The IP addresses among the subject alternative names.
     pub addresses: Vec<IpAddr>,
-    /// Where the byte of `CA:TRUE` stands in the DER.
+    /// The offset of the `CA:TRUE` byte in the DER.
     pub authority_flag: Option<usize>,
     /// How many intermediate certificates may follow below it.
     pub path_length: Option<u64>,
@@ -54,7 +54,7 @@ impl Fields {
         Ok(fields)
     }
 
-    /// Version 1 has no way to say that it is an authority, and counts as one.
+    /// A version 1 certificate has no basic constraints, and counts as a CA.
     pub fn may_sign_certificates(&self) -> bool {
         (self.authority_flag.is_some() || !self.has_version_3) && !self.key_usage_forbids_signing
     }
@@ -101,7 +101,7 @@ impl Fields {
             let has = |wanted: &[u64]| purposes.iter().any(|purpose| purpose.components() == wanted);
             self.purposes_exclude_servers = !purposes.is_empty() && !has(&SERVER_AUTH) && !has(&ANY_PURPOSE);
         } else if id == ALTERNATIVE_NAMES {
-            // Whether the names are well formed is for `webpki` to say.
+            // `webpki` validates the names.
             let names = yasna::parse_der(&value, |all| all.collect_sequence_of(|name| name.read_tagged_der())).unwrap_or_default();
             let address =
                 |bytes: &[u8]| <[u8; 4]>::try_from(bytes).map(IpAddr::from).or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok();

@@ -1,4 +1,4 @@
-//! When certificates expire, and errors of handshakes that say whose has.
+//! Certificate expiry times, and handshake errors that say which node's certificate has expired.
 
 use std::io;
 
@@ -7,17 +7,17 @@ use rustls::{AlertDescription, CertificateError};
 
 use crate::certificate::Fields;
 
-/// The last second in which certificates are valid, since 1970. `None`: there is none, or its times are not in the form of RFC 5280.
+/// Expiry times (`notAfter`) in Unix seconds. `None`: there is no such certificate, or it cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
     /// The first to expire of a certificate and its intermediates.
     pub certificate: Option<i64>,
-    /// Of the authority that issued it, or else the last to expire of all in the file: an old authority beside its successor does not count.
+    /// The latest expiry among the CAs that issued the chain, or else among all in the file. A CA that was renewed thus does not count.
     pub authority: Option<i64>,
 }
 
 impl Expiry {
-    /// `chain` begins with the end's certificate.
+    /// `chain` begins with the leaf certificate.
     pub(crate) fn of(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Expiry {
         let read = |all: &[CertificateDer<'_>]| all.iter().filter_map(|der| Fields::read(der).ok()).collect::<Vec<_>>();
         let (chain, authorities) = (read(chain), read(authorities));
@@ -29,7 +29,7 @@ impl Expiry {
     }
 }
 
-/// The error of a handshake between nodes; if a certificate has expired, with whose it is.
+/// If a handshake between nodes failed on an expired certificate, adds to the error which node's it is.
 pub fn explain(error: io::Error) -> io::Error {
     let whose = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. })) => "the other node",

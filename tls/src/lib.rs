@@ -4,9 +4,9 @@
 //! against one certificate authority. A connection uses the files' contents at the time it is opened ([`Watched`]), so a new certificate
 //! needs no restart; open connections are unaffected.
 //!
-//! [`Authority`] creates certificates for users who have none (`tern init`).
+//! [`Authority`] creates a CA and certificates for `tern init`.
 //!
-//! This crate does no authorization, and knows neither HTTP nor gRPC.
+//! This crate does no authorization, and contains no HTTP or gRPC code.
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 #![forbid(unsafe_code)]

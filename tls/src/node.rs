@@ -84,7 +84,7 @@ impl NodeTls {
         self.ends.refresh()
     }
 
-    /// Of the files in use.
+    /// When the certificate and the CA in use expire.
     pub fn expiry(&self) -> Expiry {
         self.ends.current().expiry
     }
@@ -96,7 +96,7 @@ impl NodeTls {
         Ok(connector.connect(name, stream).await.map_err(expiry::explain)?.into())
     }
 
-    /// The connection, and the ids that its other end may use: none for a node that has not joined yet.
+    /// Returns the connection and the node ids in the peer's certificate. A joining node's certificate may have none.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream, BTreeSet<u64>)> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.ends.current().server));
         let stream = acceptor.accept(stream).await.map_err(expiry::explain)?;

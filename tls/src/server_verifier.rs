@@ -59,7 +59,7 @@ impl ServerVerifier {
         if self.trusted.iter().any(|(trusted, _)| trusted == der) { Ok(()) } else { self.verify_chain(der, &fields, others, now) }
     }
 
-    /// `webpki` cannot be told to allow `CA:TRUE` for a server. So it is shown a copy that says `CA:FALSE`, and the issuer's signature is
+    /// `webpki` has no option to allow `CA:TRUE` for a server. So it gets a copy with `CA:FALSE`, and the issuer's signature is
     /// checked against the original.
     fn verify_chain(&self, der: &[u8], fields: &Fields, others: &[CertificateDer<'_>], now: UnixTime) -> Result<(), String> {
         let mut copy = der.to_vec();
@@ -72,7 +72,7 @@ impl ServerVerifier {
         let copy = CertificateDer::from(&copy[..]);
         let server = EndEntityCert::try_from(&copy).map_err(in_words)?;
         let refusal = Cell::new(None);
-        // After an error here the search goes on with other chains.
+        // After an error here, `webpki` tries other chains.
         let check_path = |path: &VerifiedPath<'_>| {
             self.check_issuers(path, now).map_err(|problem| {
                 refusal.set(Some(format!("an authority that signed it {problem}")));
@@ -151,7 +151,7 @@ impl ExtendedKeyUsageValidator for CheckedByFields {
     }
 }
 
-/// Checks a signature of `shown` against `signed`, and any other as it is.
+/// Verifies signatures, substituting the original (`signed`) when the message is the modified copy (`shown`).
 #[derive(Debug)]
 struct OfOriginal<'a> {
     algorithm: &'a dyn SignatureVerificationAlgorithm,

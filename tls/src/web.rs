@@ -16,7 +16,7 @@ use crate::watched::{FileError, Watched};
 /// The ALPN protocols, preferred first.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The certificate that users see.
+/// The HTTP server's TLS configuration.
 pub struct WebTls {
     server: Watched<(Arc<ServerConfig>, Expiry)>,
 }
@@ -33,7 +33,7 @@ impl WebTls {
         self.server.refresh()
     }
 
-    /// Of the files in use; the authority is that of clients.
+    /// When the certificate and the client CA in use expire.
     pub fn expiry(&self) -> Expiry {
         self.server.current().1
     }
@@ -44,7 +44,7 @@ impl WebTls {
     }
 }
 
-/// From certificate, key and, where there is one, the clients' authority.
+/// Builds the configuration from the certificate, the key and the optional client CA.
 fn server(contents: &[Vec<u8>]) -> Result<(Arc<ServerConfig>, Expiry), String> {
     let [certificate, key, rest @ ..] = contents else { return Err("a certificate and a key are needed".to_owned()) };
     let builder = ServerConfig::builder_with_provider(material::provider()).with_safe_default_protocol_versions();

@@ -99,8 +99,8 @@ impl SampleColumns {
         Ok(())
     }
 
-    /// Stages a series for each of the first (index in `kept`, milliseconds, value), and returns their number: at least one, and no more
-    /// once their labels have `label_bytes_max`.
+    /// Stages one series per (index in `kept`, timestamp, value), and returns how many were staged. Stops after the one with which their
+    /// labels reach `label_bytes_max`.
     pub fn push_kept_floats(
         &mut self,
         kept: &Arc<KeptLabels>,
@@ -139,7 +139,7 @@ impl SampleColumns {
         u16::try_from(self.kept.len() - 1).map_err(|_| DecodeError::TooManySeries(SERIES_MAX))
     }
 
-    /// The [`Self::reference`] of the series from `first` on, as long as they are of one list.
+    /// The [`Self::reference`] of the series from `first` on, as long as they belong to the same [`KeptLabels`].
     #[inline]
     pub fn references(&self, first: usize) -> impl Iterator<Item = &AtomicU64> {
         let keeper = self.series[first].keeper;
@@ -160,7 +160,7 @@ impl SampleColumns {
         self.spelled_kept_bytes
     }
 
-    /// Bytes of the labels that a sender keeps for this request, perhaps for this one alone.
+    /// The memory of all [`KeptLabels`] that this request refers to.
     pub fn kept_bytes(&self) -> usize {
         self.kept.iter().map(|kept| kept.bytes()).sum()
     }

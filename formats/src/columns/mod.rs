@@ -61,7 +61,7 @@ pub struct SampleColumns {
     refusal_count: usize,
     /// Whether a sample that conflicts with a stored value is rejected, regardless of the protocol's conflict policy.
     pub must_not_replace: bool,
-    /// Whether timestamps were finer than a millisecond, so that a duplicate may be another point.
+    /// Whether timestamps were rounded to milliseconds, so that distinct points may look like duplicates.
     pub has_rounded_times: bool,
     /// Series whose keys are in the arena, with their positions in the body; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
@@ -130,7 +130,7 @@ impl SampleColumns {
             + self.references.capacity() * 4
     }
 
-    /// Makes room for so many more series of one sample each.
+    /// Reserves capacity for this many more series of one sample each.
     pub fn reserve(&mut self, series: usize) {
         self.series.reserve(series);
         self.timestamps.reserve(series);

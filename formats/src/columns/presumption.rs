@@ -8,7 +8,7 @@ use crate::decode_error::DecodeError;
 pub(crate) struct Presumption {
     /// Whether a key holds labels and nothing else.
     pub holds: fn(&[u8]) -> bool,
-    /// Replaces what was staged, without presuming.
+    /// Decodes the body again, reading every key, and replaces what was staged.
     pub decode_again: fn(&[u8], &mut SampleColumns) -> Result<(), DecodeError>,
 }
 

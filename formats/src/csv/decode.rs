@@ -149,7 +149,7 @@ impl Row<'_> {
         columns.refuse_malformed(samples, || format!("line {}: {reason}: {}", self.line, excerpt(self.text.trim_end().as_bytes())))
     }
 
-    /// Whether it has words in place of all values, and either one in place of the time or the name of a column.
+    /// Whether all metric fields are words, and either the time field is a word too or some field equals its column's name.
     fn is_header(&self, format: &RowFormat) -> bool {
         let field = |position: usize| self.fields.get(position).map_or("", |field| field.trim());
         let is_word = |text: &str| text.starts_with(|first: char| first.is_alphabetic() || first == '_');

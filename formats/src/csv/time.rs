@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 
 use crate::number::push_integer;
 
-/// Every row pays for the length of the layout.
+/// The time to parse or format each row grows with the layout's length.
 const LAYOUT_BYTES_MAX: usize = 128;
 
 /// How a column holds times.
@@ -24,8 +24,8 @@ pub enum TimeForm {
     },
 }
 
-/// The zones of Go's layouts, with the `strtime` patterns to write UTC and to read what else is accepted. Other abbreviations than these
-/// two are ambiguous (Go takes those it does not know for UTC), so they are refused.
+/// The zones of Go's layouts, each with its text for UTC and a `strtime` pattern for other accepted input. Abbreviations other than UTC
+/// and GMT are ambiguous (Go treats unknown ones as UTC), so they are rejected.
 const ZONES: [(&str, &str, &str); 6] = [
     ("Z07:00:00", "Z", "%::z"),
     ("Z07:00", "Z", "%:z"),

@@ -11,7 +11,7 @@ use storage::histogram::Counts;
 
 use crate::stored_series::StoredSeries;
 
-/// The label that a scraper would otherwise fill with this node's own address.
+/// If a series lacks this label, the scraper sets it to this node's address.
 const INSTANCE: &str = "instance";
 
 /// What a family holds; only some formats can carry histograms.

@@ -98,8 +98,7 @@ fn put_quoted(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// Go's `'g'` with the shortest digits: an exponent below 1e-4 and from 1e21 on. (Go changes at 1e6 for some numbers of few
-/// digits; both read back the same.)
+/// The shortest digits, with an exponent below 1e-4 and from 1e21 on. Go's `'g'` uses one from 1e6 on; both parse to the same value.
 fn put_number(out: &mut Vec<u8>, value: f64) {
     let magnitude = value.abs();
     if value.is_finite() && magnitude != 0.0 && !(1e-4..1e21).contains(&magnitude) {

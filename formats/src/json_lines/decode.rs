@@ -7,7 +7,7 @@
 //! `"StaleNaN"`, …, or a native histogram as Tern's export writes it, `"histogram:"` and hexadecimal digits. A series may be split over
 //! several lines.
 //!
-//! A value that is no number, and a histogram that breaks the rules, are rejected individually; any other error costs its line.
+//! Non-numeric values and invalid histograms are rejected individually; any other error rejects the whole line.
 //!
 //! Strings and numbers go straight into the columns; nothing is allocated per sample.
 

@@ -32,7 +32,7 @@ impl FrameWriter {
         self.put_frame(out);
     }
 
-    /// Like [`Self::write`] for a piece of a series that is not its last. The frame stays open: Prometheus takes each frame for a series.
+    /// Like [`Self::write`] for a piece of a series that is not its last. The frame stays open: Prometheus reads each frame as a series.
     pub fn write_piece(&mut self, series: &StoredSeries, external: &Labels, out: &mut Vec<u8>) {
         self.labels.clear();
         put_labels(&mut self.labels, 1, &with_external(&series.labels, external));

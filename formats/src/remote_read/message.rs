@@ -115,7 +115,7 @@ fn put_packed(out: &mut Vec<u8>, field: u64, packed: &[u8]) {
     }
 }
 
-/// The labels with those of this system that they lack, as Prometheus adds `external_labels`.
+/// Adds the `external_labels` that `labels` lacks, as Prometheus does.
 pub fn with_external(labels: &Labels, external: &Labels) -> Labels {
     if external.is_empty() {
         return labels.clone();

@@ -4,8 +4,8 @@
 //! ```text
 //! u16 count, big endian   u8 flags: 0xc0 gauge, 0x80 a counter reset lies before the first sample, 0x00 unknown
 //! layout     zero threshold, schema, spans of positive buckets, of negative ones, bounds of custom buckets (Prometheus 3)
-//! integers   time, count, zero count, sum, buckets; the first as they are (of buckets the differences from one to the next),
-//!            then changes of their steps; the sum as XOR
+//! integers   time, count, zero count, sum, buckets; the first sample as it is (each bucket as a delta to the previous bucket),
+//!            later ones as deltas of deltas; the sum as XOR
 //! floats     the same; all but the time as XOR
 //! ```
 //! All samples of a chunk have one layout. Readers assume that no counter reset lies inside a chunk.
@@ -84,7 +84,7 @@ fn has_same_layout(one: &Histogram, other: &Histogram) -> bool {
         && one.custom_values.iter().map(|bound| bound.to_bits()).eq(other.custom_values.iter().map(|bound| bound.to_bits()))
 }
 
-/// Whether any number of a counter is lower than before, in the same layout.
+/// Whether the count, the zero count or any bucket has decreased. Both must have the same layout.
 fn falls(before: &Histogram, next: &Histogram) -> bool {
     fn any<T: PartialOrd>(before: &[T], next: &[T]) -> bool {
         before.iter().zip(next).any(|(before, next)| next < before)
@@ -145,7 +145,7 @@ fn put_spans(spans: &[Span], bits: &mut BitWriter) {
     }
 }
 
-/// A bound of at most three decimals as a whole number from 1 on, any other as a zero and eight bytes.
+/// Writes a small bound with at most three decimals as its thousandths plus one, and any other as a zero bit and eight bytes.
 fn put_bound(bound: f64, bits: &mut BitWriter) {
     let thousandths = (bound * 1000.0).round();
     if (0.0..=33_554_430.0).contains(&(bound * 1000.0)) && thousandths / 1000.0 == bound {

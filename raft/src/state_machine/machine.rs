@@ -50,14 +50,14 @@ impl MetaMachine {
         Ok(Bytes::from(answer.encode()))
     }
 
-    /// Shows readers the state after a run of commands.
+    /// Publishes the current state to readers.
     pub fn publish(&self) {
         self.published.send_replace(Arc::new(self.state.clone()));
     }
 }
 
-/// Held while a durable image changes: by a seal, by a snapshot install, and while the group is closed. The value tells the first two that
-/// the group has been closed and they must not write its marker.
+/// Held while a durable image changes: by a seal, by a snapshot install, and while the group is closed. Once the value is `Closed`, seals
+/// and installs must not write the marker.
 pub type ImageLock = Arc<tokio::sync::Mutex<ImageState>>;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

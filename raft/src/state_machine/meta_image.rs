@@ -1,6 +1,6 @@
 //! The meta group's image on disk. It is in the log's database, and may have hundreds of megabytes.
 //!
-//! So that other groups do not wait for it, it passes the log writer in parts, beside those of the image before. One small record then
+//! It is written in parts, so that other groups do not wait for it, while the previous image stays on disk. One small record then
 //! replaces that image: it holds the marker, the numbers of the parts, and the image's last bytes. Only afterwards are the old parts removed.
 //! A crash at any point leaves one whole image with its marker, and perhaps parts that the next image removes.
 
@@ -43,7 +43,7 @@ pub async fn write(writer: &LogWriter, marker: &Marker, image: Bytes) -> io::Res
     Ok(())
 }
 
-/// Like [`write`], and in the same step the log begins anew behind `last`: see [`LogStore::reset`].
+/// Like [`write`], and atomically resets the log to start after `last`: see [`LogStore::reset`].
 pub async fn reset(writer: &LogWriter, log: &LogStore, marker: &Marker, image: Bytes, last: LogId) -> io::Result<()> {
     let (record, kept) = write_parts(writer, marker, image).await?;
     log.reset((KEY, record), last).await?;
@@ -51,7 +51,7 @@ pub async fn reset(writer: &LogWriter, log: &LogStore, marker: &Marker, image: B
     Ok(())
 }
 
-/// Returns the record that puts the parts in force, and their numbers.
+/// Writes the parts. Returns the record that commits them, and their numbers.
 async fn write_parts(writer: &LogWriter, marker: &Marker, image: Bytes) -> io::Result<(Bytes, Range<u64>)> {
     // The record of a call that was cancelled may still be in the queue, and its parts must not be overwritten.
     writer.barrier().await?;

@@ -30,7 +30,7 @@ use crate::types::{ApplyResult, Entry, EntryAt, EntryPayload, GroupId, LogId, Ma
 const RUN_ENTRIES_MAX: usize = 256;
 /// Their payload bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
-/// A smaller run is applied inline. A larger one, or one that reads the disk, would delay the heartbeats of other groups.
+/// A run of entries up to this size is applied inline. A larger one, or one that reads the disk, would delay other groups' heartbeats.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The same for the metadata group, whose commands cost more per byte than samples.
 const INLINE_META_BYTES_MAX: usize = 8 << 10;
@@ -119,7 +119,7 @@ impl StateMachine {
         Marker { meta, applied_batches: self.applied_batches.encode(), image: 0 }
     }
 
-    /// Freezes what was applied so far; a closed group has nothing to seal, and building fails.
+    /// Freezes what was applied so far. For a closed group, the returned builder fails.
     async fn freeze(&mut self) -> SnapshotBuilder {
         let lock = Arc::clone(&self.image_lock).lock_owned().await;
         let (durable, applied) = (self.durable.index(), self.applied.map(|id| id.index()));
@@ -160,7 +160,7 @@ impl StateMachine {
                 machine.state = state;
                 machine.publish();
             }
-            // Raft installs the current snapshot at start when it is newer than what was applied: it never is.
+            // At start, Raft installs the local snapshot only if it is ahead of `applied`, which never happens here.
             (Machine::Shard(_), Image::LocalShard(_)) => {}
             _ => return Err(io::Error::other("the snapshot is of another kind than the group")),
         }
@@ -173,7 +173,7 @@ impl StateMachine {
     }
 }
 
-/// Applies a run in order, answers each entry's proposer, and shows readers the result.
+/// Applies a run in order, answers each entry's proposer, and publishes the new state.
 fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, run: JointEntries) -> io::Result<()> {
     for (entry, responder) in run.entries {
         let answer = match &entry.payload {

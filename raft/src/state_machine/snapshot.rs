@@ -1,9 +1,9 @@
 //! The durable image as Raft's snapshot: building, sending and receiving it.
 //!
-//! Making one is sealing. Between two applies the head is frozen at entry D; then, beside further applies:
+//! Making one is sealing. Between two applies the head is frozen at entry D; then, while later entries are applied:
 //!
 //! 1. [`Stage::Persist`]: the frozen part is written as sorted files and ingested;
-//! 2. [`Stage::Mark`]: `{D, membership at D}` is made durable *in the log*, behind every entry up to D, so that the marker
+//! 2. [`Stage::Mark`]: `{D, membership at D}` is made durable *in the log*, after every entry up to D, so that the marker
 //!    is never ahead of the log;
 //! 3. [`Stage::Release`]: memory is freed, and the snapshot exists: the log up to D may be purged.
 //!

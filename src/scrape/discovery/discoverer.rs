@@ -15,7 +15,7 @@ use crate::system::priority;
 /// Kubernetes lists every port of every pod with all annotations, before relabeling drops most of them.
 const KUBERNETES_FACTOR: usize = 8;
 
-/// Discovery has threads of its own, with a low priority: what a server lists can take long to parse, and HTTP must not wait for that.
+/// Discovery has its own low-priority threads: parsing a large response must not delay HTTP requests.
 /// `None` when the system has no threads left.
 static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let mut builder = Builder::new_multi_thread();

@@ -36,7 +36,7 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
         let Ok((looked, errors)) = looking.await else { return };
         known = looked;
         errors.iter().for_each(|error| results.failed(error));
-        // Files that were never readable must not look like an empty list.
+        // If there are errors and no file has been read, an empty result would drop the previous targets.
         if errors.is_empty() || !known.is_empty() {
             results.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
         }

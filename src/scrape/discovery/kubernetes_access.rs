@@ -1,4 +1,4 @@
-//! How the API server of a Kubernetes cluster is reached: by the settings, by a kubeconfig file, or as a pod of that cluster.
+//! How the API server of a Kubernetes cluster is reached: by `api_server`, by a kubeconfig file, or by in-cluster configuration.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -37,7 +37,7 @@ impl Setting for TlsConfig {
     }
 }
 
-/// Treats unknown fields as the rest of this file does.
+/// Treats unknown fields as in the rest of the Alertmanager configuration.
 fn read_shared<T: Shared>(node: &Node, unknown: &mut UnknownFields) -> Result<T, YamlError> {
     let errors = Rc::default();
     let unknown_message =

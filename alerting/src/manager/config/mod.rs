@@ -40,7 +40,7 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
-/// Known fields that decide who is notified, when, and how securely. In a section that does not have them they are wrongly indented.
+/// Fields that affect routing, timing or security. In a section that does not have them, they are indentation errors and never ignored.
 const NEVER_LEFT_OUT: &str = "global route routes receiver receivers inhibit_rules equal templates time_intervals mute_time_intervals \
     active_time_intervals continue group_by group_wait group_interval repeat_interval fallback_receiver send_resolved to channel url api_url \
     webhook_url http_config tls_config ca_file cert_file key_file insecure_skip_verify require_tls basic_auth authorization oauth2 username \
@@ -67,7 +67,7 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Receiver {
     pub name: String,
-    /// For filters of the API; `name` is always there.
+    /// Matched by API filters. Always includes `name`.
     pub labels: LabelSet,
     pub integrations: Vec<Integration>,
     /// The receiver to notify when an integration rejects a notification, or has not accepted it for `fallback_after_ms`.
@@ -186,8 +186,8 @@ fn visit_templates(value: &Value, check: &mut impl FnMut(&str)) {
     }
 }
 
-/// Whether an unknown field cannot be one of a later version, or must not be left out: a route or an inhibit rule without one of its
-/// matchers would take other alerts.
+/// Whether an unknown field is an error instead of being ignored: its name is malformed, belongs to another section, or contains `match`.
+/// A route or an inhibit rule without one of its matchers would match more alerts.
 fn is_mistake(name: &str) -> bool {
     let is_field_name = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     !is_field_name
@@ -246,8 +246,7 @@ fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
     Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out })
 }
 
-/// Sections for Alertmanager features that Tern implements differently. They are still validated, so that a file is valid for both or for
-/// neither.
+/// Sections for Alertmanager features that Tern implements differently. Only their field names are checked.
 fn read_unused(section: &'static str, node: &Node, unknown: &mut UnknownFields) -> Result<(), YamlError> {
     let mut fields = Fields::of(node, section)?;
     let known: &[&'static str] = match section {

@@ -21,7 +21,7 @@ pub enum GroupBy {
     Labels(Vec<String>),
 }
 
-/// A node of the routing tree. Fields that are `None` or empty are inherited from the parent, except the time intervals.
+/// A node of the routing tree. Unset fields are inherited from the parent, except matchers, time intervals, `continue` and `routes`.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
     pub position: Position,
@@ -171,7 +171,7 @@ fn print_matchers(matchers: &[AlertMatcher]) -> Option<Value> {
     (!matchers.is_empty()).then(|| Value::Sequence(matchers.iter().map(|matcher| matcher.to_string().into()).collect()))
 }
 
-/// One of `inhibit_rules`: while a source fires, targets with the same values of the labels `equal` are muted.
+/// One of `inhibit_rules`: while a source alert fires, target alerts with the same values for the `equal` labels are muted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InhibitRule {
     pub name: String,

@@ -207,7 +207,7 @@ settings! {
     /// `sns_configs`.
     Sns, "sns_configs", |sns: &Sns| {
         let targets = [&sns.topic_arn, &sns.target_arn, &sns.phone_number].iter().filter(|target| !target.is_empty()).count();
-        // Alertmanager also accepts all three together, and sends to the last of them.
+        // Like Alertmanager, this also accepts all three together.
         if targets % 2 == 1 {
             return Ok(());
         }

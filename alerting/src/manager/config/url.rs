@@ -111,7 +111,7 @@ impl fmt::Debug for SecretUrl {
 }
 
 impl Setting for SecretUrl {
-    /// So that a printed configuration can be read again, the placeholder parses as an unknown URL.
+    /// So that a printed configuration can be read again, the placeholder parses as an empty URL.
     fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         if node.text()? == HIDDEN { Ok(SecretUrl::default()) } else { Url::read(node, unknown).map(SecretUrl) }
     }

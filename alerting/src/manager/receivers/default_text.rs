@@ -44,7 +44,7 @@ pub fn refused_content(notification: &Notification, answers: &[ReceiverResponse]
         // A program reads these, and would not understand a body of another shape.
         Settings::Webhook(webhook) => webhook.payload.is_none() && is_too_large,
         Settings::IncidentIo(_) => is_too_large,
-        // Only its second request contains rendered text.
+        // Only its second request contains the message.
         Settings::Jira(_) if answers.len() != 2 => false,
         _ if CONTENT_STATUSES.contains(&answer.status) => true,
         Settings::Slack(_) => member(answer, "error").as_str().is_some_and(|error| SLACK_ERRORS.iter().any(|part| error.contains(part))),
@@ -216,7 +216,7 @@ impl<'a> DefaultText<'a> {
         }
     }
 
-    /// Projects have priorities of their own, and may require fields.
+    /// Clears the priority, because valid ones differ by project. Keeps the fields that render, because a project may require them.
     fn jira(&self, jira: &mut Jira) {
         (jira.summary.template, jira.description.template, jira.priority) = (self.title.clone(), self.body.clone(), String::new());
         jira.labels.retain(|template| self.texts.text(template).is_ok_and(|label| !label.is_empty() && !label.contains(' ')));

@@ -120,7 +120,7 @@ fn fields(jira: &Jira, url: &Url, texts: &Texts, is_update: bool) -> Result<Valu
     Ok(json!({"fields": fields}))
 }
 
-/// The template's own document, or one paragraph with its text.
+/// `text` itself if it is a JSON object, otherwise a document with `text` as its only paragraph.
 fn document(text: &str) -> Value {
     let own = serde_json::from_str::<Value>(text).ok().filter(Value::is_object);
     own.unwrap_or_else(|| {

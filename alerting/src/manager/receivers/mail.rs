@@ -183,7 +183,7 @@ pub fn quoted_printable(text: &str) -> String {
     out
 }
 
-/// The body as `multipart/alternative`: the parts that are not empty, the preferred one last.
+/// Returns the content type and the `multipart/alternative` body. Empty parts are omitted; pass the preferred part last.
 pub fn alternatives(boundary_seed: &str, parts: &[(&str, &str)]) -> (String, String) {
     let boundary = base64(boundary_seed.as_bytes()).replace(['+', '/', '='], "").chars().take(60).collect::<String>();
     let mut body = String::new();

@@ -1,7 +1,7 @@
 //! Receivers: turn a notification into requests, and the responses into an outcome.
 //!
-//! The driver calls [`step`] repeatedly with all responses so far, until it ends. It keeps no state between calls, so the driver may stop
-//! at any point, and the same notification always produces the same requests.
+//! The driver calls [`step`] repeatedly with all responses so far, until it returns [`Step::End`]. `step` keeps no state, so the driver
+//! may stop at any point, and the same notification always produces the same requests.
 
 pub mod mail;
 pub mod exchange;
@@ -33,7 +33,7 @@ use crate::template;
 use self::exchange::{IDEMPOTENCY_HEADER, ReceiverResponse, Step, cut_bytes};
 use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 
-/// Limits on the cause of a failure, and on an id that a service gives to a message.
+/// Size limits for an error message, and for a message id that a service returns.
 const OUTCOME_BYTES_MAX: usize = 2 << 10;
 const ID_BYTES_MAX: usize = 128;
 

@@ -50,7 +50,7 @@ fn creation(opsgenie: &OpsGenie, texts: &Texts, alias: &str, message: &str) -> R
     })))
 }
 
-/// A responder whose texts are all empty is left out; `teams` stands for several teams by name.
+/// Skips responders without id, name and username. With the type `teams`, the name is a comma-separated list of teams.
 fn responders(opsgenie: &OpsGenie, texts: &Texts) -> Result<Vec<Value>, Outcome> {
     let mut found = Vec::new();
     for given in &opsgenie.responders {

@@ -88,7 +88,7 @@ impl<'a> Texts<'a> {
         (self.read_file)(file).map(|text| text.trim().to_owned()).map_err(failed)
     }
 
-    /// The headers that `http_config` asks for. The HTTP client adds the token of `oauth2`.
+    /// The headers configured in `http_config`. The HTTP client adds the token of `oauth2`.
     pub fn http_headers(&self, http: &HttpConfig) -> Result<Vec<(String, String)>, Outcome> {
         let secret = |inline: &str, file: &FilePath| self.secret(inline, &file.0.to_string_lossy());
         let mut headers = Vec::new();
