@@ -257,7 +257,7 @@ impl<'a> Cluster<'a> {
             ));
         }
         for node in self.nodes.iter().filter(|node| node.answers()) {
-            self.process_due_group(node, &mut found);
+            self.check_node(node, &mut found);
         }
         found.extend(self.missing_replicas());
         let leaderless: Vec<String> = self.newest.keys().filter(|group| !self.is_led(**group)).map(|group| group_name(*group)).collect();
@@ -350,7 +350,7 @@ impl<'a> Cluster<'a> {
         nodes.into_iter().map(|found| (problem(found), remedy.to_owned())).collect()
     }
 
-    fn process_due_group(&self, node: &NodeView, found: &mut Vec<Problem>) {
+    fn check_node(&self, node: &NodeView, found: &mut Vec<Problem>) {
         let id = node.id;
         if node.json["ready"] != true {
             found.push((

@@ -58,14 +58,14 @@ fn look(config: &FileSd, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, Kn
     }
     known.retain(|path, _| there.contains(path));
     for path in there {
-        if let Err(error) = process_due_group(&path, config.refresh_interval, room, known) {
+        if let Err(error) = refresh_file(&path, config.refresh_interval, room, known) {
             errors.push(error);
         }
     }
     errors
 }
 
-fn process_due_group(
+fn refresh_file(
     path: &Path,
     refresh_interval: Duration,
     room: DiscoveryBudget,
