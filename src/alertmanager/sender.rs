@@ -117,8 +117,7 @@ impl Sender {
         let timeout = own_timeout.unwrap_or(self.timeout).min(left);
         let http = notification.settings.http().cloned().unwrap_or_default();
         let answer = self.clients.send(&http, files, &request, timeout, may_send).await?;
-        let is_success = matches!(&answer, ReceiverResponse::Http(answer) if answer.status == 200);
-        if let Some(kept_ms) = u64::try_from(request.reusable_ms).ok().filter(|kept_ms| *kept_ms > 0 && is_success) {
+        if let Some(kept_ms) = u64::try_from(request.reusable_ms).ok().filter(|kept_ms| *kept_ms > 0 && answer.has_token()) {
             let mut tokens = self.tokens.lock();
             if tokens.len() >= TOKENS_MAX {
                 tokens.remove(0);

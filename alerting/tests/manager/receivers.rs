@@ -324,6 +324,10 @@ fn jira() {
         (&json!({"key": "P"}), &json!("High"))
     );
     assert!(is_done(&outcome(&fires, &[nothing.clone(), answer(201, &json!({}))])));
+    let page = ReceiverResponse::Http(HttpResponse { status: 200, headers: BTreeMap::new(), body: b"<html>".to_vec() });
+    assert!(matches!(outcome(&fires, &[page]), Outcome::Refused { .. }), "the issue may exist");
+    let fixed = notification("jira_configs", &settings.replace("project: P", "project: P, summary: {enable_update: false}"), false);
+    assert_eq!(body(&request(&fixed, std::slice::from_ref(&nothing)))["fields"]["summary"], body(&creation)["fields"]["summary"]);
     let lost = ReceiverResponse::NoAnswer("timeout".to_owned());
     assert!(matches!(outcome(&fires, &[nothing.clone(), lost]), Outcome::Refused { .. }), "a repeated creation would double the issue");
 
@@ -344,6 +348,11 @@ fn incidentio_rocketchat_mattermost() {
     let sent = request(&incidentio, &[]);
     assert_eq!((sent.header("Authorization"), &body(&sent)["version"]), (Some("Bearer t"), &json!("1")));
     assert!(is_retried(&outcome(&incidentio, &[answer(429, &json!({}))])));
+    let mut large = incidentio.clone();
+    large.alerts = vec![incidentio.alerts[0].clone(); 3_000];
+    large.alerts[0].firing = false;
+    let cut = body(&request(&large, &[]));
+    assert_eq!((&cut["status"], &cut["truncatedAlerts"]), (&json!("firing"), &json!(2_999)), "the first alert alone has resolved");
 
     let rocketchat = notification("rocketchat_configs", "{token: t, token_id: i, channel: '#a'}", false);
     let sent = request(&rocketchat, &[]);
@@ -366,6 +375,8 @@ fn incidentio_rocketchat_mattermost() {
 
 #[test]
 fn wechat() {
+    assert!(answer(200, &json!({"access_token": "t"})).has_token());
+    assert!(!answer(200, &json!({"errcode": -1})).has_token(), "it would be cached for two hours");
     let fires = notification("wechat_configs", "{api_secret: s, corp_id: c, to_user: u}", false);
     let token = request(&fires, &[]);
     assert_eq!((token.method, token.url.as_str()), ("GET", "https://qyapi.weixin.qq.com/cgi-bin/gettoken?corpid=c&corpsecret=s"));

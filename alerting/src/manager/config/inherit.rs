@@ -118,6 +118,12 @@ inherit! {
         if jira.api_url.is_none() {
             return Err("no global Jira Cloud URL set; set jira_api_url under global or api_url here".to_owned());
         }
+        for (text, default) in [(&mut jira.summary, "jira.default.summary"), (&mut jira.description, "jira.default.description")] {
+            // The long form, with `enable_update` alone.
+            if text.template.is_empty() && !text.enable_update {
+                text.template = template(default);
+            }
+        }
         Ok(())
     };
     RocketChat |rocketchat, global| {

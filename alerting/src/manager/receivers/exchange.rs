@@ -38,7 +38,7 @@ pub struct Request {
     pub body: Vec<u8>,
     /// The configured timeout of this request, if any.
     pub timeout_ms: Option<i64>,
-    /// How long a response with status 200 may be reused for the same request. Used for tokens, which services rate-limit.
+    /// How long a response with a token may be reused for the same request, because services rate-limit those.
     pub reusable_ms: i64,
 }
 
@@ -114,6 +114,12 @@ impl HttpResponse {
 }
 
 impl ReceiverResponse {
+    /// Whether it holds an `access_token`. WeChat reports errors with status 200 too.
+    pub fn has_token(&self) -> bool {
+        let body = self.success(&[]).ok().and_then(HttpResponse::json).unwrap_or_default();
+        body["access_token"].as_str().is_some_and(|token| !token.is_empty())
+    }
+
     /// The response, if it is a success. Connection errors, 5xx and the statuses in `also_retried` are retried; any other failure is final.
     pub fn success(&self, also_retried: &[u16]) -> Result<&HttpResponse, Outcome> {
         let answer = match self {

@@ -20,7 +20,9 @@ pub fn step(jira: &Jira, texts: &Texts, answers: &[ReceiverResponse]) -> Result<
         let body = json!({"jql": query(jira, texts)?, "maxResults": 2, "fields": ["status"]});
         return Ok(request("POST", &search_url(jira, url), &body));
     };
-    let issue = success(search)?.json().and_then(|body| body.pointer("/issues/0").cloned()).unwrap_or_default();
+    // Taking a proxy's page for "no issue" would create a second one.
+    let found = success(search)?.json().ok_or_else(|| refused("the response to the search for the issue is no JSON; check api_url"))?;
+    let issue = found.pointer("/issues/0").cloned().unwrap_or_default();
     let key = issue["key"].as_str();
     let Some((changed, answers)) = answers.split_first() else {
         return match key {

@@ -107,7 +107,9 @@ pub fn addresses(list: &str) -> Result<Vec<String>, String> {
         }
     }
     parts.push(&list[begin..]);
-    parts.into_iter().map(address).collect()
+    // A template may leave an entry empty. Go skips those too.
+    parts.retain(|part| !part.trim().is_empty());
+    if parts.is_empty() { Err("there is no mail address".to_owned()) } else { parts.into_iter().map(address).collect() }
 }
 
 fn address(text: &str) -> Result<String, String> {
@@ -205,7 +207,8 @@ mod tests {
     fn lists_of_addresses_are_taken_apart() {
         assert_eq!(addresses("a@b").unwrap(), ["a@b"]);
         assert_eq!(addresses(r#""Last, First" <x+y@example.org>, a@b"#).unwrap(), ["x+y@example.org", "a@b"]);
-        for bad in ["", "a", "a@b,", "a b@c", "a@b\r\nRCPT TO:<c@d>"] {
+        assert_eq!(addresses("a@b, ,c@d,").unwrap(), ["a@b", "c@d"]);
+        for bad in ["", ",", "a", "a b@c", "a@b\r\nRCPT TO:<c@d>"] {
             assert!(addresses(bad).is_err(), "{bad:?}");
         }
     }

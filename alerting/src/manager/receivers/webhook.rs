@@ -26,7 +26,7 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[ReceiverResponse]) -> R
     let url = Url::new(url.trim()).map_err(|cause| refused(format!("webhook URL: {cause}")))?;
     let request = match &webhook.payload {
         Some(payload) => Request::json("POST", url.as_str(), &texts.value(payload)?),
-        None => post(url.as_str(), message(texts, "4", webhook.max_alerts)),
+        None => post(url.as_str(), message(texts, "4", webhook.max_alerts, usize::MAX)),
     };
     Ok(Step::Request(request.with_timeout(webhook.timeout.0)))
 }
@@ -36,10 +36,10 @@ pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[Receiv
         return answer.success(&[429]).map(|_| done());
     }
     let url = texts.secret(incidentio.url.as_ref().map_or("", Url::as_str), &incidentio.url_file)?;
-    let mut body = message(texts, "1", incidentio.max_alerts);
+    let mut body = message(texts, "1", incidentio.max_alerts, usize::MAX);
     if body.len() > INCIDENTIO_BYTES_MAX {
         // One alert suffices to open the incident.
-        body = message(texts, "1", 1);
+        body = message(texts, "1", incidentio.max_alerts, 1);
     }
     let mut request = post(&url, body).with_timeout(incidentio.timeout.0);
     let token = texts.secret(&incidentio.alert_source_token.0, &incidentio.alert_source_token_file)?;
@@ -66,11 +66,13 @@ fn alerts<S: Serializer>(alerts: &&[NotifiedAlert], serializer: S) -> Result<S::
     serializer.collect_seq(alerts.iter().map(alert))
 }
 
-/// The body of Alertmanager's webhook, with at most `max_alerts` alerts unless that is 0.
-fn message(texts: &Texts, version: &str, max_alerts: usize) -> Vec<u8> {
+/// The body of Alertmanager's webhook, with at most `max_alerts` alerts unless that is 0. Only `listed_max` of them are listed; the status
+/// and the common labels are of all.
+fn message(texts: &Texts, version: &str, max_alerts: usize, listed_max: usize) -> Vec<u8> {
     let notification = texts.notification;
     let shown = if max_alerts == 0 { notification.alerts.len() } else { max_alerts.min(notification.alerts.len()) };
-    let truncated = notification.left_out + notification.alerts.len() - shown;
+    let listed = shown.min(listed_max);
+    let truncated = notification.left_out + notification.alerts.len() - listed;
     let mut visible = notification.clone();
     visible.alerts.truncate(shown);
     let rest = json!({
@@ -87,7 +89,7 @@ fn message(texts: &Texts, version: &str, max_alerts: usize) -> Vec<u8> {
         "truncatedAlerts": truncated,
     });
     // Invariant: maps with text as keys can always be written as JSON.
-    serde_json::to_vec(&Message { alerts: &visible.alerts, rest }).unwrap_or_default()
+    serde_json::to_vec(&Message { alerts: &visible.alerts[..listed], rest }).unwrap_or_default()
 }
 
 fn alert(notified: &NotifiedAlert) -> Value {
