@@ -66,7 +66,7 @@ impl LineBlocks {
         }
         self.search();
         if self.complete == 0 && self.pending.len() > LINE_BYTES_MAX {
-            // No quoted field is that long: the quote was part of a value, as in `5" disk`.
+            // No quoted field is that long: its closing quote is missing.
             self.is_quoted = false;
             let Some(last) = self.pending.iter().rposition(|&byte| byte == b'\n') else {
                 let reason = format!("the line is longer than {LINE_BYTES_MAX} bytes; split it: {}", excerpt(&self.pending));
@@ -96,8 +96,10 @@ impl LineBlocks {
 
     fn search(&mut self) {
         for (position, &byte) in self.pending.iter().enumerate().skip(self.searched) {
+            // Within an unquoted field, as in `5" disk`, a quote is an ordinary character.
+            let may_open = || matches!(self.pending[..position].last(), None | Some(b',' | b'\n' | b'"'));
             match byte {
-                b'"' if self.quotes == Quotes::HoldLineBreaks => self.is_quoted = !self.is_quoted,
+                b'"' if self.quotes == Quotes::HoldLineBreaks && (self.is_quoted || may_open()) => self.is_quoted = !self.is_quoted,
                 b'\n' => {
                     self.breaks += 1;
                     if !self.is_quoted {
@@ -172,10 +174,12 @@ mod tests {
 
     #[test]
     fn a_stray_quote_does_not_join_all_later_rows() {
-        let body = [b"5\" disk\n".to_vec(), [b"x".repeat(999), b"\n".to_vec()].concat().repeat(14_000)].concat();
-        let blocks = blocks(&body, 100_000, Quotes::HoldLineBreaks);
-        assert!(blocks.len() > 2 && blocks.iter().all(|block| block.bytes.ends_with(b"\n")));
-        assert_eq!(blocks.iter().map(|block| block.bytes.len()).sum::<usize>(), body.len());
+        for (first_row, bytes_max) in [("5\" disk\n", 2 * BLOCK_BYTES), ("\"disk\n", 2 * LINE_BYTES_MAX)] {
+            let body = [first_row.as_bytes().to_vec(), [b"x".repeat(999), b"\n".to_vec()].concat().repeat(14_000)].concat();
+            let blocks = blocks(&body, 100_000, Quotes::HoldLineBreaks);
+            assert!(blocks.len() > 2 && blocks.iter().all(|block| block.bytes.ends_with(b"\n") && block.bytes.len() < bytes_max));
+            assert_eq!(blocks.iter().map(|block| block.bytes.len()).sum::<usize>(), body.len());
+        }
     }
 
     proptest! {

@@ -17,8 +17,9 @@ use crate::stored_series::StoredSeries;
 /// The default number of samples per line, far below the line limit of imports.
 pub const ROWS_DEFAULT: usize = 50_000;
 
-/// Limit on native histograms per line: large ones take a few thousand bytes.
+/// A line of native histograms ends after this many, or with the one that passes this size. Imports take lines of 10 MiB.
 const HISTOGRAMS_MAX: usize = 500;
+const HISTOGRAM_LINE_BYTES: usize = 4 << 20;
 
 /// Writes lines of at most `rows_max` samples, one after the other: each has all labels.
 pub fn write_series(out: &mut dyn Write, series: &StoredSeries, rows_max: usize) -> io::Result<()> {
@@ -35,26 +36,35 @@ pub fn write_series(out: &mut dyn Write, series: &StoredSeries, rows_max: usize)
         line.extend_from_slice(b"]}\n");
         out.write_all(&line)?;
     }
-    for histograms in series.histograms.chunks(rows_max.min(HISTOGRAMS_MAX)) {
+    let mut rest = series.histograms.as_slice();
+    while !rest.is_empty() {
         line.clear();
-        put_histograms(&mut line, &series.labels, histograms);
+        let count = put_histograms(&mut line, &series.labels, &rest[..rest.len().min(rows_max).min(HISTOGRAMS_MAX)]);
+        rest = &rest[count..];
         out.write_all(&line)?;
     }
     Ok(())
 }
 
-fn put_histograms(out: &mut Vec<u8>, labels: &Labels, histograms: &[HistogramSample]) {
+/// Writes one line, and returns how many of the histograms it holds: at least one.
+fn put_histograms(out: &mut Vec<u8>, labels: &Labels, histograms: &[HistogramSample]) -> usize {
     out.extend_from_slice(b"{\"metric\":");
     put_labels(out, labels);
     out.extend_from_slice(b",\"values\":[");
-    put_list(out, &histograms.iter().collect::<Vec<_>>(), |out, (_, histogram)| {
-        out.push(b'"');
+    let mut times = Vec::new();
+    for (time, histogram) in histograms {
+        out.extend_from_slice(if times.is_empty() { b"\"" } else { b",\"" });
         push_histogram_text(out, histogram);
         out.push(b'"');
-    });
+        times.push(*time);
+        if out.len() > HISTOGRAM_LINE_BYTES {
+            break;
+        }
+    }
     out.extend_from_slice(b"],\"timestamps\":[");
-    put_list(out, &histograms.iter().map(|(time, _)| *time).collect::<Vec<_>>(), push_integer);
+    put_list(out, &times, push_integer);
     out.extend_from_slice(b"]}\n");
+    times.len()
 }
 
 fn put_list<T: Copy>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, T)) {
@@ -160,6 +170,17 @@ mod tests {
             decode(line.as_bytes(), 1, &mut columns).expect("one line");
             assert_eq!((columns.refused.len(), columns.sample_count()), (1, 0), "{wrong}");
         }
+    }
+
+    #[test]
+    fn wide_histograms_make_no_line_that_an_import_refuses() {
+        let counts = Counts::Float { count: 1e4, zero_count: 0.0, positive: vec![0.1; 2_000], negative: vec![] };
+        let wide = Histogram { counts, positive_spans: vec![Span { offset: 0, length: 2_000 }], ..histogram(1) };
+        let histograms = (0..500).map(|at| (at, wide.clone())).collect();
+        let series = StoredSeries { labels: Labels::from_pairs([("__name__", "h")]), histograms, ..StoredSeries::default() };
+        let text = lines(&series, ROWS_DEFAULT);
+        assert!(text.len() > 10 << 20 && text.lines().all(|line| line.len() < 10 << 20));
+        assert_eq!(text.matches("histogram:").count(), 500);
     }
 
     proptest! {

@@ -66,7 +66,8 @@ fn floats(count: usize, bits: &mut BitReader, series: &mut StoredSeries) -> Opti
 #[derive(Clone, Default)]
 struct XorColumn {
     value: u64,
-    /// The current window: its leading zeros and its length.
+    /// The current window: its leading zeros and its length, where 0 stands for 64. Prometheus uses the initial one when it
+    /// appends to a chunk that it has loaded from a snapshot.
     leading: u32,
     length: u32,
 }
@@ -79,13 +80,11 @@ impl XorColumn {
         } else if bits.take(1)? == 1 {
             if bits.take(1)? == 1 {
                 self.leading = bits.take(5)? as u32;
-                self.length = match bits.take(6)? as u32 {
-                    0 => 64,
-                    length => length,
-                };
+                self.length = bits.take(6)? as u32;
             }
-            let trailing = 64u32.checked_sub(self.leading + self.length).filter(|_| self.length > 0)?;
-            self.value ^= bits.take(self.length)? << trailing;
+            let length = if self.length == 0 { 64 } else { self.length };
+            let trailing = 64u32.checked_sub(self.leading + length)?;
+            self.value ^= bits.take(length)? << trailing;
         }
         Some(f64::from_bits(self.value))
     }
@@ -260,6 +259,12 @@ mod tests {
     fn read(encoding: u8, chunk: &[u8]) -> Result<StoredSeries, BrokenBlock> {
         let mut series = StoredSeries::default();
         decode(encoding, chunk, &mut series).map(|()| series)
+    }
+
+    #[test]
+    fn a_value_may_reuse_the_initial_window() {
+        let bits = (0b10_u128 << 126 | u128::from(2.5f64.to_bits()) << 62).to_be_bytes();
+        assert_eq!(XorColumn::default().next(false, &mut BitReader::new(&bits)), Some(2.5));
     }
 
     proptest! {
