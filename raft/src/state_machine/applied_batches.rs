@@ -183,7 +183,7 @@ impl AppliedBatches {
             && let Some(node) = silent(&self.rows, &|row| !row.answers.is_empty())
             && let Some(row) = self.rows.get_mut(&node)
         {
-            row.floor = row.answers.last_key_value().map_or(row.floor, |(sequence, _)| *sequence);
+            row.floor = row.answers.last_key_value().map_or(row.floor, |(sequence, _)| row.floor.max(*sequence));
             row.answers.clear();
         }
         if self.rows.len() > ROWS_MAX

@@ -72,13 +72,16 @@ impl Resolver {
 
     /// Returns the records of a name. A name that does not exist has none, which is not an error.
     pub async fn look_up(&self, name: &str, record_type: RecordType) -> Result<Vec<DnsRecord>, String> {
+        let mut failure = None;
         for candidate in self.candidates(name) {
-            match self.ask_servers(&candidate, record_type).await? {
-                Answered::Records(records) if !records.is_empty() => return Ok(records),
-                Answered::Records(_) | Answered::NoSuchName => {}
+            match self.ask_servers(&candidate, record_type).await {
+                Ok(Answered::Records(records)) if !records.is_empty() => return Ok(records),
+                Ok(Answered::Records(_) | Answered::NoSuchName) => {}
+                // As in Prometheus, another search domain may have the name.
+                Err(error) => failure = Some(error),
             }
         }
-        Ok(Vec::new())
+        failure.map_or(Ok(Vec::new()), Err)
     }
 
     async fn ask_servers(&self, name: &str, record_type: RecordType) -> Result<Answered, String> {
@@ -183,9 +186,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_come_from_a_server() {
+    async fn records_come_from_a_server_although_a_search_domain_fails() {
         let server = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-        let resolver = Resolver { servers: vec![server.local_addr().expect("an address")], search: Vec::new(), dots: 1 };
+        let resolver = Resolver { servers: vec![server.local_addr().expect("an address")], search: vec!["x".repeat(300)], dots: 9 };
         let serving = tokio::spawn(async move {
             let mut asked = vec![0; 512];
             let (length, from) = server.recv_from(&mut asked).await.expect("a question");
