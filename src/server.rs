@@ -125,7 +125,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     };
     router.store(Arc::new(http::below(&app.settings.web.route_prefix, http::router(Arc::clone(&app)))));
     // Outlives the others: a stopping leader must still reassign its own work.
-    let listing = tokio::spawn(members::run(Arc::clone(&app.node)));
+    let listing = tokio::spawn(supervised("members", &app, &stop, |app, _| members::run(Arc::clone(&app.node))));
     let tasks = start_tasks(&app, &stop, scrape_runtime, rules_runtime);
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_config_errors(Arc::clone(&app))));
     tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));

@@ -394,7 +394,7 @@ async fn rules_outlive_files_that_are_not_there() -> TestResult {
     // Another pattern still has its file, as that of `tern init` does.
     let other = folder.path().join("other.rules");
     std::fs::write(&other, "groups: []")?;
-    let patterns = format!("{pattern},{}", other.display());
+    let patterns = format!("{},{}", pattern.replace("/*", "//*"), other.display());
     let mut cluster = Cluster::start_with(TERN, 1, &["--rules-files", &patterns, "--web-lifecycle", "true"]).await?;
     let since = alert(&cluster.client(1), "firing").await?["activeAt"].clone();
     std::fs::rename(&file, folder.path().join("away"))?;

@@ -205,6 +205,7 @@ impl RaftPeer for RaftService {
         let data = transfer::receive(&head, &self.context.common.engine, frames).await.map_err(stopped)?;
         let snapshot = Snapshot { meta: head.marker.meta, snapshot: data };
         let answer = group.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
+        group.set_behind(false);
         tracing::info!(group = head.group, took_ms = begun.elapsed().as_millis() as u64, "snapshot received");
         Ok(Response::new(wire::SnapshotAnswer { vote: Some(convert::vote_to_proto(&answer.vote)) }))
     }

@@ -102,6 +102,8 @@ impl Leadership {
 
     /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sender: Arc<Sender>, stop: CancellationToken) {
+        // Also after a panic.
+        let _ends = self.ended.clone().drop_guard();
         let committing = self.commit_changes();
         tokio::pin!(committing);
         tokio::select! {
@@ -119,7 +121,6 @@ impl Leadership {
                 }
             }
         }
-        self.ended.cancel();
     }
 
     pub fn has_ended(&self) -> bool {

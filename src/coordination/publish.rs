@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -52,12 +53,13 @@ pub struct Publisher {
     node: Arc<Node>,
     name: &'static str,
     last: Mutex<Reload>,
+    is_loaded: AtomicBool,
 }
 
 impl Publisher {
     /// `name` appears in the key of the record and in the log.
     pub fn new(node: Arc<Node>, name: &'static str) -> Publisher {
-        Publisher { node, name, last: Mutex::default() }
+        Publisher { node, name, last: Mutex::default(), is_loaded: AtomicBool::new(false) }
     }
 
     pub fn last_reload(&self) -> Reload {
@@ -69,9 +71,10 @@ impl Publisher {
         self.record(self.read_and_publish(read, PublishTrigger::Reload).await)
     }
 
-    /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum.
+    /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum. Does nothing once files were
+    /// loaded: a task that is restarted must not undo a reload.
     pub async fn load_at_start<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Clone + Send + 'static) {
-        loop {
+        while !self.is_loaded.load(Ordering::Relaxed) {
             while !(self.node.hears_majority() && self.node.meta().is_bootstrapped()) {
                 tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
             }
@@ -84,6 +87,7 @@ impl Publisher {
     }
 
     fn record(&self, result: Result<(), StoreError>) -> Result<(), String> {
+        self.is_loaded.fetch_or(matches!(result, Ok(()) | Err(StoreError::Refused(_))), Ordering::Relaxed);
         let result = result.map_err(|error| error.to_string());
         let mut last = self.last.lock();
         last.error = result.clone().err();

@@ -4,7 +4,7 @@
 //! node publish its files again when it is upgraded.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 
 use alerting::rules::{Part, ReadOptions, read_group, read_usable};
 use raft::meta::kv::{Kv, KvChange};
@@ -59,8 +59,10 @@ impl FileGroups {
         let ids: Vec<_> = stored.keys().filter_map(|key| key.strip_prefix(RULES).and_then(RuleGroupId::of_path)).collect();
         let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
         self.unmatched.iter().map(String::as_str).find(|pattern| {
-            let pattern = glob::Pattern::new(pattern);
-            ids.iter().any(|id| self.files == 0 || pattern.as_ref().is_ok_and(|pattern| pattern.matches_with(&id.namespace, options)))
+            let pattern = glob::Pattern::new(&normalized(pattern).to_string_lossy());
+            ids.iter().any(|id| {
+                self.files == 0 || pattern.as_ref().is_ok_and(|pattern| pattern.matches_path_with(&normalized(&id.namespace), options))
+            })
         })
     }
 
@@ -83,6 +85,11 @@ impl FileGroups {
         }
         groups
     }
+}
+
+/// Without `./` and doubled slashes, which a pattern may have and its matches lack.
+fn normalized(path: &str) -> PathBuf {
+    Path::new(path).components().filter(|component| *component != Component::CurDir).collect()
 }
 
 /// Reads all rule files. Fails only if the list of files cannot be determined.

@@ -65,6 +65,7 @@ struct Owner {
     to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
+    last_slot: LastSlot,
 }
 
 /// Evaluates a group until it moves to another node or the task is dropped.
@@ -83,10 +84,9 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         may_have_missed_slots: true,
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
+        last_slot,
     };
-    while owner.next_iteration().await.is_ok() {
-        *last_slot.lock() = owner.stored.state.done_ms;
-    }
+    while owner.next_iteration().await.is_ok() {}
 }
 
 /// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
@@ -111,9 +111,10 @@ async fn take_over(
                 stored.state = GroupState { done_ms: stored.state.done_ms, ..GroupState::default() };
             }
         }
-        // Changed rules are not backfilled: they would replace samples that the previous ones have written.
+        // Changed rules must not replace samples that the previous ones have written since the last commit.
         let previous_ms = group.group.slots().at_or_before(clock::now_ms()) - group.group.interval_ms;
-        stored.state.done_ms = stored.state.done_ms.max(Some(previous_ms));
+        let uncommitted_ms = if last_slot.lock().is_some() { 0 } else { WRITE_INTERVAL_MS };
+        stored.state.done_ms = stored.state.done_ms.map(|done_ms| previous_ms.clamp(done_ms, done_ms + uncommitted_ms));
     }
     stored.definition.clone_from(&group.text);
     stored.node = evaluator.node.id();
@@ -197,6 +198,7 @@ impl Owner {
             .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (slot_ms, rules, &mut since), &self.metrics)
             .await;
         self.wrote = since;
+        *self.last_slot.lock() = self.stored.state.done_ms;
         outcome
     }
 

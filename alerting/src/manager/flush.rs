@@ -99,7 +99,7 @@ impl Manager {
                 owe_missed_alerts(&mut entry, before.filter_map(|other| group.log.get(&other.name)), &visible);
             }
             for fingerprint in &muted_ends {
-                changed |= entry.note_muted_end(*fingerprint);
+                changed |= entry.note_unconfirmed_end(*fingerprint);
             }
             let trigger = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
             match trigger {

@@ -157,8 +157,8 @@ impl NotificationLogEntry {
         self.firing.0.contains(&fingerprint) || self.owed.0.contains(&fingerprint)
     }
 
-    /// Records that an alert resolved while muted. Returns whether that is new.
-    pub fn note_muted_end(&mut self, fingerprint: u64) -> bool {
+    /// Records that an alert has resolved, and the integration may not know it. Returns whether that is new.
+    pub fn note_unconfirmed_end(&mut self, fingerprint: u64) -> bool {
         self.awaits_end(fingerprint) && self.ended.0.insert(fingerprint)
     }
 
@@ -208,8 +208,9 @@ impl NotificationLogEntry {
     pub fn give_up(&mut self, may_have_arrived: bool) {
         if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
             self.owed.0.extend(intent.firing.0);
-            let ended: Vec<u64> = intent.resolved.0.into_iter().filter(|fingerprint| self.awaits_end(*fingerprint)).collect();
-            self.ended.0.extend(ended);
+            let ended = intent.resolved.0.into_iter().filter(|fingerprint| self.note_unconfirmed_end(*fingerprint)).count();
+            // Otherwise firing again could repeat the key of the first firing.
+            self.count += u64::from(ended > 0);
         }
     }
 
@@ -291,7 +292,7 @@ mod tests {
         let mut closed = NotificationLogEntry { at_ms: Some(0), firing: set(&[1]), intent: Some(resolution), ..Default::default() };
         closed.give_up(true);
         assert_eq!(decide(&closed, &[1], &[], 0), Some(Reason::NewAlerts), "the receiver may have closed the incident");
-        assert_eq!(decide(&closed, &[], &[1], 0), Some(Reason::AllResolved));
+        assert_eq!((decide(&closed, &[], &[1], 0), closed.count), (Some(Reason::AllResolved), 1));
         let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
@@ -300,7 +301,7 @@ mod tests {
     #[test]
     fn what_ended_while_muted_and_fires_again_is_new() {
         let mut entry = entry(&[1], &[]);
-        assert!(entry.note_muted_end(1) && !entry.note_muted_end(1) && !entry.note_muted_end(7));
+        assert!(entry.note_unconfirmed_end(1) && !entry.note_unconfirmed_end(1) && !entry.note_unconfirmed_end(7));
         assert_eq!(decide(&entry, &[1], &[], 1100), Some(Reason::NewAlerts));
         entry.succeed(set(&[1]), set(&[]), true, 1100);
         assert_eq!(decide(&entry, &[1], &[], 1200), None);

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use proto::raft as wire;
-use storage::Engine;
+use storage::{Engine, StorageError};
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::{data_copy, status};
@@ -29,6 +29,7 @@ use crate::error::NodeError;
 use crate::groups::group::Group;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::Request;
+use crate::runtime;
 use crate::state_machine::meta_image;
 use crate::state_machine::snapshot::{Image, KEY_MARKER, Snapshot, blocking, encode_marker, write_marker};
 use crate::transport::network::peer_client;
@@ -196,7 +197,14 @@ async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received
         return Err(NodeError::Refused(format!("the log was purged up to {purged:?} while an image up to {applied:?} was fetched")));
     }
     // An unreadable log is no conflict: it may hold acknowledged entries after the image.
-    if applied.map_or(Ok(false), |applied| log.contradicts(&applied)).map_err(|e| NodeError::storage("read log", e))? {
+    let conflicts = applied.map_or(Ok(false), |applied| log.contradicts(&applied)).map_err(|error| {
+        if error.get_ref().and_then(|cause| cause.downcast_ref::<StorageError>()).is_some_and(StorageError::is_damage) {
+            tracing::error!(%error, "the log is damaged; the process ends, and its next start joins under a new id");
+            runtime::end_process("the log is damaged");
+        }
+        NodeError::storage("read log", error)
+    });
+    if conflicts? {
         context.common.writer.submit(Request::Truncate { group, from: purged.map_or(0, |purged| purged + 1) });
     }
     let marker = Marker { image: import.stamp(), ..marker };
