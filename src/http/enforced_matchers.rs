@@ -66,6 +66,11 @@ fn bytes_of(matchers: &[Matcher]) -> usize {
     matchers.iter().map(|matcher| MATCHER_BYTES + matcher.name.len() + matcher.value.len()).sum()
 }
 
+/// Whether the request has filters.
+pub fn is_restricted(params: &Params) -> bool {
+    params.iter().any(|(name, _)| PARAMETERS.contains(&name))
+}
+
 /// Middleware for routes whose responses cannot be filtered by series: rejects requests with enforced matchers.
 pub async fn refuse_enforced(request: Request, next: Next) -> Response {
     let params = Params::from_query(request.uri().query().unwrap_or(""));

@@ -211,19 +211,21 @@ fn status() -> Routes {
     Router::new()
         .route("/version", get(node_status::version))
         .route("/api/v1/features", get(features::features))
-        .route("/api/v1/notifications", get(notifications::list))
+        .route("/api/v1/notifications", get(notifications::list).layer(from_fn(refuse_enforced)))
         .route("/api/v1/openapi.yaml", get(openapi::openapi))
         .route("/api/v1/status/account", get(account::account))
         .route("/api/v1/status/buildinfo", get(node_status::build_info))
         .route("/api/v1/status/cluster", get(cluster_nodes::status))
-        .route("/api/v1/status/flags", get(node_status::flags))
+        .route("/api/v1/status/flags", get(node_status::flags).layer(from_fn(refuse_enforced)))
         .route("/api/v1/status/runtimeinfo", get(node_status::runtime_info))
         .route("/api/v1/status/walreplay", get(node_status::wal_replay))
 }
 
 /// Streams that are never compressed: their events are small and must arrive at once.
 fn live() -> Routes {
-    Router::new().route("/api/v1/notifications/live", get(notifications::live)).route("/ui/changes", get(changes::changes))
+    Router::new()
+        .route("/api/v1/notifications/live", get(notifications::live).layer(from_fn(refuse_enforced)))
+        .route("/ui/changes", get(changes::changes))
 }
 
 /// Changes to saved queries and dashboards.

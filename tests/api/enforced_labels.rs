@@ -41,7 +41,15 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
     for (path, body) in [(proxy.to_string(), format!("query=m&{own}")), (format!("{proxy}&{own}"), "query=m".to_string())] {
         assert_eq!(client.post(&path, &form, body).await?.data()?["result"], json!([]), "{path}");
     }
-    for path in ["/metrics", "/api/v1/status/self_metrics", "/api/v1/rules", "/api/v1/targets", "/api/v2/alerts"] {
+    for path in [
+        "/metrics",
+        "/api/v1/status/flags",
+        "/api/v1/notifications",
+        "/api/v1/status/self_metrics",
+        "/api/v1/rules",
+        "/api/v1/targets",
+        "/api/v2/alerts",
+    ] {
         expect_status(&client.get(path, &[("extra_label", "tenant=a")]).await?, 400);
     }
     let selectors: String = (0..1000).map(|number| format!("&match[]=m{number}")).collect();

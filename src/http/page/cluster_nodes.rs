@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::http::App;
 use crate::http::admin::cluster::{group_json, status_json};
 use crate::http::admin::{file_problems, node_facts};
+use crate::http::enforced_matchers::is_restricted;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::query::replicas::read_here;
@@ -29,12 +30,12 @@ pub async fn status(State(app): State<Arc<App>>, params: Params) -> Response {
     if params.get("nodes") == Some("all") {
         answer["replicationFactor"] = app.node.meta().replication_factor.into();
         let members = own.members.iter().filter(|member| member.state != "removed");
-        answer["nodes"] = join_all(members.map(|member| view(&app, &own, member))).await.into();
+        answer["nodes"] = join_all(members.map(|member| view(&app, &own, member, is_restricted(&params)))).await.into();
     }
     small(&answer)
 }
 
-async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) -> Value {
+async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus, is_restricted: bool) -> Value {
     let status = if member.node_id == own.node_id { Some(own.clone()) } else { ask(app, member.node_id).await };
     let facts = node_facts::of_node(app, member.node_id);
     let mut view = json!({
@@ -47,6 +48,10 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) ->
         "certificates": facts.certificates,
         "diskUse": facts.disk_use,
     });
+    if is_restricted {
+        // They quote the rules and jobs of all tenants.
+        view["fileProblems"] = json!([]);
+    }
     if let Some(status) = status {
         view["ready"] = status.ready.into();
         view["diskFull"] = status.disk_full.into();

@@ -8,6 +8,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use raft::meta::kv::{KvChange, VALUE_BYTES_MAX};
 use serde_json::json;
+use tokio::sync::Mutex;
 
 use crate::http::App;
 use crate::http::admin::kv;
@@ -24,6 +25,8 @@ const ALL_BYTES_MAX: usize = 32 << 20;
 /// Overhead of a document: its key and its entry in the store.
 const DOCUMENT_BYTES: usize = 1 << 10;
 const FOLDER: &str = "tern/saved/";
+
+static WRITING: Mutex<()> = Mutex::const_new(());
 
 /// `GET /api/v1/saved/{kind}`: all of a kind, by name.
 pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<String>) -> Result<Response, Failure> {
@@ -62,6 +65,9 @@ pub async fn write(
     let value = body
         .at_most(VALUE_BYTES_MAX)
         .map_err(|error| Failure::bad_data(format!("the value, of at most {VALUE_BYTES_MAX} bytes: {error}")))?;
+    // One at a time, or writes would pass the limit together.
+    let _checked_alone = WRITING.lock().await;
+    kv::catch_up(&app).await?;
     let others = app
         .node
         .meta()

@@ -21,6 +21,7 @@ use raft::RateLimitedLog;
 use tls::WebTls;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
@@ -34,7 +35,7 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
-use crate::http::transport::streams::{self, TURNS, Turn};
+use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -151,19 +152,21 @@ where
     let may_have_streams = PREFACE.starts_with(first_bytes?);
     let stream = EscapedTargets::new(stream, long_targets.clone());
     let turn = Arc::new(Turn::default());
+    let own_room = Arc::new(Semaphore::new(OWN_RESPONSES));
     let (answering, current_turn) = (Arc::clone(web), Arc::clone(&turn));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
         let has_streams = request.version() == Version::HTTP_2;
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
-        let counted_for = has_streams.then(|| PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies));
+        let counted_for =
+            has_streams.then(|| (Arc::clone(&own_room), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
         // HTTP/2 only: an HTTP/1 request runs when its connection is polled, which could wait for the permit that the request holds.
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
             drop(turn);
             let mut response = answer(&web, peer, activity, request, rest).await;
-            let room = counted_for.map(|address| streams::count(address, response.headers_mut())).transpose();
+            let room = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
             room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
         })
     });

@@ -4,6 +4,7 @@
 //! health check would wait behind the streams of all connections.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
+//! A few responses of each connection need no room, so that clients that never read cannot shut out others.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -12,7 +13,9 @@ use std::task::Poll;
 
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
+use futures::future::Either;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::transport::read_budget::REQUEST_BYTES;
@@ -22,6 +25,9 @@ use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
 /// Longer header values get their own reservation.
 const SHORT_BYTES_MAX: usize = 512;
+
+/// The unsent responses of a connection that do not count against the budget.
+pub const OWN_RESPONSES: usize = 4;
 
 /// How many connections may have streams that have not begun to run.
 pub const TURNS: usize = 16;
@@ -44,8 +50,13 @@ pub async fn take_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: 
     }
 }
 
-/// Reserves memory for a response; its body must hold the reservation. Fails if the address has used up its share.
-pub fn count(address: IpAddr, headers: &mut HeaderMap) -> Result<Reservation, OverBudget> {
+/// Reserves memory for a response, from the connection's `own` if any is left; its body must hold the result. Fails if the address has used
+/// up its share.
+pub fn count(
+    own: Arc<Semaphore>,
+    address: IpAddr,
+    headers: &mut HeaderMap,
+) -> Result<Either<OwnedSemaphorePermit, Reservation>, OverBudget> {
     let reserve = |bytes| {
         let mut room = BUDGET.reservation(Client::Remote { address, account: None });
         room.grow(bytes).map(|()| room)
@@ -59,7 +70,7 @@ pub fn count(address: IpAddr, headers: &mut HeaderMap) -> Result<Reservation, Ov
             value.set_sensitive(true);
         }
     }
-    reserve(REQUEST_BYTES)
+    own.try_acquire_owned().map(Either::Left).or_else(|_| reserve(REQUEST_BYTES).map(Either::Right))
 }
 
 struct CountedValue {
@@ -70,5 +81,19 @@ struct CountedValue {
 impl AsRef<[u8]> for CountedValue {
     fn as_ref(&self) -> &[u8] {
         self.value.as_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_is_served_although_its_address_has_no_room_left() {
+        let address = IpAddr::from([192, 0, 2, 7]);
+        let respond = |own: &Arc<Semaphore>| count(Arc::clone(own), address, &mut HeaderMap::new()).ok();
+        let [unread, other] = [(); 2].map(|()| Arc::new(Semaphore::new(OWN_RESPONSES)));
+        let held: Vec<_> = std::iter::from_fn(|| respond(&unread)).collect();
+        assert!(held.len() > OWN_RESPONSES && respond(&other).is_some());
     }
 }

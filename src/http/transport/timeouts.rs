@@ -18,7 +18,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 use crate::http::transport::activity::{Activity, Phase, Running};
-use crate::ingest::budget::Reservation;
 
 /// The minimum interval between checks of a connection while a request runs.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -47,18 +46,18 @@ impl Timeouts {
 }
 
 /// A response body that marks its request as running, and keeps the room for its stream, until it is sent or dropped.
-pub struct RunningBody<B> {
+pub struct RunningBody<B, R> {
     body: B,
-    _running: (Running, Option<Reservation>),
+    _running: (Running, R),
 }
 
-impl<B> RunningBody<B> {
-    pub fn new(body: B, running: (Running, Option<Reservation>)) -> RunningBody<B> {
+impl<B, R> RunningBody<B, R> {
+    pub fn new(body: B, running: (Running, R)) -> Self {
         RunningBody { body, _running: running }
     }
 }
 
-impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for RunningBody<B> {
+impl<B: HttpBody<Data = Bytes> + Unpin, R: Unpin> HttpBody for RunningBody<B, R> {
     type Data = Bytes;
     type Error = B::Error;
 
