@@ -4,9 +4,7 @@
 //! A series must match all filters. VictoriaMetrics accepts a match of any one, but a node cannot distinguish a proxy's filter from one
 //! that the client added, so here another filter can only narrow the result.
 
-use axum::extract::Request;
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::http::Uri;
 use formats::url_labels::extra_label;
 use model::matcher::Matcher;
 use model::sample::SampleValue;
@@ -71,14 +69,12 @@ pub fn is_restricted(params: &Params) -> bool {
     params.iter().any(|(name, _)| PARAMETERS.contains(&name))
 }
 
-/// Middleware for routes whose responses cannot be filtered by series: rejects requests with enforced matchers.
-pub async fn refuse_enforced(request: Request, next: Next) -> Response {
-    let params = Params::from_query(request.uri().query().unwrap_or(""));
-    match params.iter().find(|(name, _)| PARAMETERS.contains(name)) {
-        Some((name, _)) => {
-            Failure::parameter(name, "this call tells of all series or queries and cannot be limited to certain series").into_response()
-        }
-        None => next.run(request).await,
+/// Fails if the URL has enforced matchers. The request's memory is not accounted for yet, so only one name at a time is decoded.
+pub fn refuse_enforced(uri: &Uri) -> Result<(), Failure> {
+    let mut names = uri.query().unwrap_or("").split('&').filter_map(|field| field.split('=').next());
+    match names.find(|name| is_restricted(&Params::from_query(name))) {
+        Some(name) => Err(Failure::parameter(name, "this call is about all series or queries and cannot be limited to certain series")),
+        None => Ok(()),
     }
 }
 

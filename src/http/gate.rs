@@ -1,7 +1,7 @@
 //! The middleware that every route passes: `access`, then `admission`.
 //!
 //! Handlers need the [`App`] as their state, and a router that lacks its state cannot be served. Only [`Gate::finish`] supplies the state
-//! (`tests/tidy` checks that), and only to routes that were added with a role and a [`Lane`]. So no route can bypass the checks.
+//! (`tests/tidy` checks that), and only to routes that were added with a [`Policy`]. So no route can bypass the checks.
 
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ use crate::http::App;
 use crate::http::access::{self, Need};
 use crate::http::admission::{Lane, admit};
 use crate::http::cors::{self, allow_origins};
+use crate::http::enforced_matchers::refuse_enforced;
 use crate::http::failure::{Failure, Kind};
 use crate::http::observe::observe;
 use crate::http::other_systems;
@@ -30,11 +31,29 @@ pub struct Gate {
     routes: Routes,
 }
 
-#[derive(Clone)]
-struct Guard {
-    app: Arc<App>,
+/// Who may use a group of routes, and in which queue.
+#[derive(Clone, Copy)]
+pub struct Policy {
     need: Need,
     lane: Lane,
+    allows_cors: bool,
+    allows_tenants: bool,
+}
+
+impl Policy {
+    pub fn new(need: Need, lane: Lane) -> Policy {
+        Policy { need, lane, allows_cors: false, allows_tenants: false }
+    }
+
+    /// Also allows cross-origin requests (`web.cors_origin`).
+    pub fn with_cors(self) -> Policy {
+        Policy { allows_cors: true, ..self }
+    }
+
+    /// Also allows requests with enforced matchers. Every handler must apply them, or neither reveal nor change anything of a tenant.
+    pub fn with_tenants(self) -> Policy {
+        Policy { allows_tenants: true, ..self }
+    }
 }
 
 impl Gate {
@@ -47,21 +66,13 @@ impl Gate {
         Gate { app, routes }
     }
 
-    pub fn add(mut self, need: Need, lane: Lane, routes: Routes) -> Gate {
-        let guarded = self.guarded(need, lane, routes);
-        self.routes = self.routes.merge(guarded);
+    pub fn add(mut self, policy: Policy, routes: Routes) -> Gate {
+        let mut routes = routes.layer(from_fn_with_state((Arc::clone(&self.app), policy), pass));
+        if policy.allows_cors {
+            routes = routes.layer(from_fn_with_state(Arc::clone(&self.app), allow_origins));
+        }
+        self.routes = self.routes.merge(routes);
         self
-    }
-
-    /// Adds routes that also allow cross-origin requests (`web.cors_origin`).
-    pub fn add_with_cors(mut self, need: Need, lane: Lane, routes: Routes) -> Gate {
-        let guarded = self.guarded(need, lane, routes).layer(from_fn_with_state(Arc::clone(&self.app), allow_origins));
-        self.routes = self.routes.merge(guarded);
-        self
-    }
-
-    fn guarded(&self, need: Need, lane: Lane, routes: Routes) -> Routes {
-        routes.layer(from_fn_with_state(Guard { app: Arc::clone(&self.app), need, lane }, pass))
     }
 
     pub fn finish(self) -> Router {
@@ -77,11 +88,15 @@ impl Gate {
     }
 }
 
-async fn pass(State(Guard { app, need, lane }): State<Guard>, mut request: Request, next: Next) -> Response {
+async fn pass(State((app, policy)): State<(Arc<App>, Policy)>, mut request: Request, next: Next) -> Response {
+    let Policy { need, lane, allows_tenants, .. } = policy;
     let client = match access::check(&app, need, &mut request).await {
         Ok(client) => client,
         Err(refusal) => return *refusal,
     };
+    if !allows_tenants && let Err(failure) = refuse_enforced(request.uri()) {
+        return failure.into_response();
+    }
     // A load balancer sees 503 and switches to another node.
     if app.is_stopping() && lane != Lane::Status {
         return health::stopping();

@@ -20,8 +20,7 @@ use crate::auth::Role;
 use crate::http::App;
 use crate::http::access::Need;
 use crate::http::admission::Lane;
-use crate::http::enforced_matchers::refuse_enforced;
-use crate::http::gate::{Gate, Routes};
+use crate::http::gate::{Gate, Policy, Routes};
 
 const READ: Need = Need::Role(Role::Read);
 const WRITE: Need = Need::Role(Role::Write);
@@ -29,21 +28,22 @@ const ADMIN: Need = Need::Role(Role::Admin);
 
 /// All HTTP routes of a running node.
 pub fn router(app: Arc<App>) -> Router {
-    let of_all_series = |routes: Routes| routes.layer(from_fn(refuse_enforced));
-    let lists = rules_of_all().merge(rule_configuration()).merge(targets_of_all()).merge(queries_of_all());
     let writes = writes().route_layer(from_fn_with_state(Arc::clone(&app), origin::track));
     let denied_writes = from_fn_with_state(Arc::clone(&app), origin::track_denied);
     Gate::new(app)
-        .add_with_cors(READ, Lane::Query, queries())
-        .add_with_cors(READ, Lane::Metadata, metadata())
-        .add_with_cors(READ, Lane::BulkRead, bulk_reads())
-        .add_with_cors(READ, Lane::List, of_all_series(lists.merge(documents())))
-        .add_with_cors(READ, Lane::Status, status())
-        .add(READ, Lane::Status, of_all_series(own_metrics()).merge(live()).merge(page::routes()))
-        .add(Need::Account, Lane::Status, influx_status().layer(from_fn(page::answer_old_links)))
-        .add(WRITE, Lane::Write, writes)
-        .add(WRITE, Lane::Change, of_all_series(alert_writes().merge(saved_changes())))
-        .add(ADMIN, Lane::Change, admin_routes().merge(lifecycle()).merge(rule_changes()))
+        .add(Policy::new(READ, Lane::Query).with_cors().with_tenants(), queries())
+        .add(Policy::new(READ, Lane::Metadata).with_cors().with_tenants(), metadata())
+        .add(Policy::new(READ, Lane::BulkRead).with_cors().with_tenants(), bulk_reads())
+        .add(Policy::new(READ, Lane::List).with_cors(), rules().merge(targets()).merge(activity()).merge(documents()))
+        .add(Policy::new(READ, Lane::Status).with_cors().with_tenants(), status())
+        .add(Policy::new(READ, Lane::Status).with_cors(), node_details())
+        .add(Policy::new(READ, Lane::Status).with_tenants(), page::routes().route("/ui/changes", get(changes::changes)))
+        .add(Policy::new(READ, Lane::Status), monitoring())
+        .add(Policy::new(Need::Account, Lane::Status).with_tenants(), influx_status().layer(from_fn(page::answer_old_links)))
+        .add(Policy::new(WRITE, Lane::Write).with_tenants(), writes)
+        .add(Policy::new(WRITE, Lane::Change), alert_writes().merge(saved_changes()))
+        .add(Policy::new(ADMIN, Lane::Change).with_tenants(), deletion())
+        .add(Policy::new(ADMIN, Lane::Change), admin_routes().merge(lifecycle()).merge(rule_changes()))
         .finish()
         .layer(denied_writes)
 }
@@ -139,17 +139,12 @@ fn metadata() -> Routes {
         .route("/api/v1/status/tsdb", get(status_tsdb::tsdb))
 }
 
-/// The current state of rules and alerts. It can reveal any series, so requests with enforced matchers are rejected.
-fn rules_of_all() -> Routes {
+/// The state and the definitions of rules.
+fn rules() -> Routes {
     Router::new()
         .route("/api/v1/rules", get(rule_list::rules))
         .route("/api/v1/alerts", get(rule_list::alerts))
         .route("/api/v1/alertmanagers", get(rule_list::alertmanagers))
-}
-
-/// Rule definitions.
-fn rule_configuration() -> Routes {
-    Router::new()
         .route("/alerts/rules", get(native_rules::list))
         .route("/alerts/rules/{id}", get(native_rules::one))
         .route("/config/v1/rules", get(ruler::all))
@@ -170,8 +165,7 @@ fn rule_changes() -> Routes {
         .route("/api/v1/rules/{namespace}/{group}", delete(ruler::delete_group))
 }
 
-/// Scrape targets. They can reveal any series, so requests with enforced matchers are rejected.
-fn targets_of_all() -> Routes {
+fn targets() -> Routes {
     Router::new()
         .route("/api/v1/targets", get(targets::targets))
         .route("/api/v1/targets/metadata", get(targets::metadata))
@@ -181,8 +175,8 @@ fn targets_of_all() -> Routes {
         .route("/api/v1/status/config", get(node_status::config))
 }
 
-/// The activity of all users. Requests with enforced matchers are rejected.
-fn queries_of_all() -> Routes {
+/// What all users send, ask and are alerted of.
+fn activity() -> Routes {
     Router::new()
         .route("/api/v1/status/refused_samples", get(refused_samples::list))
         .route("/api/v1/status/active_queries", get(status_queries::active))
@@ -211,21 +205,21 @@ fn status() -> Routes {
     Router::new()
         .route("/version", get(node_status::version))
         .route("/api/v1/features", get(features::features))
-        .route("/api/v1/notifications", get(notifications::list).layer(from_fn(refuse_enforced)))
         .route("/api/v1/openapi.yaml", get(openapi::openapi))
         .route("/api/v1/status/account", get(account::account))
         .route("/api/v1/status/buildinfo", get(node_status::build_info))
         .route("/api/v1/status/cluster", get(cluster_nodes::status))
-        .route("/api/v1/status/flags", get(node_status::flags).layer(from_fn(refuse_enforced)))
         .route("/api/v1/status/runtimeinfo", get(node_status::runtime_info))
         .route("/api/v1/status/walreplay", get(node_status::wal_replay))
 }
 
-/// Streams that are never compressed: their events are small and must arrive at once.
-fn live() -> Routes {
-    Router::new()
-        .route("/api/v1/notifications/live", get(notifications::live).layer(from_fn(refuse_enforced)))
-        .route("/ui/changes", get(changes::changes))
+/// Status responses that may quote series or selectors.
+fn node_details() -> Routes {
+    Router::new().route("/api/v1/notifications", get(notifications::list)).route("/api/v1/status/flags", get(node_status::flags))
+}
+
+fn monitoring() -> Routes {
+    Router::new().route("/metrics", get(self_metrics::page)).route("/api/v1/notifications/live", get(notifications::live))
 }
 
 /// Changes to saved queries and dashboards.
@@ -239,8 +233,8 @@ fn lifecycle() -> Routes {
         .route("/-/quit", post(health::quit).put(health::quit).get(health::lifecycle_by_get))
 }
 
-fn own_metrics() -> Routes {
-    Router::new().route("/metrics", get(self_metrics::page))
+fn deletion() -> Routes {
+    Router::new().route("/api/v1/admin/tsdb/delete_series", post(tsdb::delete_series).put(tsdb::delete_series))
 }
 
 fn admin_routes() -> Routes {
@@ -249,7 +243,6 @@ fn admin_routes() -> Routes {
         .route("/api/v1/admin/cluster/remove", post(cluster::remove))
         .route("/api/v1/admin/cluster/replace", post(cluster::replace))
         .route("/api/v1/admin/cluster/transfer-leader", post(cluster::transfer_leader))
-        .route("/api/v1/admin/tsdb/delete_series", post(tsdb::delete_series).put(tsdb::delete_series))
         .route("/api/v1/admin/tsdb/clean_tombstones", post(tsdb::clean_tombstones).put(tsdb::clean_tombstones))
         .route("/api/v1/admin/tsdb/snapshot", post(tsdb::snapshot).put(tsdb::snapshot))
         .route("/api/v1/kv/{*key}", get(kv::read).put(kv::write).delete(kv::delete))

@@ -49,6 +49,9 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
         "/api/v1/rules",
         "/api/v1/targets",
         "/api/v2/alerts",
+        "/api/v1/admin/cluster/members",
+        "/api/v1/kv/key",
+        "/debug/log?group=0",
     ] {
         expect_status(&client.get(path, &[("extra_label", "tenant=a")]).await?, 400);
     }
