@@ -64,6 +64,23 @@ pub struct WriteRules {
     pub has_pairs: bool,
 }
 
+/// The input of a write.
+#[derive(Default)]
+pub struct RawBody {
+    pub bytes: Bytes,
+    /// The uncompressed size, if the body declares it.
+    pub claimed_bytes: Option<usize>,
+    /// What the request holds of the budget already. The writer enlarges it, because only a single reservation may exceed a share.
+    pub reservation: Option<Reservation>,
+}
+
+impl RawBody {
+    /// No body: the parser has the samples, which take about `bytes`.
+    pub fn staged(bytes: usize) -> RawBody {
+        RawBody { claimed_bytes: Some(bytes), ..RawBody::default() }
+    }
+}
+
 /// What all batches of one request have in common.
 struct Commit<'a> {
     client: &'a Client,
@@ -136,12 +153,11 @@ impl Writer {
     }
 
     /// Writes one request and records its rejected samples. `parse` decodes the raw body into columns and returns the uncompressed body,
-    /// which the columns point into. `claimed_bytes` is the uncompressed size, if the body declares it.
+    /// which the columns point into.
     pub async fn write<P>(
         self: &Arc<Self>,
         origins: Origins,
-        body: Bytes,
-        claimed_bytes: Option<usize>,
+        body: RawBody,
         rules: WriteRules,
         parse: P,
     ) -> Result<WriteReport, WriteFailure>
@@ -156,9 +172,9 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let stage = Stage::of(claimed_bytes);
+        let stage = Stage::of(body.claimed_bytes);
         let _slot = self.slot(origins.client(), stage, deadline).await?;
-        let result = self.write_admitted(&origins, body, claimed_bytes, rules, parse, deadline).await;
+        let result = self.write_admitted(&origins, body, rules, parse, deadline).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
             // The sender retries, and rejections are recorded then.
@@ -194,8 +210,7 @@ impl Writer {
     async fn write_admitted<P>(
         self: &Arc<Self>,
         origins: &Origins,
-        body: Bytes,
-        claimed_bytes: Option<usize>,
+        body: RawBody,
         rules: WriteRules,
         parse: P,
         deadline: Instant,
@@ -204,7 +219,7 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let had_room = self.router.series_excess_bytes().is_none();
-        let (mut routed, reservation) = self.decode_and_route(origins, body, claimed_bytes, rules, parse).await?;
+        let (mut routed, reservation) = self.decode_and_route(origins, body, rules, parse).await?;
         self.router.look_up_elsewhere(&mut routed).await;
         let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
         let (writer, is_large) = (Arc::clone(self), reservation.bytes() > ENCODED_INLINE_BYTES_MAX);
@@ -240,8 +255,7 @@ impl Writer {
     async fn decode_and_route<P>(
         self: &Arc<Self>,
         origins: &Origins,
-        body: Bytes,
-        claimed_bytes: Option<usize>,
+        body: RawBody,
         rules: WriteRules,
         parse: P,
     ) -> Result<(Routed, Reservation), WriteFailure>
@@ -249,13 +263,14 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let (writer, topology, client, part_starts) = (Arc::clone(self), self.router.topology()?, origins.client(), origins.part_starts());
-        let mut reservation = self.budget.reservation(client.clone());
+        let RawBody { bytes: body, claimed_bytes, reservation } = body;
+        let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
         let is_inline = is_small && !self.pause.is_on(begun);
         let job = move || -> Result<_, WriteFailure> {
             if !is_inline {
                 // Reserve the decompressed size in advance, if the body declares it.
-                reservation.grow(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
+                reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
             }
             let routed = writer.router.route(writer.decode(body, parse)?, topology, part_starts, rules.has_pairs, &mut reservation)?;
             Ok((routed, reservation))

@@ -3,7 +3,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::compression;
 use raft::Node;
@@ -24,7 +23,7 @@ use crate::fairness::{Client, FairSemaphore};
 use crate::ingest::origin::{Origin, Origins};
 use crate::ingest::stage::Stage;
 use crate::ingest::write_report::WriteReport;
-use crate::ingest::writer::{WriteRules, Writer};
+use crate::ingest::writer::{RawBody, WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
 use crate::system::inline_pause::InlinePause;
 
@@ -195,7 +194,7 @@ impl Gateway {
 
     pub(super) async fn write(&self, origins: Origins, staged: SampleColumns) -> Result<WriteReport, PushFailure> {
         let bytes = staged.bytes();
-        let written = self.writer.write(origins, Bytes::new(), Some(bytes), RULES, move |body, columns| {
+        let written = self.writer.write(origins, RawBody::staged(bytes), RULES, move |body, columns| {
             *columns = staged;
             Ok(body)
         });

@@ -23,7 +23,7 @@ use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
-use crate::ingest::writer::{WriteRules, Writer};
+use crate::ingest::writer::{RawBody, WriteRules, Writer};
 
 /// Evaluating a slot again gives the same samples, or better ones because more data has arrived.
 const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: false, has_pairs: false };
@@ -133,7 +133,7 @@ async fn write(writer: &Arc<Writer>, origins: Origins, parts: Vec<Part>) -> Writ
         staged.iter().flat_map(Part::samples).try_for_each(|sample| stage(sample, columns))?;
         Ok(body)
     };
-    let report = writer.write(origins, Bytes::new(), Some(bytes), RULES, stage).await?;
+    let report = writer.write(origins, RawBody::staged(bytes), RULES, stage).await?;
     if report.outcome.replaced > 0 {
         record_duplicates(writer, &parts);
     }

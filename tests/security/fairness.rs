@@ -107,6 +107,15 @@ async fn bodies_that_never_end_take_only_their_clients_share() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_write_that_is_alone_may_exceed_the_budget() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-bytes-in-flight-max", "1MiB"]).await?;
+    let body = format!("[{}]{}", element("m", &[], recent_second(), 1), " ".repeat(2 << 20));
+    let answer = cluster.client(1).post("/ingest/metrics", &[], body).await?;
+    assert_eq!(answer.status, 204, "{}", answer.text());
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn wrong_passwords_keep_nobody_else_out() -> TestResult {
     let mut directory = RunDirectory::create()?;
     let file = directory.path().join("accounts.yaml");

@@ -141,6 +141,11 @@ impl Upload {
         piece.transpose().map_err(|error| BodyError::of(&error))
     }
 
+    /// What has been reserved for the bytes that were read.
+    pub fn into_reservation(self) -> Reservation {
+        self.reservation
+    }
+
     /// Raises the reservation for the caller's buffers to `bytes` in total.
     pub fn hold(&mut self, bytes: usize) -> Result<(), BodyError> {
         Ok(self.reservation.grow_to(bytes)?)

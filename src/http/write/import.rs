@@ -29,6 +29,7 @@ use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding};
 use crate::ingest::origin::Origin;
 use crate::ingest::refusals::RefusalCause;
+use crate::ingest::writer::RawBody;
 use crate::ingest::write_report::WriteReport;
 
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
@@ -138,7 +139,7 @@ async fn write_block(app: &App, origin: &Arc<Origin>, block: Block, format: &For
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
-    match app.writer.write(origin.into(), Bytes::from(bytes), claimed_bytes, LAST_WINS, parse).await {
+    match app.writer.write(origin.into(), RawBody { bytes: bytes.into(), claimed_bytes, reservation: None }, LAST_WINS, parse).await {
         Ok(report) => Ok(report),
         Err(failure) => {
             let mut failure = Failure::from(failure);

@@ -13,7 +13,7 @@ use crate::http::params::Params;
 use crate::http::transport::body::Upload;
 use crate::http::write::extra_labels::extra_labels;
 use crate::ingest::write_report::WriteReport;
-use crate::ingest::writer::WriteRules;
+use crate::ingest::writer::{RawBody, WriteRules};
 
 /// The last write of a sample wins.
 pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, has_pairs: true };
@@ -46,7 +46,9 @@ where
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
-    Ok(app.writer.write((&upload.origin).into(), body, claimed_bytes, rules, parse).await?)
+    let origins = (&upload.origin).into();
+    let body = RawBody { bytes: body, claimed_bytes, reservation: Some(upload.into_reservation()) };
+    Ok(app.writer.write(origins, body, rules, parse).await?)
 }
 
 /// Returns the body and its remaining encoding, which is none if it was decompressed here.

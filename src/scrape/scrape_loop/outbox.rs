@@ -22,7 +22,7 @@ use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::{WriteFailure, WriteReport};
-use crate::ingest::writer::{WriteRules, Writer};
+use crate::ingest::writer::{RawBody, WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
 
 /// How long scrapes are batched.
@@ -292,7 +292,7 @@ impl Outbox {
             columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse).await
+        self.writer.write(origins, RawBody::staged(bytes), rules, parse).await
     }
 
     pub fn refusals(&self) -> &RefusalLog {
