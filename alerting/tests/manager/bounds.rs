@@ -53,6 +53,13 @@ fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, last
 }
 
 #[test]
+fn a_posted_alert_cannot_choose_its_receiver() {
+    let mut world = World::new("route: {receiver: usual}\nreceivers: [{name: usual}, {name: other}]");
+    assert_eq!(world.call("a", "POST", "/alerts", &json!([{"labels": {"alertname": "A", "__notify__": "other"}}])).0, 200);
+    assert_eq!(world.get("/alerts").1[0]["receivers"][0]["name"], "usual");
+}
+
+#[test]
 fn a_flood_of_alerts_keeps_out_only_its_like() {
     let (client, other) = (Sender::client("a"), Sender::client("b"));
     let [one_name, many_names]: [fn(usize) -> String; 2] = [|_| "Flood".to_owned(), |number| number.to_string()];

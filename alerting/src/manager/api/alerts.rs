@@ -215,8 +215,11 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Batch, Reply> {
 fn read_one(index: usize, text: &str) -> Result<PostedAlert, Reply> {
     let element = parse("alerts", text.as_bytes())?;
     let alert = Object::new("alerts", format!("{index}."), &element)?;
+    let mut labels = alert.required_texts("labels")?;
+    // Only a rule may bypass the routing tree.
+    labels.remove(NOTIFY_LABEL);
     Ok(PostedAlert {
-        labels: alert.required_texts("labels")?,
+        labels,
         annotations: alert.texts("annotations")?.unwrap_or_default(),
         starts_ms: alert.time("startsAt")?,
         ends_ms: alert.time("endsAt")?,
