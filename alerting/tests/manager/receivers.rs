@@ -123,6 +123,13 @@ fn webhook() {
 }
 
 #[test]
+fn a_payload_has_at_most_max_alerts() {
+    let mut three = notification("webhook_configs", "{url: 'http://a.test', max_alerts: 2, payload: {n: '{{ len .Alerts }}'}}", false);
+    three.alerts = vec![three.alerts[0].clone(); 3];
+    assert_eq!(body(&request(&three, &[])), json!({"n": 2}));
+}
+
+#[test]
 fn slack() {
     let fires = notification(
         "slack_configs",

@@ -65,10 +65,10 @@ pub fn settings(texts: &Texts, fault: &str) -> Settings {
     let few = |max_alerts: usize| if max_alerts == 0 { WEBHOOK_ALERTS } else { max_alerts.min(WEBHOOK_ALERTS) };
     let mut settings = texts.notification.settings.clone();
     match &mut settings {
-        Settings::Webhook(webhook) => {
-            webhook.max_alerts = few(webhook.max_alerts);
-            webhook.payload.iter_mut().for_each(|payload| text.replace_failing(payload));
-        }
+        Settings::Webhook(webhook) => match &mut webhook.payload {
+            Some(payload) => text.replace_failing(payload),
+            None => webhook.max_alerts = few(webhook.max_alerts),
+        },
         Settings::IncidentIo(incidentio) => incidentio.max_alerts = few(incidentio.max_alerts),
         Settings::Email(email) => text.email(email),
         Settings::PagerDuty(pagerduty) => text.pagerduty(pagerduty),

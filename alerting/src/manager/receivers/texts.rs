@@ -35,6 +35,11 @@ impl<'a> Texts<'a> {
         Texts { notification, route_labels, data: OnceCell::new(), read_file }
     }
 
+    /// The same with only the alerts of `notification`.
+    pub fn of<'b>(&'b self, notification: &'b Notification) -> Texts<'b> {
+        Texts { notification, route_labels: self.route_labels.clone(), data: OnceCell::new(), read_file: self.read_file }
+    }
+
     /// Renders a template. A failure is final, because a retry would fail too.
     pub fn text(&self, template: &str) -> Result<String, Outcome> {
         self.expand(template, Escaping::None)

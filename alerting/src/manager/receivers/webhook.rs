@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::manager::config::services::{IncidentIo, Webhook};
 use crate::manager::config::url::Url;
 use crate::manager::flush::Outcome;
-use crate::manager::notification::NotifiedAlert;
+use crate::manager::notification::{Notification, NotifiedAlert};
 
 use super::exchange::{ReceiverResponse, Request, Step, done, refused};
 use super::texts::Texts;
@@ -25,7 +25,7 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[ReceiverResponse]) -> R
     }
     let url = Url::new(url.trim()).map_err(|cause| refused(format!("webhook URL: {cause}")))?;
     let request = match &webhook.payload {
-        Some(payload) => Request::json("POST", url.as_str(), &texts.value(payload)?),
+        Some(payload) => Request::json("POST", url.as_str(), &texts.of(&visible(texts.notification, webhook.max_alerts)).value(payload)?),
         None => post(url.as_str(), message(texts, "4", webhook.max_alerts, usize::MAX)),
     };
     Ok(Step::Request(request.with_timeout(webhook.timeout.0)))
@@ -66,15 +66,20 @@ fn alerts<S: Serializer>(alerts: &&[NotifiedAlert], serializer: S) -> Result<S::
     serializer.collect_seq(alerts.iter().map(alert))
 }
 
+/// A copy with at most `max_alerts` alerts, unless that is 0.
+fn visible(notification: &Notification, max_alerts: usize) -> Notification {
+    let mut visible = notification.clone();
+    visible.alerts.truncate(if max_alerts == 0 { usize::MAX } else { max_alerts });
+    visible
+}
+
 /// The body of Alertmanager's webhook, with at most `max_alerts` alerts unless that is 0. Only `listed_max` of them are listed; the status
 /// and the common labels are of all.
 fn message(texts: &Texts, version: &str, max_alerts: usize, listed_max: usize) -> Vec<u8> {
     let notification = texts.notification;
-    let shown = if max_alerts == 0 { notification.alerts.len() } else { max_alerts.min(notification.alerts.len()) };
-    let listed = shown.min(listed_max);
+    let visible = visible(notification, max_alerts);
+    let listed = visible.alerts.len().min(listed_max);
     let truncated = notification.left_out + notification.alerts.len() - listed;
-    let mut visible = notification.clone();
-    visible.alerts.truncate(shown);
     let rest = json!({
         "receiver": notification.escaped_receiver(),
         "status": visible.status(),
