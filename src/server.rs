@@ -127,8 +127,9 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     // Outlives the others: a stopping leader must still reassign its own work.
     let listing = tokio::spawn(supervised("members", &app, &stop, |app, _| members::run(Arc::clone(&app.node))));
     let tasks = start_tasks(&app, &stop, scrape_runtime, rules_runtime);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_config_errors(Arc::clone(&app))));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(http::publish_node_facts(Arc::clone(&app))));
+    let errors = supervised("configuration errors", &app, &stop, |app, _| http::publish_config_errors(Arc::clone(app)));
+    let facts = supervised("node facts", &app, &stop, |app, _| http::publish_node_facts(Arc::clone(app)));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(futures::future::join(errors, facts)));
     tracing::info!(node = app.node.id(), "tern serves");
     tokio::spawn(service_manager::announce(Arc::clone(&app.node), stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(follow_join_address(Arc::clone(&app))));

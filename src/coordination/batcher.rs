@@ -1,7 +1,9 @@
 //! Group commit: requests that arrive while a write is in flight share the next write.
 
 use std::collections::VecDeque;
+use std::panic::AssertUnwindSafe;
 
+use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 /// Queues requests of type `T` for one writer task, which answers each with an `R`. The task ends when this is dropped.
@@ -33,7 +35,8 @@ impl<T: Send + 'static, R: Send + 'static> Batcher<T, R> {
                 let batch = take_batch(&mut queue, bytes_max, |queued| queued.bytes);
                 let (requests, replies): (Vec<_>, Vec<_>) = batch.into_iter().map(|queued| (queued.request, queued.reply)).unzip();
                 let writing = write(requests);
-                let answers = writing.await;
+                // A panic fails only the requests of this batch.
+                let answers = AssertUnwindSafe(writing).catch_unwind().await.unwrap_or_default();
                 // A caller may have been cancelled.
                 replies.into_iter().zip(answers).for_each(|(reply, answer)| drop(reply.send(answer)));
             }
@@ -41,7 +44,7 @@ impl<T: Send + 'static, R: Send + 'static> Batcher<T, R> {
         Batcher(sender)
     }
 
-    /// Waits until the request is written. `None`: the node is shutting down.
+    /// Waits until the request is written. `None`: the write panicked, or the node is shutting down.
     pub async fn submit(&self, request: T, bytes: usize) -> Option<R> {
         let (reply, answer) = oneshot::channel();
         self.0.send(Queued { request, bytes, reply }).ok()?;
@@ -70,5 +73,12 @@ mod tests {
         let answers = futures::future::join_all([9, 3, 4, 2].map(|bytes| batcher.submit(bytes, bytes))).await;
         assert_eq!(answers, [vec![9], vec![3, 4], vec![3, 4], vec![2]].map(Some));
         assert_eq!(batcher.submit(1, 1).await, Some(vec![1]), "an idle writer starts again");
+    }
+
+    #[tokio::test]
+    async fn a_panic_fails_only_its_batch() {
+        let batcher = Batcher::new(8, |batch: Vec<usize>| async move { vec![batch[0].checked_sub(1).expect("a panic on purpose")] });
+        assert_eq!(batcher.submit(0, 1).await, None);
+        assert_eq!(batcher.submit(3, 1).await, Some(2));
     }
 }

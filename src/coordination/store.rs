@@ -105,7 +105,7 @@ impl BatchWriter {
         check_size(&change)?;
         let bytes = bytes(&change) + conditions.len() * OPERATION_BYTES;
         let written = self.0.submit(Write { conditions, change }, bytes).await;
-        written.unwrap_or_else(|| Err(StoreError::Unavailable("this node is stopping".to_owned())))
+        written.unwrap_or_else(|| Err(StoreError::Unavailable("the write was aborted".to_owned())))
     }
 }
 

@@ -89,7 +89,7 @@ impl SampleWriter {
             return self.write_alone(samples, Origins::default()).await;
         }
         let bytes = part.bytes;
-        self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("this node is stopping".to_owned())))
+        self.batcher.submit(part, bytes).await.unwrap_or_else(|| Err(WriteFailure::Unavailable("the write was aborted".to_owned())))
     }
 
     /// Records the values of `earlier` that these samples are about to replace.

@@ -17,7 +17,7 @@ pub fn supervised<T, F: Future<Output = ()>>(
     task: &'static str,
     shared: &Arc<T>,
     stop: &CancellationToken,
-    start: fn(&T, CancellationToken) -> F,
+    start: fn(&Arc<T>, CancellationToken) -> F,
 ) -> impl Future<Output = ()> + use<T, F> {
     let (shared, stop) = (Arc::clone(shared), stop.clone());
     async move {
