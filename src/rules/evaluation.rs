@@ -27,7 +27,7 @@ use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::run_waiting;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
 pub const GROUPS_PER_QUERY: usize = 16;
@@ -248,7 +248,7 @@ impl Evaluator {
         }
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
-        let work = spawn_blocking(move || {
+        let work = run_waiting(move || {
             // Template variables can hold query results until the template ends, so their sizes add up.
             let held_bytes = Cell::new(0);
             let query = |text: &str| {

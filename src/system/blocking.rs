@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinError;
 
 type Start = Box<dyn FnOnce() + Send>;
@@ -59,6 +59,18 @@ where
     }))
 }
 
+/// Like [`spawn_blocking`], for work that itself waits for other blocking work. It gets at most half of tokio's 512 threads, so that the
+/// other work can run. It counts until it ends, even if the caller is cancelled.
+pub async fn run_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    static THREADS: Semaphore = Semaphore::const_new(256);
+    let permit = THREADS.acquire().await.ok();
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
+    spawn_blocking(work).await
+}
+
 /// The result of [`spawn_blocking`]. Dropping it does not cancel the work.
 pub struct BlockingJob<T>(BoxFuture<'static, Result<T, JoinError>>);
 
@@ -72,6 +84,11 @@ impl<T> Future for BlockingJob<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
 
     #[tokio::test]
@@ -82,5 +99,17 @@ mod tests {
         let (done, is_done) = oneshot::channel();
         drop(spawn_blocking(move || done.send(())));
         assert_eq!(is_done.await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn abandoned_work_that_waits_leaves_threads_for_other_work() {
+        let end = CancellationToken::new();
+        let _ends = end.clone().drop_guard();
+        for _ in 0..600 {
+            let end = end.clone();
+            let job = run_waiting(move || Handle::current().block_on(end.cancelled()));
+            assert!(tokio::task::unconstrained(job).now_or_never().is_none());
+        }
+        assert!(tokio::time::timeout(Duration::from_secs(60), spawn_blocking(|| ())).await.is_ok());
     }
 }
