@@ -136,6 +136,7 @@ impl Evaluator {
             if !is_available {
                 // The remaining rules would time out too.
                 outcome.is_complete = false;
+                state.keep_stale_markers(unwritten.samples());
                 return outcome;
             }
         }
@@ -144,8 +145,10 @@ impl Evaluator {
             return outcome;
         }
         let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
-        if let Err(error) = self.write_stale_markers(ended).await {
-            tracing::warn!(group = group.id.name, error, "failed to write stale markers for removed rules");
+        match self.write(ended.clone(), None).await {
+            Ok(()) => {}
+            Err(EvalError::Unavailable(_)) => state.keep_stale_markers(&ended),
+            Err(EvalError::Rule(error)) => tracing::warn!(group = group.id.name, error, "failed to write stale markers"),
         }
         outcome
     }
@@ -211,7 +214,10 @@ impl Evaluator {
         // Separate writes show which rule is at fault. Writing the others again is harmless.
         for (index, name, samples) in rules {
             let error = match &fault {
-                EvalError::Unavailable(error) => Some(error.clone()),
+                EvalError::Unavailable(error) => {
+                    state.keep_stale_markers(&samples);
+                    Some(error.clone())
+                }
                 EvalError::Rule(_) => self.write(samples, Some(&name)).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {

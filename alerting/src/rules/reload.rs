@@ -1,6 +1,7 @@
 //! What happens to state when the rules change.
 
 use model::labels::Labels;
+use model::sample::{SampleValue, is_stale};
 use promql::value::Sample;
 
 use super::group::Group;
@@ -47,6 +48,12 @@ impl GroupState {
             ended.retain(|series| !alive.contains(series));
         }
         stale_markers(ended, slot_ms - group.query_offset_ms).collect()
+    }
+
+    /// Keeps the stale markers among samples that could not be written, for the next [`Self::finish_slot`].
+    pub fn keep_stale_markers<'s>(&mut self, unwritten: impl IntoIterator<Item = &'s Sample>) {
+        let markers = unwritten.into_iter().filter(|sample| matches!(sample.value, SampleValue::Float(value) if is_stale(value)));
+        self.ended_series.extend(markers.map(|marker| marker.labels.clone()));
     }
 
     /// All series that the group wrote last. When the whole group is removed, mark them stale two intervals later: by then a renamed group

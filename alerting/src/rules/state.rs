@@ -29,7 +29,7 @@ pub struct GroupState {
     /// One for each rule, in the order of the group.
     #[serde(default)]
     pub rules: Vec<RuleState>,
-    /// Series of rules removed since the last evaluation; the next one marks them stale.
+    /// Series of removed rules, and those whose stale markers could not be written. The next evaluation marks them stale.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "label_sets")]
     pub ended_series: Vec<Labels>,
 }

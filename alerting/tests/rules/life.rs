@@ -1,8 +1,9 @@
 //! The lifecycle of alerts and recorded series, evaluation by evaluation.
 
-use alerting::rules::{Alert, AlertState, GroupState, OutgoingAlert};
+use alerting::rules::{Alert, AlertState, GroupState, OutgoingAlert, Slot};
 use model::labels::Labels;
 use model::sample::STALE_MARKER;
+use promql::value::Value;
 
 use crate::world::{World, groups};
 
@@ -60,6 +61,21 @@ fn only_a_rule_chooses_whom_its_alerts_notify() {
         course.world.write(&Labels::from_pairs([("__name__", "probe"), ("__notify__", "http://inner.test/")]), 20.0);
         assert_eq!(course.step(&[])[0].labels.get("__notify__").map(String::as_str), expected);
     }
+}
+
+#[test]
+fn stale_markers_that_were_not_written_come_with_the_next_evaluation() {
+    let mut course = Course::new("rules: [{record: high, expr: probe > 10}]");
+    course.step(&[("a", Some(20.0)), ("b", Some(20.0))]);
+    // Both series vanish, and the write fails.
+    let World { groups, states, now_ms, external_labels, .. } = &mut course.world;
+    let slot = Slot::of(&groups[0], *now_ms, external_labels, "");
+    let step = groups[0].rules[0].step(states[0].take_rule(0), Ok(Value::Vector(Vec::new())), &slot);
+    states[0].put_rule(0, step.state);
+    states[0].keep_stale_markers(&step.samples);
+    // One of them is back.
+    course.step(&[("a", None), ("b", Some(30.0))]);
+    assert_eq!(course.world.query("high").into_iter().map(|(_, value)| value).collect::<Vec<_>>(), [30.0]);
 }
 
 #[test]
