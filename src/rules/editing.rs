@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use alerting::rules::{GroupDefinition, read_group};
 use promql::ast::Expr;
-use raft::meta::kv::{Expect, KvChange, KvCondition, TOTAL_BYTES_MAX};
+use raft::meta::kv::{Expect, KvChange, KvCondition};
 use tokio::time::Instant;
 use yaml::Node;
 
@@ -18,8 +18,6 @@ use crate::query::patterns::PatternBudget;
 use crate::system::blocking::spawn_blocking;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Rules must leave room in the store: when it is full, notifications and failover stop.
-const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX / 4 * 3;
 
 /// Why a change was rejected.
 #[derive(Debug)]
@@ -173,9 +171,6 @@ impl RuleDriver {
         let busy = |_| EditError::Unavailable("too many changes of rules are waiting; try again".to_owned());
         let _turn = tokio::time::timeout(TIMEOUT, self.edits.acquire()).await.map_err(busy)?;
         let (catalog, meta) = (Arc::clone(self.catalog()), self.node().meta());
-        if meta.kv.bytes() + text.len() > STORE_BYTES_MAX {
-            return Err(EditError::invalid("the cluster has no room for more rules; delete some"));
-        }
         let put = KvChange::Put { key: id.rules_key(), value: text.clone().into_bytes() };
         let has_room = spawn_blocking(move || catalog.has_room(&meta, &id, &text)).await.unwrap_or_else(|error| Err(error.to_string()));
         if !has_room.map_err(EditError::invalid)? {

@@ -23,7 +23,7 @@ const FRAMES_AHEAD: usize = 4;
 /// Size of one frame of the meta group's image.
 const META_FRAME_BYTES: usize = 1 << 20;
 /// The largest image of the meta group that is accepted.
-const META_IMAGE_BYTES_MAX: usize = 1 << 30;
+const META_IMAGE_BYTES_MAX: usize = 2 << 30;
 
 /// A transfer under way.
 pub struct Outgoing {
