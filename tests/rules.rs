@@ -432,3 +432,31 @@ async fn a_group_that_does_not_fit_fails_by_itself() -> TestResult {
     .await?;
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_group_that_its_owner_cannot_parse_is_unhealthy() -> TestResult {
+    let features = ["--features", "promql-experimental-functions"];
+    let mut cluster = Cluster::start_with(TERN, 1, &features).await?;
+    let group = "{name: g, interval: 1s, rules: [{alert: Always, expr: 'limitk(1, vector(1))'}]}";
+    expect_status(&cluster.client(1).post("/config/v1/rules/n", &[("content-type", "application/yaml")], group).await?, 202);
+    let since = alert(&cluster.client(1), "firing").await?["activeAt"].clone();
+    for (arguments, health) in [(&features[..0], "err"), (&features[..], "ok")] {
+        cluster.terminate(1).await?;
+        cluster.set_arguments(arguments);
+        cluster.start_node(1)?;
+        cluster.wait_ready().await?;
+        let client = cluster.client(1);
+        wait::until("the group's health and its failures", LIMIT, || async {
+            let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+            let rules = rules.data().map_err(|error| error.to_string())?;
+            let rule = &rules["groups"][0]["rules"][0];
+            let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+            let fails = page.lines().any(|line| line.starts_with("prometheus_rule_evaluation_failures_total{") && !line.ends_with(" 0"));
+            let is_reported = fails && rule["lastError"].as_str().is_some_and(|error| error.starts_with("node "));
+            if rule["health"] == health && is_reported == (health == "err") { Ok(()) } else { Err(rule.to_string()) }
+        })
+        .await?;
+    }
+    assert_eq!(alert(&cluster.client(1), "firing").await?["activeAt"], since);
+    cluster.finish()
+}

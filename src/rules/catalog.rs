@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, read_group};
+use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, Texts, read_group};
 use parking_lot::Mutex;
 use raft::MetaState;
 use raft::meta::kv::KvEntry;
 
 use super::keys::{RULES, RuleGroupId, Source};
-use super::native_rule::{NAMESPACE, NativeRule};
+use super::native_rule::NativeRule;
 
 /// A parsed rule group.
 #[derive(Debug)]
@@ -25,9 +25,11 @@ pub struct RuleGroup {
     bytes: usize,
     /// The original request, for a rule of the native API.
     pub native: Option<NativeRule>,
+    /// Why this node cannot parse the group. The other fields are then placeholders.
+    pub error: Option<String>,
 }
 
-/// By key: the version that was parsed, and the group if it is valid.
+/// By key: the version that was parsed, and the group if the key is valid.
 type Known = HashMap<String, (u64, Option<Arc<RuleGroup>>)>;
 
 /// A cache of parsed groups.
@@ -73,17 +75,10 @@ impl Catalog {
         Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
     }
 
-    /// Parsing can fail here: the node that stored the group has validated it, but possibly with other feature flags.
+    /// Parsing can fail here: the node that stored the group has validated it, but possibly with other features or limits.
     fn read(&self, key: &str, entry: &KvEntry) -> Option<Arc<RuleGroup>> {
         let id = RuleGroupId::of_path(key.strip_prefix(RULES)?)?;
-        let read = std::str::from_utf8(&entry.value).map_err(|error| error.to_string()).and_then(|text| self.parse(&id, text));
-        match read {
-            Ok((definition, native)) => self.ready(id, entry.version, definition, native),
-            Err(error) => {
-                tracing::error!(key, %error, "this node cannot read a rule group; are the features (features) of all nodes the same?");
-                None
-            }
-        }
+        self.ready(&id, entry).or_else(|error| unreadable(id, entry, &error)).ok().map(Arc::new)
     }
 
     fn parse(&self, id: &RuleGroupId, text: &str) -> Result<(GroupDefinition, Option<NativeRule>), String> {
@@ -96,25 +91,30 @@ impl Catalog {
         read_group(text, &self.options()).map(|definition| (definition, None)).map_err(join_problems)
     }
 
-    fn ready(&self, id: RuleGroupId, version: u64, definition: GroupDefinition, native: Option<NativeRule>) -> Option<Arc<RuleGroup>> {
-        let file = if id.source == Source::Native { NAMESPACE } else { &id.namespace };
-        let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string());
-        let group = text.and_then(|text| Ok((text, Group::new(file, &definition, &self.defaults)?)));
-        match group {
-            Ok((text, group)) => Some(Arc::new(RuleGroup { id, version, definition, text, bytes: group.memory_bytes(), group, native })),
-            Err(error) => {
-                tracing::error!(group = id.name, %error, "failed to load a rule group on this node");
-                None
-            }
-        }
+    fn ready(&self, id: &RuleGroupId, entry: &KvEntry) -> Result<RuleGroup, String> {
+        let (definition, native) = self.parse(id, std::str::from_utf8(&entry.value).map_err(|error| error.to_string())?)?;
+        let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
+        let group = Group::new(&id.namespace, &definition, &self.defaults)?;
+        Ok(RuleGroup { id: id.clone(), version: entry.version, definition, text, bytes: group.memory_bytes(), group, native, error: None })
     }
 
     /// Parses the definition that is saved in a group's state.
     pub fn group_of_state(&self, id: &RuleGroupId, definition: &str) -> Result<Group, String> {
         let definition = read_group(definition, &self.options()).map_err(join_problems)?;
-        let file = if id.source == Source::Native { NAMESPACE } else { &id.namespace };
-        Group::new(file, &definition, &self.defaults)
+        Group::new(&id.namespace, &definition, &self.defaults)
     }
+}
+
+/// A placeholder for a group that this node cannot parse. The API shows errors by rule, so it has one, which is never evaluated.
+fn unreadable(id: RuleGroupId, entry: &KvEntry, error: &str) -> Result<RuleGroup, String> {
+    let error = format!("cannot parse this group; give all nodes the same version, features and query limits: {error:.2000}");
+    tracing::error!(group = id.name, error, "failed to load a rule group on this node");
+    let (name, expr) = (id.name.clone(), "vector(0)".to_owned());
+    let definition = GroupDefinition { name: name.clone(), ..GroupDefinition::default() };
+    let rule = RuleDefinition { name, expr, count_first_value: false, labels: Texts::new(), kind: RuleKind::Record };
+    let group = Group::new(&id.namespace, &GroupDefinition { rules: vec![rule], ..definition.clone() }, &GroupDefaults::default())?;
+    let native = serde_json::from_slice::<NativeRule>(&entry.value).ok();
+    Ok(RuleGroup { id, version: entry.version, definition, text: String::new(), bytes: 0, group, native, error: Some(error) })
 }
 
 /// Joins problems into one error message.

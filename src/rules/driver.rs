@@ -202,7 +202,7 @@ impl RuleDriver {
         let is_own = |path: &str| members.evaluator(path) == own;
         let all: HashMap<String, &Arc<RuleGroup>> = groups.iter().map(|group| (group.id.path(), group)).collect();
         let states = meta.kv.list(STATES).filter_map(|(key, _)| key.strip_prefix(STATES));
-        // Checked in the store, because a group that this node cannot parse is not deleted.
+        // Checked in the store, because `groups` is empty after a panic.
         let deleted = states.filter(|path| is_own(path) && meta.kv.get(&format!("{RULES}{path}")).is_none());
         let deleted: BTreeSet<&str> = deleted.collect();
         let owned: BTreeMap<&str, &Arc<RuleGroup>> =

@@ -86,6 +86,9 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         wrote: Instant::now(),
         last_slot,
     };
+    if owner.stored.error.is_some() {
+        return owner.report_error().await;
+    }
     while owner.next_iteration().await.is_ok() {}
 }
 
@@ -98,6 +101,12 @@ async fn take_over(
     last_slot: &LastSlot,
 ) -> (StoredState, Epoch) {
     let (mut stored, epoch) = read(evaluator, &group.id, last_slot).await;
+    stored.node = evaluator.node.id();
+    stored.error = group.error.as_ref().map(|error| format!("node {} {error}", evaluator.node.id()));
+    if stored.error.is_some() {
+        // The alerts are kept for an owner that can parse the group.
+        return (stored, epoch);
+    }
     if stored.definition.is_empty() || stored.definition == group.text {
         evaluator.restore_series(&group.group, &mut stored.state, memory).await;
     } else {
@@ -117,7 +126,6 @@ async fn take_over(
         stored.state.done_ms = stored.state.done_ms.map(|done_ms| previous_ms.clamp(done_ms, done_ms + uncommitted_ms));
     }
     stored.definition.clone_from(&group.text);
-    stored.node = evaluator.node.id();
     (stored, epoch)
 }
 
@@ -141,6 +149,22 @@ async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_slot: &LastSlot) -> 
 }
 
 impl Owner {
+    /// For a group that this node cannot parse: commits the error, so that all nodes show it, and counts a failure at each interval.
+    async fn report_error(&mut self) {
+        let mut is_committed = false;
+        loop {
+            self.metrics.evaluations.add(1);
+            self.metrics.failures.add(1);
+            if !is_committed {
+                match self.commit().await {
+                    Err(StoreError::Conflict(_)) => return,
+                    result => is_committed = result.is_ok(),
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(self.group.group.interval_ms.unsigned_abs())).await;
+        }
+    }
+
     /// Waits for the next slot, or evaluates it.
     async fn next_iteration(&mut self) -> Result<(), NotOwner> {
         if !self.evaluator.node.is_time_confirmed() {

@@ -19,6 +19,9 @@ pub struct StoredState {
     /// The duration of the last evaluation, for the group and for each rule.
     pub seconds: f64,
     pub rule_seconds: Vec<f64>,
+    /// Why `node` cannot evaluate the group at all. The rest is then as the last evaluation left it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Compresses up to [`BYTES_MAX`] bytes.

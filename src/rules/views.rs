@@ -65,5 +65,9 @@ fn decode(catalog: &Catalog, group: &RuleGroup, entry: Option<&KvEntry>) -> Stor
         };
         stored.rule_seconds.clear();
     }
+    if let Some(error) = stored.error.as_ref().or(group.error.as_ref()) {
+        stored.state.rules.resize_with(group.group.rules.len(), Default::default);
+        stored.state.rules.iter_mut().for_each(|rule| rule.error = Some(error.clone()));
+    }
     stored
 }
