@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use go_regex::SearchRegex;
 
-use super::value::TemplateSample;
+use super::value::{Pair, TemplateSample, Value};
 
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
@@ -93,8 +93,8 @@ pub struct Work {
 const EXPRESSION_STEPS: usize = 500;
 /// Of a compiled expression, and of a text that is searched.
 const BYTES_PER_STEP: usize = 16;
-/// A search with a larger expression costs more steps.
-const USUAL_EXPRESSION_BYTES: usize = 64 << 10;
+/// A search may follow every state of the expression for every byte, so it is charged again for each so many bytes of expression.
+const USUAL_EXPRESSION_BYTES: usize = 4 << 10;
 /// How many compiled expressions are kept.
 const EXPRESSIONS_MAX: usize = 100;
 
@@ -114,6 +114,31 @@ impl Work {
             return Err(format!("{TOO_MANY_STEPS} {} steps", self.limits.steps_max));
         }
         Ok(())
+    }
+
+    /// Charges for reading or copying so many bytes.
+    pub fn spend_bytes(&self, bytes: usize) -> Result<(), String> {
+        self.spend(bytes / 64)
+    }
+
+    /// Charges for reading all of a value. A part that it holds several times counts each time.
+    pub fn read(&self, value: &Value) -> Result<(), String> {
+        let pair_bytes = |pairs: &[Pair]| pairs.iter().map(|pair| size_of::<Pair>() + pair.name.len() + pair.value.len()).sum::<usize>();
+        let part = |bytes: usize, part: &Value| self.spend(1 + bytes / 64).and_then(|()| self.read(part));
+        match value {
+            Value::List(list) => list.elements().iter().try_for_each(|element| part(0, element)),
+            Value::Map(map) => map.entries().iter().try_for_each(|(key, element)| part(key.len(), element)),
+            Value::Record(record) => record.values().try_for_each(|member| part(0, member)),
+            Value::Alerts(alerts) => alerts.iter().try_for_each(|alert| part(0, &Value::Alert(alert.clone()))),
+            Value::Alert(alert) => {
+                self.spend_bytes(pair_bytes(alert.labels.pairs()) + pair_bytes(alert.annotations.pairs()) + alert.generator_url.len())
+            }
+            Value::Sample(sample) => part(pair_bytes(sample.labels.pairs()), &sample.value),
+            Value::TextMap(set) | Value::LabelSet(set) => self.spend_bytes(pair_bytes(set.pairs())),
+            Value::Pairs(pairs) => self.spend_bytes(pair_bytes(pairs)),
+            Value::Pair(pair) => self.spend_bytes(pair.name.len() + pair.value.len()),
+            _ => self.spend_bytes(value.own_bytes()),
+        }
     }
 
     /// The compiled regular expression of a pattern. It charges for one search in `text`.

@@ -16,6 +16,9 @@ use super::value::Value;
 const LEVELS_MAX: usize = 400;
 /// Limit on the nesting of lists and maps in a value.
 const VALUE_DEPTH_MAX: u32 = 50;
+/// Functions that pass on lists and maps, or one part of them, without reading the rest. All others are charged for their whole arguments.
+const SHALLOW_FUNCTIONS: [&str; 12] =
+    ["append", "args", "dict", "first", "index", "label", "len", "list", "not", "slice", "strvalue", "value"];
 
 /// Renders one text.
 pub struct Evaluator<'a> {
@@ -43,6 +46,13 @@ struct Scope<'a> {
     definition: &'a Definition,
     /// Later ones hide earlier ones of the same name.
     variables: Vec<(&'a str, Value)>,
+}
+
+impl Scope<'_> {
+    /// The cost of finding a variable.
+    fn search_steps(&self, name: &str) -> usize {
+        self.variables.len() * (name.len() + 16) / 512
+    }
 }
 
 /// The text so far.
@@ -83,6 +93,8 @@ impl<'a> Evaluator<'a> {
             Node::Text(text) => {
                 let page = out.page.as_mut().map(|page| page.text(text));
                 let written = out.text.push(page.as_deref().unwrap_or(text)).map_err(|_| self.work.too_long());
+                // Comments of a page are read, but not written.
+                let written = written.and_then(|()| self.work.spend(1 + text.len() / 64));
                 written.map_err(|why| failure(scope, TextPosition { line: 1, column: 1 }, why))?;
                 Ok(Flow::On)
             }
@@ -114,7 +126,8 @@ impl<'a> Evaluator<'a> {
             _ => write_value(&mut shown, value),
         };
         written.map_err(|_| self.work.too_long())?;
-        self.work.spend(shown.text.len() / 64)?;
+        self.work.read(value)?;
+        self.work.spend_bytes(out.page.as_ref().map_or(0, Page::attribute_bytes))?;
         let text = match &mut out.page {
             Some(page) => page.value(value, &shown.text),
             None => shown.text,
@@ -165,7 +178,7 @@ impl<'a> Evaluator<'a> {
         for (key, element) in elements {
             self.work.spend(1).map_err(|why| failure(scope, list.place, why))?;
             let values = if list.variables.len() == 2 { vec![key, element.clone()] } else { vec![element.clone()] };
-            self.set_variables(scope, list, values);
+            self.set_variables(scope, list, values)?;
             let flow = self.level(scope, list.place, |scope| self.nodes(scope, body, &element, out))?;
             scope.variables.truncate(outside);
             if flow == Flow::Break {
@@ -194,19 +207,21 @@ impl<'a> Evaluator<'a> {
     fn pipeline(&self, scope: &mut Scope<'a>, pipeline: &'a Pipeline, dot: &Value) -> Outcome<Value> {
         let value = self.commands(scope, pipeline, dot)?;
         if !pipeline.variables.is_empty() {
-            self.set_variables(scope, pipeline, vec![value.clone()]);
+            self.set_variables(scope, pipeline, vec![value.clone()])?;
         }
         Ok(value)
     }
 
-    fn set_variables(&self, scope: &mut Scope<'a>, pipeline: &'a Pipeline, values: Vec<Value>) {
+    fn set_variables(&self, scope: &mut Scope<'a>, pipeline: &'a Pipeline, values: Vec<Value>) -> Outcome<()> {
         for (name, value) in pipeline.variables.iter().zip(values) {
+            self.work.spend(scope.search_steps(name)).map_err(|why| failure(scope, pipeline.place, why))?;
             let known = scope.variables.iter_mut().rev().find(|(known, _)| pipeline.assigns && *known == &**name);
             match known {
                 Some((_, old)) => *old = value,
                 None => scope.variables.push((name, value)),
             }
         }
+        Ok(())
     }
 
     fn commands(&self, scope: &mut Scope<'a>, pipeline: &'a Pipeline, dot: &Value) -> Outcome<Value> {
@@ -276,6 +291,7 @@ impl<'a> Evaluator<'a> {
             OperandKind::Dot => dot.clone(),
             OperandKind::Constant(value) => value.clone(),
             OperandKind::Variable(name) => {
+                self.work.spend(scope.search_steps(name)).map_err(|why| failure(scope, operand.place, why))?;
                 let known = scope.variables.iter().rev().find(|(known, _)| *known == &**name);
                 known.map(|(_, value)| value.clone()).ok_or_else(|| failure(scope, operand.place, format!("undefined variable: {name}")))?
             }
@@ -291,6 +307,8 @@ impl<'a> Evaluator<'a> {
 
     fn call(&self, name: &str, arguments: &[Value]) -> Result<Value, String> {
         let function = self.templates.functions.get(name).ok_or_else(|| format!("function \"{name}\" not defined"))?;
+        let is_read = |argument: &&Value| argument.as_text().is_some() || !SHALLOW_FUNCTIONS.contains(&name);
+        arguments.iter().filter(is_read).try_for_each(|argument| self.work.read(argument))?;
         let expand = |text: &str| self.expand(text);
         let call = Call { name, arguments, context: self.context, data: self.data, work: self.work, expand: &expand };
         self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
@@ -298,9 +316,11 @@ impl<'a> Evaluator<'a> {
 
     /// A field shares its value; a method with arguments, and these without, make a new one.
     fn field(&self, owner: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+        self.work.spend_bytes(name.len())?;
+        arguments.iter().try_for_each(|argument| self.work.read(argument))?;
         let value = field(owner, name, arguments, self.work)?;
         let is_new = !arguments.is_empty() || matches!(name, "String" | "Firing" | "Resolved" | "SortedPairs" | "Names" | "Values");
-        if is_new { self.counted(value) } else { Ok(value) }
+        if is_new { self.work.spend_bytes(owner.own_bytes()).and_then(|()| self.counted(value)) } else { Ok(value) }
     }
 
     /// Checks a value that was just made against the limits, and charges it.
@@ -312,7 +332,7 @@ impl<'a> Evaluator<'a> {
         if length > self.work.limits().output_bytes_max {
             return Err(self.work.too_long());
         }
-        self.work.spend(value.own_bytes() / 64)?;
+        self.work.spend_bytes(value.own_bytes())?;
         Ok(value)
     }
 
@@ -322,6 +342,7 @@ impl<'a> Evaluator<'a> {
         if self.depth.get() >= self.work.limits().depth_max {
             return Err("the labels of the route use each other in a circle".to_owned());
         }
+        self.work.spend(text.len())?;
         let template = self.templates.parse("route label", text).map_err(|error| error.to_string())?;
         let context = Context { escaping: Escaping::None, ..*self.context };
         let (depth, levels) = (Cell::new(self.depth.get() + 1), self.levels.clone());

@@ -156,6 +156,14 @@ impl Page {
         };
     }
 
+    /// The length of the open attribute's value so far. [`Self::value`] may read it again.
+    pub fn attribute_bytes(&self) -> usize {
+        match &self.place {
+            HtmlContext::Value { kind: AttributeKind::Url | AttributeKind::Script, before, .. } => before.len(),
+            _ => 0,
+        }
+    }
+
     /// Escapes a value for the current context. `shown` is its printed form.
     pub fn value(&mut self, value: &Value, shown: &str) -> String {
         let safe = match value {

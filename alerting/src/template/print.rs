@@ -165,7 +165,7 @@ struct Directive {
 }
 
 /// Verbs with an index in one format. Each reads its argument again, and may write nothing.
-const INDEXED_MAX: usize = 100;
+pub const INDEXED_MAX: usize = 100;
 
 /// `fmt.Sprintf`. Mismatched arguments are reported in the output, as in Go: `%!d(string=hi)`.
 pub fn sprintf(format: &str, arguments: &[Value], bytes_max: usize) -> Result<String, TooLong> {

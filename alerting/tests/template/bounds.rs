@@ -1,5 +1,6 @@
 //! Templates come from users: any template finishes quickly and safely.
 
+use alerting::template::{Context, Escaping, FunctionTable, Templates, Value};
 use proptest::prelude::*;
 
 use crate::expand_rule;
@@ -28,6 +29,31 @@ fn what_would_not_end_is_ended() {
 fn arguments_are_charged() {
     let error = expand_rule(&format!("{{{{ range 2000 }}}}{{{{ $x := args {} }}}}{{{{ end }}}}", "1 ".repeat(2000))).unwrap_err();
     assert!(error.contains("steps"), "{error}");
+}
+
+#[test]
+fn what_is_read_is_charged_though_little_is_written() {
+    let megabyte = "{{ $x := printf `%8192s` `` }}{{ range 7 }}{{ $x = print $x $x }}{{ end }}";
+    let cases = [
+        "{{ range 200 }}{{ eq $x $x }}{{ end }}".to_owned(),
+        format!("{{{{ printf `%.0s` (args {}) }}}}", "$x ".repeat(200)),
+        format!("{{{{ range 2 }}}}{{{{ printf `{}` $x }}}}{{{{ end }}}}", "%.0[1]s".repeat(100)),
+        "{{ range 20 }}{{ match `[ab]{1000}` $x }}{{ end }}".to_owned(),
+        format!("{{{{ ${0} := 1 }}}}{{{{ range 50000 }}}}{{{{ ${0} }}}}{{{{ end }}}}", "v".repeat(10_000)),
+    ];
+    for text in cases {
+        assert!(expand_rule(&format!("{megabyte}{text}")).is_err_and(|error| error.contains("steps")), "{text:.60}");
+    }
+}
+
+#[test]
+fn what_html_escaping_reads_is_charged() {
+    let templates = Templates::new(FunctionTable::notifications());
+    let context = Context { escaping: Escaping::Html, ..Context::new(0, "") };
+    for text in ["{{ range 2000 }}<!-- LONG -->{{ end }}", "<a href='LONG{{ range 2000 }}{{ 1 }}{{ end }}'>"] {
+        let expanded = templates.expand("test", &text.replace("LONG", &"a".repeat(100_000)), &Value::Nothing, &context);
+        assert!(expanded.is_err_and(|error| error.to_string().contains("steps")), "{text}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::call::{Call, Function, integer, wrong_type};
 use crate::template::escape;
-use crate::template::print::{Bounded, sprintf, write_value};
+use crate::template::print::{Bounded, INDEXED_MAX, sprintf, write_value};
 use crate::template::value::{List, SafeKind, Value};
 
 pub const FUNCTIONS: [(&str, Function); 10] = [
@@ -40,6 +40,10 @@ fn println(call: &Call<'_>) -> Result<Value, String> {
 fn printf(call: &Call<'_>) -> Result<Value, String> {
     let ([format], arguments) = call.at_least::<1>()?;
     let format = super::call::text(format)?;
+    // A verb with an index reads an argument again.
+    for _ in format.matches('[').take(INDEXED_MAX) {
+        arguments.iter().try_for_each(|argument| call.work.spend(1).and_then(|()| call.work.read(argument)))?;
+    }
     Ok(sprintf(format, arguments, call.work.limits().output_bytes_max).map_err(|_| call.work.too_long())?.into())
 }
 

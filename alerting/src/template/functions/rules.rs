@@ -104,7 +104,6 @@ fn sort_by_label(call: &Call<'_>) -> Result<Value, String> {
     let [name, list] = call.exactly()?;
     let name = text(name)?;
     let mut sorted = samples(list)?.iter().map(|value| Ok((sample(value)?.labels.get(name), value))).collect::<Result<Vec<_>, String>>()?;
-    call.work.spend(sorted.len())?;
     sorted.sort_by_key(|(label, _)| label.map_or("", |label| label));
     Ok(sorted.into_iter().map(|(_, value)| value.clone()).collect::<Vec<Value>>().into())
 }
