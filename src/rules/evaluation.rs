@@ -27,7 +27,7 @@ use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::run_waiting;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
 pub const GROUPS_PER_QUERY: usize = 16;
@@ -136,6 +136,7 @@ impl Evaluator {
             if !is_available {
                 // The remaining rules would time out too.
                 outcome.is_complete = false;
+                state.keep_stale_markers(unwritten.samples());
                 return outcome;
             }
         }
@@ -144,8 +145,10 @@ impl Evaluator {
             return outcome;
         }
         let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
-        if let Err(error) = self.write_stale_markers(ended).await {
-            tracing::warn!(group = group.id.name, error, "failed to write stale markers for removed rules");
+        match self.write(ended.clone(), None).await {
+            Ok(()) => {}
+            Err(EvalError::Unavailable(_)) => state.keep_stale_markers(&ended),
+            Err(EvalError::Rule(error)) => tracing::warn!(group = group.id.name, error, "failed to write stale markers"),
         }
         outcome
     }
@@ -211,7 +214,10 @@ impl Evaluator {
         // Separate writes show which rule is at fault. Writing the others again is harmless.
         for (index, name, samples) in rules {
             let error = match &fault {
-                EvalError::Unavailable(error) => Some(error.clone()),
+                EvalError::Unavailable(error) => {
+                    state.keep_stale_markers(&samples);
+                    Some(error.clone())
+                }
                 EvalError::Rule(_) => self.write(samples, Some(&name)).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
@@ -248,7 +254,7 @@ impl Evaluator {
         }
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
-        let work = spawn_blocking(move || {
+        let work = run_waiting(move || {
             // Template variables can hold query results until the template ends, so their sizes add up.
             let held_bytes = Cell::new(0);
             let query = |text: &str| {
