@@ -19,9 +19,9 @@ pub enum Destinations {
     Any,
     /// Notifications and their redirects, whose configuration may have come over HTTP.
     Notifications { allow_link_local: bool },
-    /// Redirects after a first response from this machine. They may lead to loopback.
+    /// Redirects after responses from this machine alone. They may lead to loopback.
     RedirectFromThisMachine,
-    /// Redirects after a first response from any other server. They must not lead to loopback: services there rely on being unreachable
+    /// Redirects after a response from any other server. They must not lead to loopback: services there rely on being unreachable
     /// from outside.
     RedirectFromElsewhere,
 }

@@ -22,15 +22,14 @@ pub async fn follow(transport: &Transport, mut request: Request) -> Result<Respo
         return Ok(response);
     }
     let configured = request.address.origin.clone();
-    let server = response.extensions().get::<Provenance>().and_then(|provenance| provenance.server);
-    let mut redirects = 0;
+    let mut servers = Vec::new();
     while let Some(location) = location(&response) {
-        redirects += 1;
-        if redirects > REDIRECTS_MAX {
+        servers.push(response.extensions().get::<Provenance>().and_then(|provenance| provenance.server));
+        if servers.len() > REDIRECTS_MAX {
             return Err(format!("more than {REDIRECTS_MAX} redirects"));
         }
         let next = request.address.join(&location).map_err(|problem| format!("the address of a redirect is not valid: {problem}"))?;
-        let destinations = if own == Destinations::Any { destinations(&configured, server, &next.origin) } else { own };
+        let destinations = if own == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { own };
         redirect(&mut request, response.status().as_u16(), next);
         response = transport.send(&request, destinations).await.map_err(without_quotes)?;
         response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;
@@ -45,9 +44,14 @@ fn location(response: &Response) -> Option<String> {
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
 }
 
-/// The allowed destinations for `next`. `server` is the address that answered the first request. The configured host is allowed wherever it
-/// is; but a name that led to an ordinary address must not resolve to a link-local or metadata address later.
-fn destinations(configured: &Origin, server: Option<IpAddr>, next: &Origin) -> Destinations {
+/// The allowed destinations for `next`, after redirects by these `servers`. The configured host is allowed wherever it is; but a name that
+/// led to an ordinary address must not resolve to a link-local or metadata address later. Once another machine has had a say, only the
+/// configured port keeps that right.
+fn destinations(configured: &Origin, servers: &[Option<IpAddr>], next: &Origin) -> Destinations {
+    let server = servers.first().copied().flatten();
+    if next != configured && servers.iter().any(|later| *later != server && !later.is_some_and(is_this_machine)) {
+        return Destinations::RedirectFromElsewhere;
+    }
     let is_configured_host = (&next.host, &next.zone) == (&configured.host, &configured.zone);
     if is_configured_host && (next.literal().is_some() || server.is_some_and(is_guarded)) {
         return Destinations::Any;
@@ -95,7 +99,7 @@ mod tests {
 
     /// Whether a redirect may lead to `next`, if that is at `found`.
     fn is_allowed(configured: &str, server: &str, next: &str, found: &str) -> bool {
-        let destinations = destinations(&address(configured).origin, server.parse().ok(), &address(next).origin);
+        let destinations = destinations(&address(configured).origin, &[server.parse().ok()], &address(next).origin);
         destinations.check(found.parse().expect("an address")).is_ok()
     }
 
@@ -120,6 +124,18 @@ mod tests {
             assert!(is_allowed(configured, "169.254.20.10", configured, "169.254.20.10"));
             assert!(!is_allowed(configured, "169.254.20.10", "http://169.254.169.254/", "169.254.169.254"));
         }
+    }
+
+    #[test]
+    fn a_remote_server_in_the_middle_does_not_lead_to_this_machine() {
+        let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
+        let configured = address("http://127.0.0.1:9100/").origin;
+        let allows = |servers: &[Option<IpAddr>], next: &str| destinations(&configured, servers, &address(next).origin).check(near).is_ok();
+        for next in ["http://127.0.0.1:9201/", "http://localhost:9201/"] {
+            assert!(allows(&[Some(near), Some(near)], next), "{next}");
+            assert!(!allows(&[Some(near), Some(far)], next) && !allows(&[Some(near), None, Some(near)], next), "{next}");
+        }
+        assert!(allows(&[Some(near), Some(far)], "http://127.0.0.1:9100/back"));
     }
 
     #[test]
