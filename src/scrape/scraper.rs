@@ -190,7 +190,7 @@ impl Scraper {
 
     /// Starts service discovery for something other than targets, such as Alertmanagers.
     pub fn search(&self, provider: Provider) -> Discoverer {
-        Discoverer::begin(provider, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
+        Discoverer::begin(provider, None, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
     }
 
     /// Computes all targets, and starts or stops the loops of this node.

@@ -1,6 +1,5 @@
 //! `consul_sd_configs`: services of a Consul catalog, polled at each refresh.
 
-use futures::{StreamExt, TryStreamExt};
 use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::consul::{group, services};
@@ -8,13 +7,10 @@ use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::http_config::BasicAuth;
 use scraping::prometheus_config::service_discovery::ConsulSd;
 use scraping::prometheus_config::{HttpConfig, Setting};
-use scraping::target_group::TargetGroup;
 
+use super::results::{DiscoveryResults, Refresh, in_time};
 use crate::web_client::WebClient;
 use crate::web_client::request::header_value;
-
-/// Concurrent requests for services.
-const AT_ONCE: usize = 8;
 
 /// The HTTP client for a catalog. Its `username` may be set outside of the HTTP settings.
 pub fn client(config: &ConsulSd) -> WebClient {
@@ -26,7 +22,8 @@ pub fn client(config: &ConsulSd) -> WebClient {
     WebClient::new(&HttpConfig { ..http })
 }
 
-pub async fn look(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
+    let room = results.room;
     let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {
         true => own_datacenter(config, client, room, &base).await?,
@@ -36,19 +33,17 @@ pub async fn look(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget) 
     let filter = parameter("filter", &config.filter);
     let catalogue = get(config, client, room, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
     let names = services(&catalogue, &config.services, &config.tags).map_err(|error| error.to_string())?;
-    let instances = names.into_iter().map(|name| {
+    let datacenter = &datacenter;
+    let instances = |name: String| {
         let path = utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string();
         let tags: String = config.tags.iter().map(|tag| parameter("tag", tag)).collect();
         let url = format!("{base}/v1/health/service/{path}?{conditions}{tags}{}", parameter("filter", &config.health_filter));
-        let datacenter = &datacenter;
         async move {
             let body = get(config, client, room, &url).await?;
-            group(&name, datacenter, &config.tag_separator, &body).map_err(|error| format!("{name}: {error}"))
+            group(&name, datacenter, &config.tag_separator, &body).map_err(|error| error.to_string())
         }
-    });
-    let mut left = room;
-    let admitted = move |group: Result<TargetGroup, String>| left.admit(group?).map_err(|error| error.to_string());
-    futures::stream::iter(instances).buffered(AT_ONCE).map(admitted).try_collect().await
+    };
+    results.ask_each(&names, instances).await
 }
 
 async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, base: &str) -> Result<String, String> {
@@ -63,7 +58,7 @@ async fn get(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, url: 
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);
     }
-    let body = client.get_list(url, None, headers, room.answer_bytes_max()).await?;
+    let body = in_time(client.get_list(url, None, headers, room.answer_bytes_max())).await?;
     room.check_json(&body).map_err(|error| error.to_string())?;
     Ok(body)
 }

@@ -1,7 +1,7 @@
 //! `file_sd_configs`: targets listed in files. The files are polled every two seconds, because inotify misses swapped symlinks (as in
 //! Kubernetes volumes) and changes on network file systems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,10 +12,12 @@ use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
 use scraping::target_group::TargetGroup;
 
-use super::results::DiscoveryResults;
+use super::results::{DiscoveryResults, Refresh};
 use crate::system::blocking::spawn_blocking;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+
+type KnownFiles = BTreeMap<PathBuf, KnownFile>;
 
 /// The last read of a file.
 struct KnownFile {
@@ -28,31 +30,31 @@ struct KnownFile {
 pub async fn follow(config: FileSd, results: &DiscoveryResults) {
     let mut known = BTreeMap::new();
     loop {
-        let (config, room) = (config.clone(), results.room);
+        let (config, room, before) = (config.clone(), results.room, results.groups().unwrap_or_default());
         let looking = spawn_blocking(move || {
-            let errors = look(&config, room, &mut known);
-            (known, errors)
+            let looked = look(&config, room, &before, &mut known);
+            (known, looked)
         });
-        let Ok((looked, errors)) = looking.await else { return };
-        known = looked;
+        let Ok((files, (refresh, errors))) = looking.await else { return };
+        known = files;
         errors.iter().for_each(|error| results.failed(error));
-        // If there are errors and no file has been read, an empty result would drop the previous targets.
-        if errors.is_empty() || !known.is_empty() {
-            results.found(known.values().flat_map(|file: &KnownFile| file.groups.clone()).collect());
-        }
+        results.found(refresh);
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-/// Reads the files that have changed. An unreadable file keeps its previous targets.
-fn look(config: &FileSd, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, KnownFile>) -> Vec<String> {
-    let (mut errors, mut there) = (Vec::new(), Vec::new());
+/// Reads the files that have changed, and returns the errors too. `before` has the current groups of the section.
+fn look(config: &FileSd, room: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
+    let (mut refresh, mut errors, mut there) = (Refresh::default(), Vec::new(), BTreeSet::new());
     for pattern in &config.files {
         match Disk.matching(&pattern.0) {
             Ok(paths) => there.extend(paths),
             Err(error) => {
                 errors.push(format!("{}: {error}", pattern.0.display()));
-                return errors;
+                // The files of a folder that cannot be listed may still be there.
+                let files = before.iter().map(|group| PathBuf::from(group.labels.get("__meta_filepath")));
+                there.extend(files.filter(|file| file.parent() == pattern.0.parent()));
+                refresh.unanswered.insert(pattern.0.to_string_lossy().into_owned());
             }
         }
     }
@@ -60,17 +62,14 @@ fn look(config: &FileSd, room: DiscoveryBudget, known: &mut BTreeMap<PathBuf, Kn
     for path in there {
         if let Err(error) = refresh_file(&path, config.refresh_interval, room, known) {
             errors.push(error);
+            refresh.unanswered.insert(path.to_string_lossy().into_owned());
         }
     }
-    errors
+    refresh.groups = known.values().flat_map(|file| file.groups.clone()).collect();
+    (refresh, errors)
 }
 
-fn refresh_file(
-    path: &Path,
-    refresh_interval: Duration,
-    room: DiscoveryBudget,
-    known: &mut BTreeMap<PathBuf, KnownFile>,
-) -> Result<(), String> {
+fn refresh_file(path: &Path, refresh_interval: Duration, room: DiscoveryBudget, known: &mut KnownFiles) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
@@ -91,22 +90,49 @@ mod tests {
     use super::*;
     use scraping::prometheus_config::FilePath;
 
+    fn section(known: Option<std::sync::Arc<Vec<TargetGroup>>>) -> (DiscoveryResults, KnownFiles) {
+        (DiscoveryResults::new("file", DiscoveryBudget::new(1 << 20), known, Default::default()), KnownFiles::new())
+    }
+
+    /// One refresh: the number of targets in each group, and the errors.
+    fn refreshed(pattern: PathBuf, (results, known): &mut (DiscoveryResults, KnownFiles)) -> (Vec<usize>, Vec<String>) {
+        let config = FileSd { files: vec![FilePath(pattern)], ..FileSd::default() };
+        let (refresh, errors) = look(&config, results.room, &results.groups().unwrap_or_default(), known);
+        results.found(refresh);
+        (results.groups().expect("groups").iter().map(|group| group.targets.len()).collect(), errors)
+    }
+
     #[test]
     fn a_broken_file_keeps_its_targets_and_a_deleted_one_loses_them() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let file = |name: &str| folder.path().join(name);
-        let config = FileSd { files: vec![FilePath(file("*.json"))], ..FileSd::default() };
-        let mut known = BTreeMap::new();
+        let mut leader = section(None);
         std::fs::write(file("a.json"), r#"[{"targets": ["h:1", "h:2"]}]"#).expect("write");
         std::fs::write(file("b.json"), r#"[{"targets": ["h:3"]}]"#).expect("write");
-        let targets = |known: &BTreeMap<PathBuf, KnownFile>| {
-            known.values().flat_map(|file| &file.groups).map(|group| group.targets.len()).collect::<Vec<_>>()
-        };
-        assert_eq!((look(&config, DiscoveryBudget::new(1 << 20), &mut known), targets(&known)), (Vec::new(), vec![2, 1]));
+        assert_eq!(refreshed(file("*.json"), &mut leader), (vec![2, 1], Vec::new()));
         std::fs::write(file("a.json"), "[{").expect("write");
+        let mut successor = section(leader.0.groups());
+        assert_eq!(refreshed(file("*.json"), &mut successor).0, [1, 2]);
         std::fs::remove_file(file("b.json")).expect("remove");
-        let errors = look(&config, DiscoveryBudget::new(1 << 20), &mut known);
+        let (targets, errors) = refreshed(file("*.json"), &mut leader);
         assert!(errors.len() == 1 && errors[0].contains("a.json"), "{errors:?}");
-        assert_eq!(targets(&known), [2]);
+        assert_eq!(targets, [2]);
+    }
+
+    #[test]
+    fn an_error_of_the_file_system_is_no_deletion() {
+        for (pattern, failing) in [("in/a.json", "in/a.json"), ("in/*.json", "in/a.json"), ("in/*.json", "in")] {
+            let folder = tempfile::tempdir().expect("temporary folder");
+            let file = |name: &str| folder.path().join(name);
+            let mut leader = section(None);
+            std::fs::create_dir(file("in")).expect("a folder");
+            std::fs::write(file("in/a.json"), r#"[{"targets": ["h:1"]}]"#).expect("write");
+            assert_eq!(refreshed(file(pattern), &mut leader).0, [1]);
+            // A link to itself gives an error other than "not found", also to root.
+            std::fs::rename(file(failing), file("away")).expect("rename");
+            std::os::unix::fs::symlink(file(failing), file(failing)).expect("a link");
+            let (targets, errors) = refreshed(file(pattern), &mut leader);
+            assert!(targets == [1] && !errors.is_empty(), "{pattern} {failing}: {targets:?} {errors:?}");
+        }
     }
 }

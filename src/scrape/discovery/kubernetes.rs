@@ -1,7 +1,7 @@
 //! `kubernetes_sd_configs`: lists the objects of a cluster, then watches them.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hyper::header::HeaderMap;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::kubernetes_access::Access;
-use super::results::DiscoveryResults;
+use super::results::{DiscoveryResults, Refresh};
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, next_piece};
@@ -38,8 +38,8 @@ struct Shared {
     /// A large cluster has some hundred megabytes of objects.
     list_bytes_max: usize,
     changed: Notify,
-    /// Initial lists that have not arrived yet.
-    missing: AtomicUsize,
+    /// Initial lists that have not arrived yet, with their namespaces.
+    missing: Mutex<HashSet<(Kind, Option<String>)>>,
 }
 
 /// Runs until it is aborted.
@@ -70,7 +70,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         cluster: Mutex::new(Cluster::new(results.room)),
         list_bytes_max: results.room.answer_bytes_max(),
         changed: Notify::new(),
-        missing: AtomicUsize::new(0),
+        missing: Mutex::default(),
     });
     let (failures, mut failed) = tokio::sync::mpsc::channel::<String>(16);
     // Ends all watches when this is aborted.
@@ -79,8 +79,8 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         let is_everywhere = matches!(kind, Kind::Node | Kind::Namespace);
         for namespace in if is_everywhere { vec![None] } else { namespaces.clone() } {
             let selectors = selectors(config, kind);
+            shared.missing.lock().insert((kind, namespace.clone()));
             let watch = Watch { shared: Arc::clone(&shared), kind, namespace, selectors };
-            shared.missing.fetch_add(1, Ordering::Relaxed);
             watches.spawn(watch.run(failures.clone()));
         }
     }
@@ -94,9 +94,9 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             }
         }
         tokio::time::sleep(DEBOUNCE).await;
-        if shared.missing.load(Ordering::Relaxed) > 0 {
-            continue;
-        }
+        // A list of the whole cluster is needed by every namespace.
+        let unanswered: Option<BTreeSet<String>> = shared.missing.lock().iter().map(|(_, namespace)| namespace.clone()).collect();
+        let Some(unanswered) = unanswered else { continue };
         let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
         let building = spawn_blocking(move || {
             let (mut count, mut first) = (0_usize, None);
@@ -115,7 +115,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             );
         }
         match groups {
-            Ok(groups) => results.found(groups),
+            Ok(groups) => results.found(Refresh { groups, unanswered }),
             Err(error) => results.failed(&error.to_string()),
         }
     }
@@ -145,13 +145,10 @@ struct Watch {
 
 impl Watch {
     async fn run(self, failures: tokio::sync::mpsc::Sender<String>) {
-        let mut is_listed = false;
         loop {
             let error = match self.list().await {
                 Ok(version) => {
-                    if !std::mem::replace(&mut is_listed, true) {
-                        self.shared.missing.fetch_sub(1, Ordering::Relaxed);
-                    }
+                    self.shared.missing.lock().remove(&(self.kind, self.namespace.clone()));
                     self.shared.changed.notify_one();
                     self.watch(version).await.err()
                 }

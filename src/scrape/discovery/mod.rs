@@ -17,3 +17,6 @@ mod discoverer;
 
 pub use discoverer::Discoverer;
 pub use provider::{Provider, providers};
+
+#[cfg(test)]
+mod tests;

@@ -12,14 +12,12 @@ use scraping::prometheus_config::service_discovery::{ConsulSd, DnsSd, DockerSd, 
 use scraping::target_group::TargetGroup;
 
 use super::dns_client::Resolver;
-use super::results::DiscoveryResults;
+use super::results::{DiscoveryResults, Refresh, in_time};
 use super::{consul, docker, ec2, files, kubernetes};
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 
-/// The timeout of one refresh, whatever its interval.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A failed refresh is retried after this time at the latest.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -74,20 +72,12 @@ impl Provider {
         let client = self.client();
         loop {
             let interval = self.refresh_interval();
-            let pause = match tokio::time::timeout(REFRESH_TIMEOUT, self.look(&client, results.room)).await {
-                Ok(Ok(groups)) => {
-                    results.found(groups);
-                    interval
-                }
-                Ok(Err(error)) => {
-                    results.failed(&error);
-                    interval.min(RETRY)
-                }
-                Err(_) => {
-                    results.failed("no answer in time");
-                    interval.min(RETRY)
-                }
-            };
+            let refresh = self.look(&client, &results).await;
+            let pause = if refresh.as_ref().is_ok_and(|refresh| refresh.unanswered.is_empty()) { interval } else { interval.min(RETRY) };
+            match refresh {
+                Ok(refresh) => results.found(refresh),
+                Err(error) => results.failed(&error),
+            }
             tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
         }
     }
@@ -117,16 +107,18 @@ impl Provider {
         }
     }
 
-    async fn look(&self, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
-        match self {
-            Provider::Http(config) => look_by_http(config, client, room).await,
-            Provider::Dns(config) => look_by_dns(config).await,
-            Provider::Consul(config) => consul::look(config, client, room).await,
-            Provider::Docker(config) => docker::containers(config, client, room).await,
-            Provider::DockerSwarm(config) => docker::swarm(config, client, room).await,
-            Provider::Ec2(config) => ec2::look(config, client, room).await,
+    async fn look(&self, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
+        let room = results.room;
+        let groups = match self {
+            Provider::Dns(config) => return look_by_dns(config, results).await,
+            Provider::Consul(config) => return consul::look(config, client, results).await,
+            Provider::Http(config) => in_time(look_by_http(config, client, room)).await,
+            Provider::Docker(config) => in_time(docker::containers(config, client, room)).await,
+            Provider::DockerSwarm(config) => in_time(docker::swarm(config, client, room)).await,
+            Provider::Ec2(config) => in_time(ec2::look(config, client, room)).await,
             Provider::File(_) | Provider::Kubernetes(_) => Ok(Vec::new()),
-        }
+        };
+        groups.map(Refresh::from)
     }
 }
 
@@ -145,11 +137,11 @@ async fn look_by_http(config: &HttpSd, client: &WebClient, room: DiscoveryBudget
     reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-async fn look_by_dns(config: &DnsSd) -> Result<Vec<TargetGroup>, String> {
-    let resolver = Resolver::read().await?;
-    let mut groups = Vec::new();
-    for name in &config.names {
-        groups.push(dns::group(name, &resolver.look_up(name, config.r#type).await?, config.port));
-    }
-    Ok(groups)
+async fn look_by_dns(config: &DnsSd, results: &DiscoveryResults) -> Result<Refresh, String> {
+    let resolver = &Resolver::read().await?;
+    let look_up = |name: String| async move {
+        let records = resolver.look_up(&name, config.r#type).await;
+        records.map(|records| dns::group(&name, &records, config.port))
+    };
+    results.ask_each(&config.names, look_up).await
 }

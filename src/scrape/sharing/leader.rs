@@ -44,7 +44,6 @@ pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<Sc
         discovery_bytes_max,
         discoverers: Vec::new(),
         jobs: Arc::default(),
-        inherited: cluster_targets.list().found.clone(),
         packed: None,
         sending: BTreeMap::new(),
     };
@@ -60,6 +59,16 @@ pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<Sc
     }
 }
 
+/// The discovery sections of all jobs, with their keys in [`FoundGroups`].
+fn sections(jobs: &[Arc<Job>]) -> Vec<((String, u32), Provider)> {
+    let mut sections = Vec::new();
+    for job in jobs {
+        let numbered = providers(&job.config.service_discovery).into_iter().zip(0..);
+        sections.extend(numbered.map(|(provider, section)| ((job.config.job_name.clone(), section), provider)));
+    }
+    sections
+}
+
 struct Discovery<'a> {
     node: &'a Node,
     cluster_targets: &'a ClusterTargets,
@@ -67,8 +76,6 @@ struct Discovery<'a> {
     discovery_bytes_max: usize,
     discoverers: Vec<Discoverer>,
     jobs: Arc<Vec<Arc<Job>>>,
-    /// The previous leader's targets. A section keeps them until it has a result of its own.
-    inherited: FoundGroups,
     /// This leader's latest list.
     packed: Option<PackedList>,
     /// At most one transfer to each node.
@@ -88,17 +95,14 @@ impl Discovery<'_> {
         if Arc::ptr_eq(&jobs, &self.jobs) {
             return;
         }
-        if !self.jobs.is_empty() {
-            // Inherited targets of a job that has changed are no longer valid.
-            let is_same =
-                |name: &String| jobs.iter().any(|job| job.config.job_name == *name && self.jobs.iter().any(|old| Arc::ptr_eq(old, job)));
-            self.inherited.retain(|(name, _), _| is_same(name));
-        }
-        let wanted: Vec<Provider> = jobs.iter().flat_map(|job| providers(&job.config.service_discovery)).collect();
-        self.discoverers.retain(|search| wanted.contains(search.provider()));
-        for provider in wanted {
+        // Until this leader has made a list, the known one is its predecessor's.
+        let inherited = if self.packed.is_none() { self.cluster_targets.list() } else { Arc::default() };
+        let wanted = sections(&jobs);
+        self.discoverers.retain(|search| wanted.iter().any(|(_, provider)| provider == search.provider()));
+        for (key, provider) in wanted {
             if self.discoverers.iter().all(|search| *search.provider() != provider) {
-                self.discoverers.push(Discoverer::begin(provider, Arc::clone(self.metrics), self.discovery_bytes_max));
+                let known = inherited.found.get(&key).cloned();
+                self.discoverers.push(Discoverer::begin(provider, known, Arc::clone(self.metrics), self.discovery_bytes_max));
             }
         }
         self.jobs = jobs;
@@ -107,13 +111,9 @@ impl Discovery<'_> {
     /// The current targets of all sections.
     fn found(&self) -> FoundGroups {
         let mut found = FoundGroups::new();
-        for job in self.jobs.iter() {
-            for (section, provider) in providers(&job.config.service_discovery).into_iter().enumerate() {
-                let key = (job.config.job_name.clone(), section as u32);
-                let search = self.discoverers.iter().find(|search| *search.provider() == provider);
-                let groups = search.and_then(Discoverer::groups).or_else(|| self.inherited.get(&key).cloned());
-                found.extend(groups.map(|groups| (key, groups)));
-            }
+        for (key, provider) in sections(&self.jobs) {
+            let search = self.discoverers.iter().find(|search| *search.provider() == provider);
+            found.extend(search.and_then(Discoverer::groups).map(|groups| (key, groups)));
         }
         found
     }

@@ -42,6 +42,11 @@ fn expression(pattern: &str) -> String {
     out
 }
 
+/// After any other error, such as `EIO` or `ESTALE`, the file may be there; reading it reports the error.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
 /// The files of the disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disk;
@@ -54,7 +59,8 @@ impl Files for Disk {
     fn matching(&self, pattern: &Path) -> io::Result<Vec<PathBuf>> {
         let name = pattern.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if !name.contains(['*', '?', '[']) {
-            return Ok(if pattern.exists() { vec![pattern.to_owned()] } else { Vec::new() });
+            let is_missing = std::fs::metadata(pattern).is_err_and(|error| is_absent(&error));
+            return Ok(if is_missing { Vec::new() } else { vec![pattern.to_owned()] });
         }
         let names = AnchoredRegex::new(&expression(&name)).map_err(io::Error::other)?;
         let folder = pattern.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -67,7 +73,7 @@ impl Files for Disk {
         for entry in entries {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if names.is_match(&name) && path.is_file() {
+            if names.is_match(&name) && std::fs::metadata(&path).map_or_else(|error| !is_absent(&error), |file| file.is_file()) {
                 found.push(path);
             }
         }

@@ -1,0 +1,78 @@
+//! Discovery against servers that fail in part.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use scraping::prometheus_config::Setting;
+use scraping::prometheus_config::setting::Context;
+use scraping::target_group::TargetGroup;
+use tern_jepsen::wait;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::{Discoverer, Provider};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Answers a request line with a body, or else with status 403. Returns its address and the request lines so far.
+async fn serve(answer: fn(&str) -> Option<&'static str>) -> (String, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, requests) = (listener.local_addr().expect("an address").to_string(), Arc::new(Mutex::new(Vec::new())));
+    let seen = Arc::clone(&requests);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.is_ok_and(|length| length > 0) {}
+            let line = head.lines().next().unwrap_or_default().to_owned();
+            let (status, body) = answer(&line).map_or((403, ""), |body| (200, body));
+            seen.lock().push(line);
+            let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            let _ = stream.write_all(response.as_bytes()).await;
+        }
+    });
+    (address, requests)
+}
+
+fn section<T: Setting>(text: &str) -> Box<T> {
+    Box::new(T::read(&yaml::parse(text).expect("YAML"), &Context::default()).expect("a section"))
+}
+
+fn group(source: &str) -> TargetGroup {
+    TargetGroup { source: source.to_owned(), targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }
+}
+
+/// The first result of a new leader that has inherited `known`.
+async fn first_result(provider: Provider, known: Vec<TargetGroup>) -> Vec<TargetGroup> {
+    let known = Arc::new(known);
+    let discoverer = Discoverer::begin(provider, Some(Arc::clone(&known)), Arc::default(), 16 << 20);
+    let look = || std::future::ready(discoverer.groups().filter(|groups| *groups != known).ok_or_else(String::new));
+    wait::until("a result", LIMIT, look).await.expect("a result").to_vec()
+}
+
+fn sources(groups: &[TargetGroup]) -> Vec<&str> {
+    groups.iter().map(|group| group.source.as_str()).collect()
+}
+
+#[tokio::test]
+async fn a_consul_service_fails_alone_and_keeps_its_targets() {
+    fn answer(line: &str) -> Option<&'static str> {
+        if line.contains("/catalog/") { Some(r#"{"failing": [], "new": []}"#) } else { line.contains("/service/new").then_some("[]") }
+    }
+    let (address, _) = serve(answer).await;
+    let provider = Provider::Consul(section(&format!("{{server: '{address}', datacenter: one}}")));
+    assert_eq!(sources(&first_result(provider, vec![group("failing"), group("gone")]).await), ["new", "failing"]);
+}
+
+#[tokio::test]
+async fn a_kubernetes_namespace_fails_alone_and_keeps_its_targets() {
+    const PODS: &str = r#"{"metadata": {"resourceVersion": "1"}, "items": [{"metadata": {"namespace": "a", "name": "new"}}]}"#;
+    let (address, _) = serve(|line| line.contains("/namespaces/a/pods?resourceVersion").then_some(PODS)).await;
+    let provider = Provider::Kubernetes(section(&format!("{{api_server: 'http://{address}', role: pod, namespaces: {{names: [a, b]}}}}")));
+    let pod = |namespace: &str| {
+        let mut pod = group(&format!("pod/{namespace}/old"));
+        pod.labels.set("__meta_kubernetes_namespace", namespace);
+        pod
+    };
+    assert_eq!(sources(&first_result(provider, vec![pod("a"), pod("b")]).await), ["pod/a/new", "pod/b/old"]);
+}
