@@ -292,6 +292,38 @@ async fn series_end_when_prometheus_ends_them() -> TestResult {
     Ok(())
 }
 
+async fn expect_instances(client: &Client, expected: [&str; 2]) -> TestResult {
+    wait::until(&format!("the targets {expected:?}"), BEGIN_LIMIT, || async {
+        let active = active_targets(client).await.map_err(|error| error.to_string())?;
+        let found: BTreeSet<&str> = active.iter().filter_map(|target| target["labels"]["instance"].as_str()).collect();
+        if found == BTreeSet::from(expected) { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_leader_that_has_just_started_keeps_the_targets_of_a_broken_file() -> TestResult {
+    let configuration = Configuration::new("scrape_configs: [{job_name: files, file_sd_configs: [{files: [targets*.json]}]}]")?;
+    configuration.write("targets1.json", r#"[{"targets": ["127.0.0.1:1"]}]"#)?;
+    configuration.write("targets2.json", r#"[{"targets": ["127.0.0.1:2"]}]"#)?;
+    let mut cluster = cluster(3, &configuration.path()).await?;
+    expect_instances(&cluster.client(3), ["127.0.0.1:1", "127.0.0.1:2"]).await?;
+    configuration.write("targets1.json", "not a list")?;
+    // From here on only node 3 knows the first target.
+    cluster.kill(1)?;
+    cluster.kill(2)?;
+    cluster.start_node(1)?;
+    cluster.start_node(2)?;
+    cluster.wait_ready().await?;
+    configuration.write("targets2.json", r#"[{"targets": ["127.0.0.1:3"]}]"#)?;
+    for (_, client) in cluster.clients() {
+        expect_instances(&client, ["127.0.0.1:1", "127.0.0.1:3"]).await?;
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_new_configuration_holds_for_all_nodes_and_a_wrong_one_for_none() -> TestResult {
     let (one, other) = (Target::start(good).await?, Target::start(good).await?);

@@ -8,7 +8,8 @@ use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 
 use super::scraper::Scraper;
-use super::sharing::target_list::{ListVersion, MESSAGE_BYTES_MAX, TargetList, unpack};
+use super::sharing::leader::receive_list;
+use super::sharing::target_list::{MESSAGE_BYTES_MAX, pack};
 use crate::system::blocking::spawn_blocking;
 
 /// Registered before the scraper exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
@@ -36,15 +37,15 @@ impl ScrapeService {
 impl Scrape for ScrapeService {
     async fn set_targets(&self, request: Request<wire::SetTargetsRequest>) -> Result<Response<wire::SetTargetsReply>, Status> {
         let scraper = self.scraper()?;
-        let wire::SetTargetsRequest { version, list } = request.into_inner();
-        let version = version.map(ListVersion::from).ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
-        if version > scraper.cluster_targets().list().version {
-            // A long list takes time, and these threads carry Raft's heartbeats.
-            let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
-            scraper.cluster_targets().set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
-        }
-        scraper.node().probes().work_status(|work| (work.targets_term, work.targets_number) = (version.term, version.number));
+        receive_list(scraper.node(), scraper.cluster_targets(), request.into_inner()).await?;
         Ok(Response::new(wire::SetTargetsReply {}))
+    }
+
+    async fn get_targets(&self, _: Request<wire::GetTargetsRequest>) -> Result<Response<wire::SetTargetsRequest>, Status> {
+        let known = self.scraper()?.cluster_targets().list();
+        let version = Some(known.version.into());
+        let packed = spawn_blocking(move || pack(&known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(wire::SetTargetsRequest { version, list: packed.map_err(Status::internal)? }))
     }
 
     async fn reach(&self, request: Request<wire::ReachRequest>) -> Result<Response<wire::ReachReply>, Status> {

@@ -39,6 +39,8 @@ use crate::system::blocking::spawn_blocking;
 pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
 /// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a new leader waits to have applied the meta log, before it tries again.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The scrape manager. Each node has one.
 pub struct Scraper {
@@ -91,7 +93,7 @@ impl Scraper {
     /// Scrapes until `stop` is cancelled and other nodes have taken over. Writes no stale markers for the targets that it hands over.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let (node, settings) = (&*self.node, self.settings.clone());
-        let discover = || leader::run(node, &self.cluster_targets, &self.context.metrics, self.settings.discovery_bytes_max);
+        let discover = || self.discover();
         let publishing = self.publisher.load_at_start(move || ScrapeFiles::read(&settings));
         let working =
             async { tokio::join!(publishing, while_leader(node, discover), self.context.contact.follow(node), self.sync_targets()) };
@@ -105,6 +107,14 @@ impl Scraper {
         }
         self.own.lock().end_all();
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.context.outbox.flush()).await;
+    }
+
+    /// Runs service discovery once this node has the newest configuration. A list for older jobs would lack targets.
+    async fn discover(&self) {
+        if self.node.meta_barrier(tokio::time::Instant::now() + BARRIER_TIMEOUT).await.is_ok() {
+            self.newest_configuration().await;
+            leader::run(&self.node, &self.cluster_targets, &self.context.metrics, self.settings.discovery_bytes_max).await;
+        }
     }
 
     /// Reassigns the targets whenever one of the [`Inputs`] changes.

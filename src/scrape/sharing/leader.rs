@@ -1,7 +1,7 @@
 //! Service discovery runs on the leader of the meta group alone, which sends the list of targets to all nodes.
 //!
 //! With one view of the targets, none has two owners or no owner, and an API server such as Kubernetes' has one client. Nodes keep the last
-//! list, so a new leader can assign targets at once.
+//! list, and a new leader begins with the newest that any of them has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::cluster_targets::ClusterTargets;
-use super::target_list::{FoundGroups, ListVersion, MESSAGE_BYTES_MAX, TargetList, pack};
+use super::target_list::{FoundGroups, ListVersion, MESSAGE_BYTES_MAX, TargetList, pack, unpack};
 use crate::scrape::discovery::{Discoverer, Provider, providers};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::scrape_loop::request::Job;
@@ -25,6 +25,8 @@ use crate::system::blocking::spawn_blocking;
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum time between two lists.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
+/// How many rounds of probes a new leader without a list waits for silent nodes, which may have one.
+const SILENT_ROUNDS_MAX: usize = 6;
 
 pub type ScrapePeer = ScrapeClient<PeerChannel>;
 
@@ -34,9 +36,64 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
     Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
+/// Takes a list from another node, unless a newer one is known.
+pub async fn receive_list(node: &Node, cluster_targets: &ClusterTargets, message: wire::SetTargetsRequest) -> Result<(), Status> {
+    let wire::SetTargetsRequest { version, list } = message;
+    let version = version.map(ListVersion::from).ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
+    if version > cluster_targets.list().version {
+        // A long list takes time, and these threads may carry Raft's heartbeats.
+        let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
+        cluster_targets.set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
+    }
+    report(node, version);
+    Ok(())
+}
+
+/// Answers probes with this version from now on.
+fn report(node: &Node, version: ListVersion) {
+    node.probes().work_status(|work| (work.targets_term, work.targets_number) = (version.term, version.number));
+}
+
+/// The version of each node's list.
+fn reported(round: &ProbeRound) -> Vec<(ListVersion, NodeId)> {
+    let versions = round.answers.iter().map(|(id, status)| {
+        let work = status.work.unwrap_or_default();
+        (ListVersion { term: work.targets_term, number: work.targets_number }, *id)
+    });
+    versions.collect()
+}
+
+async fn fetch_list(node: &Node, cluster_targets: &ClusterTargets, from: NodeId) -> Result<(), Status> {
+    let mut client = peer(node, from)?;
+    let message = client.get_targets(wire::GetTargetsRequest {}).await?.into_inner();
+    receive_list(node, cluster_targets, message).await
+}
+
+/// Returns when this node has the newest list. One that has just started has none.
+async fn catch_up(node: &Node, cluster_targets: &ClusterTargets) {
+    let (mut rounds, mut waited) = (node.probes().watch_rounds(), 0);
+    while rounds.changed().await.is_ok() {
+        let Some(round) = rounds.borrow_and_update().clone() else { continue };
+        let own = cluster_targets.list().version;
+        let newer = reported(&round).into_iter().max().filter(|(version, _)| *version > own);
+        let is_complete = round.answers.len() >= node.meta().active_nodes().len();
+        match newer {
+            Some((_, id)) => match fetch_list(node, cluster_targets, id).await {
+                Ok(()) => return,
+                Err(error) => tracing::debug!(node = id, %error, "fetch the list of targets"),
+            },
+            None if own != ListVersion::default() || is_complete || waited == SILENT_ROUNDS_MAX => return,
+            None => waited += 1,
+        }
+    }
+}
+
 /// Runs discovery for one leadership; cancel it when that ends.
 pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) {
     tracing::info!("this node leads the meta group; starting service discovery");
+    if tokio::time::timeout(LIST_TIMEOUT, catch_up(node, cluster_targets)).await.is_err() {
+        tracing::warn!("the previous list of targets cannot be fetched; targets are missing until service discovery has found them");
+    }
     let mut discovery = Discovery {
         node,
         cluster_targets,
@@ -119,7 +176,8 @@ impl Discovery<'_> {
     }
 
     async fn update_list(&mut self) -> Result<(), String> {
-        if self.packed.as_ref().is_some_and(|packed| packed.created.elapsed() < LIST_INTERVAL) {
+        // A leader that has never had jobs may have failed to load the configuration, and must not empty the list.
+        if self.packed.as_ref().map_or(self.jobs.is_empty(), |packed| packed.created.elapsed() < LIST_INTERVAL) {
             return Ok(());
         }
         // A former leader may already have its successor's term, and must not version a list with it.
@@ -137,6 +195,7 @@ impl Discovery<'_> {
         let version = ListVersion { term, number };
         self.packed = Some(PackedList { version, bytes, created: Instant::now() });
         self.cluster_targets.set_list(TargetList { version, found });
+        report(self.node, version);
         Ok(())
     }
 
@@ -144,10 +203,8 @@ impl Discovery<'_> {
     fn send_list(&mut self, round: &ProbeRound) {
         let Some(packed) = &self.packed else { return };
         self.sending.retain(|_, task| !task.is_finished());
-        for (&id, status) in &round.answers {
-            let work = status.work.unwrap_or_default();
-            let reported = ListVersion { term: work.targets_term, number: work.targets_number };
-            if id == self.node.id() || reported >= packed.version || self.sending.contains_key(&id) {
+        for (version, id) in reported(round) {
+            if id == self.node.id() || version >= packed.version || self.sending.contains_key(&id) {
                 continue;
             }
             let Ok(mut client) = peer(self.node, id) else { continue };
