@@ -1,7 +1,7 @@
 //! `ec2_sd_configs`: Amazon EC2 instances. Credentials come from the configuration, the environment, the shared credentials file, or the
 //! instance's role, in this order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use alerting::manager::receivers::{exchange, sigv4};
@@ -9,12 +9,12 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::ec2;
-use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
 use serde_json::Value;
 
+use super::results::DiscoveryResults;
 use crate::clock;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
@@ -29,13 +29,13 @@ const PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 
 type Parameters = BTreeMap<String, String>;
 
-pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+pub async fn look(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
     let service = Service { client, region: &region, keys: keys(config, client, &region).await?, endpoint: &config.endpoint };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
     // Zones only add a label, and some accounts may not list them.
-    let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_default();
-    let (mut parameters, mut targets) = (filters(config), Vec::new());
+    let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_else(|_| known_zones(results));
+    let (mut parameters, mut targets, mut room) = (filters(config), Vec::new(), results.room);
     for _ in 0..PAGES_MAX {
         let body = service.ask("ec2", "2016-11-15", "DescribeInstances", parameters.clone()).await?;
         let page = ec2::page(&region, config.port, &zones, &body, &mut room).map_err(|error| error.to_string())?;
@@ -46,6 +46,15 @@ pub async fn look(config: &Ec2Sd, client: &WebClient, mut room: DiscoveryBudget)
         }
     }
     Err(format!("EC2 answers with more than {PAGES_MAX} pages; name filters"))
+}
+
+/// The zone ids of the last targets. A target whose label went missing would begin new series.
+fn known_zones(results: &DiscoveryResults) -> HashMap<String, String> {
+    let (groups, mut zones) = (results.groups().unwrap_or_default(), HashMap::new());
+    for target in groups.iter().flat_map(|group| &group.targets) {
+        zones.insert(target.get("__meta_ec2_availability_zone").to_owned(), target.get("__meta_ec2_availability_zone_id").to_owned());
+    }
+    zones
 }
 
 fn filters(config: &Ec2Sd) -> Parameters {

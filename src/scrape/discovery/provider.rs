@@ -115,7 +115,7 @@ impl Provider {
             Provider::Http(config) => in_time(look_by_http(config, client, room)).await,
             Provider::Docker(config) => in_time(docker::containers(config, client, room)).await,
             Provider::DockerSwarm(config) => in_time(docker::swarm(config, client, room)).await,
-            Provider::Ec2(config) => in_time(ec2::look(config, client, room)).await,
+            Provider::Ec2(config) => in_time(ec2::look(config, client, results)).await,
             Provider::File(_) | Provider::Kubernetes(_) => Ok(Vec::new()),
         };
         groups.map(Refresh::from)

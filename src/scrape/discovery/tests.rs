@@ -76,3 +76,15 @@ async fn a_kubernetes_namespace_fails_alone_and_keeps_its_targets() {
     };
     assert_eq!(sources(&first_result(provider, vec![pod("a"), pod("b")]).await), ["pod/a/new", "pod/b/old"]);
 }
+
+#[tokio::test]
+async fn ec2_keeps_the_ids_of_zones_that_cannot_be_listed() {
+    const INSTANCES: &str = "<r><reservationSet><item><instancesSet><item><privateIpAddress>10.0.0.1</privateIpAddress>
+        <placement><availabilityZone>a</availabilityZone></placement></item></instancesSet></item></reservationSet></r>";
+    let (address, _) = serve(|line| line.contains("DescribeInstances").then_some(INSTANCES)).await;
+    let provider = Provider::Ec2(section(&format!("{{endpoint: 'http://{address}', region: r, access_key: a, secret_key: s}}")));
+    let mut known = group("r");
+    known.targets[0].set("__meta_ec2_availability_zone", "a");
+    known.targets[0].set("__meta_ec2_availability_zone_id", "az1");
+    assert_eq!(first_result(provider, vec![known]).await[0].targets[0].get("__meta_ec2_availability_zone_id"), "az1");
+}
