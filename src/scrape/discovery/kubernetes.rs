@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::header::HeaderMap;
 use parking_lot::Mutex;
@@ -26,6 +26,8 @@ const DEBOUNCE: Duration = Duration::from_millis(500);
 /// The server-side timeout of a watch, in seconds, and the client-side timeout.
 const WATCH_SECONDS: u64 = 240;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
+/// A watch that ends sooner has failed. Otherwise it would be repeated without a pause.
+const WATCH_DURATION_MIN: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
@@ -58,9 +60,7 @@ pub async fn follow(config: KubernetesSd, results: &DiscoveryResults) {
 async fn follow_cluster(config: &KubernetesSd, access: Access, results: &DiscoveryResults) {
     let role = config.role.unwrap_or_default();
     let mut namespaces: Vec<Option<String>> = config.namespaces.names.iter().cloned().map(Some).collect();
-    if config.namespaces.own_namespace {
-        namespaces.push(access.own_namespace);
-    }
+    namespaces.extend(access.own_namespace.map(Some));
     if namespaces.is_empty() {
         namespaces.push(None);
     }
@@ -182,7 +182,9 @@ impl Watch {
     async fn watch(&self, mut version: String) -> Result<(), String> {
         loop {
             let options = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={version}");
+            let began = Instant::now();
             match tokio::time::timeout(WATCH_TIMEOUT, self.follow_changes(&self.url(&options), &mut version)).await {
+                Ok(Ok(_)) if began.elapsed() < WATCH_DURATION_MIN => return Err("the watch ended at once".to_owned()),
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => return Ok(()),
                 Ok(Err(error)) => return Err(error),

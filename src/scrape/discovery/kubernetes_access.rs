@@ -15,7 +15,7 @@ pub struct Access {
     /// Without a trailing slash.
     pub server: String,
     pub http: HttpConfig,
-    /// The namespace of this pod, or of the kubeconfig's context.
+    /// The namespace of this pod, if the section asks for it.
     pub own_namespace: Option<String>,
 }
 
@@ -40,9 +40,15 @@ impl Access {
             tls_config: TlsConfig { ca_file: file("ca.crt"), ..TlsConfig::default() },
             ..HttpConfig::default()
         };
-        let own_namespace = std::fs::read_to_string(format!("{ACCOUNT}/namespace")).ok().map(|name| name.trim().to_owned());
+        let own_namespace = config.namespaces.own_namespace.then(|| read_namespace(&file("namespace").0)).transpose()?;
         Ok(Access { server: format!("https://{host}:{port}"), http, own_namespace })
     }
+}
+
+/// Fails without a name, because no namespace would mean all.
+fn read_namespace(path: &std::path::Path) -> Result<String, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("own_namespace: {}: {error}", path.display()))?;
+    if text.trim().is_empty() { Err(format!("own_namespace: {} is empty", path.display())) } else { Ok(text.trim().to_owned()) }
 }
 
 /// The current context of a kubeconfig file.
@@ -93,8 +99,7 @@ fn of_kubeconfig(text: &str, folder: &std::path::Path) -> Result<Access, String>
         ..HttpConfig::default()
     };
     let server = word(&cluster, "server").trim_end_matches('/').to_owned();
-    let own_namespace = Some(word(&context, "namespace")).filter(|name| !name.is_empty());
-    if server.is_empty() { Err("the cluster has no server".to_owned()) } else { Ok(Access { server, http, own_namespace }) }
+    if server.is_empty() { Err("the cluster has no server".to_owned()) } else { Ok(Access { server, http, own_namespace: None }) }
 }
 
 #[cfg(test)]
@@ -108,11 +113,22 @@ clusters: [{name: k, cluster: {server: 'https://k:6443/', certificate-authority-
 users: [{name: u, user: {token: t, client-key: key.pem}}, {name: e, user: {exec: {command: aws}}}]
 contexts: [{name: a, context: {cluster: none}}, {name: b, context: {cluster: k, user: u, namespace: shop}}, {name: c, context: {cluster: k, user: e}}]";
         let access = of_kubeconfig(text, "/etc/k".as_ref()).expect("valid");
-        assert_eq!((access.server.as_str(), access.own_namespace.as_deref()), ("https://k:6443", Some("shop")));
+        assert_eq!(access.server, "https://k:6443");
         assert_eq!(access.http.authorization.expect("a token").credentials.0, "t");
         assert_eq!((access.http.tls_config.ca.as_str(), access.http.tls_config.key_file.0.to_str()), ("ca", Some("/etc/k/key.pem")));
         let refused = |context: &str| of_kubeconfig(&text.replace("-context: b", context), "/".as_ref()).err().expect(context);
         assert!(refused("-context: a").contains("clusters has no"));
         assert!(refused("-context: c").contains("exec"));
+    }
+
+    #[test]
+    fn an_own_namespace_that_cannot_be_read_is_an_error() {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let path = folder.path().join("namespace");
+        assert!(read_namespace(&path).is_err());
+        for (text, expected) in [("\n", None), ("shop\n", Some("shop"))] {
+            std::fs::write(&path, text).expect("write");
+            assert_eq!(read_namespace(&path).ok().as_deref(), expected);
+        }
     }
 }

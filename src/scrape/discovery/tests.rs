@@ -88,3 +88,16 @@ async fn ec2_keeps_the_ids_of_zones_that_cannot_be_listed() {
     known.targets[0].set("__meta_ec2_availability_zone_id", "az1");
     assert_eq!(first_result(provider, vec![known]).await[0].targets[0].get("__meta_ec2_availability_zone_id"), "az1");
 }
+
+#[tokio::test]
+async fn a_watch_that_ends_at_once_has_failed() {
+    let (address, requests) = serve(|line| Some(if line.contains("watch=1") { "" } else { r#"{"items": []}"# })).await;
+    let provider = Provider::Kubernetes(section(&format!("{{api_server: 'http://{address}', role: pod}}")));
+    let _discoverer = Discoverer::begin(provider, None, Arc::default(), 16 << 20);
+    // Only a failure, with its pause, leads to a second list.
+    let look = || {
+        let lists = requests.lock().iter().filter(|line| !line.contains("watch=1")).count();
+        std::future::ready(if lists > 1 { Ok(()) } else { Err(format!("{lists} lists")) })
+    };
+    wait::until("a second list", LIMIT, look).await.expect("a second list");
+}
