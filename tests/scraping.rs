@@ -260,6 +260,33 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_node_that_stops_without_a_majority_names_the_scrapes_that_it_loses() -> TestResult {
+    let target = Target::start(good).await?;
+    // So many that node 1 has some.
+    let groups: Vec<String> = (0..48).map(|number| format!("{{targets: ['{}'], labels: {{id: '{number}'}}}}", target.address)).collect();
+    let text = format!("scrape_configs: [{{job_name: many, scrape_interval: 1s, static_configs: [{}]}}]", groups.join(", "));
+    let configuration = Configuration::new(&text)?;
+    let mut cluster = cluster(3, &configuration.path()).await?;
+    wait::until("node 1 to scrape", BEGIN_LIMIT, || async {
+        let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
+        if active.iter().any(|target| target["scraper"] == 1) { Ok(()) } else { Err(format!("{} targets", active.len())) }
+    })
+    .await?;
+    cluster.kill(2)?;
+    cluster.kill(3)?;
+    let before = target.requests.load(Ordering::Relaxed);
+    wait::until("scrapes that cannot be written", BEGIN_LIMIT, || async {
+        let requests = target.requests.load(Ordering::Relaxed);
+        if requests > before + 48 { Ok(()) } else { Err(format!("{requests} requests")) }
+    })
+    .await?;
+    cluster.terminate(1).await?;
+    ensure!(!cluster.log_lines("the node stopped before these samples")?.is_empty(), "the loss is not recorded");
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn series_end_when_prometheus_ends_them() -> TestResult {
     let (steady, failing, leaving) = (Target::start(good).await?, Target::start(failing).await?, Target::start(good).await?);
     let text = format!(

@@ -106,7 +106,7 @@ impl Scraper {
             () = leaving => {}
         }
         self.own.lock().end_all();
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.context.outbox.flush()).await;
+        self.context.outbox.close(FLUSH_TIMEOUT).await;
     }
 
     /// Runs service discovery once this node has the newest configuration. A list for older jobs would lack targets.

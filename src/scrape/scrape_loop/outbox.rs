@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
 
 use super::staging::{WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
@@ -30,6 +31,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+const STOPPED: &str = "the node stopped before these samples were acknowledged";
 
 /// Conflicts that are further apart have different causes.
 const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
@@ -55,6 +58,10 @@ pub struct Outbox {
     retrying: AtomicUsize,
     /// The first and the last of the recent conflicts.
     conflicts: Mutex<Option<(Instant, Instant)>>,
+    /// The tasks that hold scrapes.
+    tasks: TaskTracker,
+    /// Cancelled when a stopping node gives up on them.
+    stopped: CancellationToken,
 }
 
 /// The samples of one scrape.
@@ -106,7 +113,8 @@ impl PendingScrape {
 
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
-        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying: AtomicUsize::new(0), conflicts: Mutex::default() }
+        let (tasks, stopped, retrying) = (TaskTracker::new(), CancellationToken::new(), AtomicUsize::new(0));
+        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying, conflicts: Mutex::default(), tasks, stopped }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -135,12 +143,18 @@ impl Outbox {
             return false;
         }
         self.retrying.fetch_add(1, Ordering::Relaxed);
-        let confirmed = reading.confirm().await;
+        let _task = self.tasks.token();
+        let confirmed = self.stopped.run_until_cancelled(reading.confirm()).await;
         self.retrying.fetch_sub(1, Ordering::Relaxed);
-        let Err(wrong) = confirmed else { return true };
-        let cause = if wrong.ahead_ms > 0 { RefusalCause::TooFarInFuture } else { RefusalCause::TooOld };
         let samples = pending.samples.iter().map(SampleColumns::sample_count).sum::<usize>();
-        self.refusals().record_samples(&pending.origin, cause, samples as u64, &wrong.to_string());
+        match confirmed {
+            Some(Ok(())) => return true,
+            Some(Err(wrong)) => {
+                let cause = if wrong.ahead_ms > 0 { RefusalCause::TooFarInFuture } else { RefusalCause::TooOld };
+                self.refusals().record_samples(&pending.origin, cause, samples as u64, &wrong.to_string());
+            }
+            None => self.lose(&pending.origin, samples, STOPPED),
+        }
         false
     }
 
@@ -157,7 +171,7 @@ impl Outbox {
         }
         let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
         if own_weight >= WRITE_WEIGHT || pending.has_timestamps {
-            tokio::spawn(async move { outbox.deliver_alone(pending).await });
+            self.tasks.spawn(async move { outbox.deliver_alone(pending).await });
             return;
         }
         let mut batch = self.batch.lock();
@@ -165,11 +179,11 @@ impl Outbox {
         batch.scrapes.push(pending);
         if batch.weight >= WRITE_WEIGHT || pause.is_zero() {
             let scrapes = std::mem::take(&mut *batch).scrapes;
-            tokio::spawn(async move { outbox.deliver_together(scrapes).await });
+            self.tasks.spawn(async move { outbox.deliver_together(scrapes).await });
         } else if batch.scrapes.len() == 1 {
             let taken = CancellationToken::new();
             batch._timer = Some(taken.clone().drop_guard());
-            tokio::spawn(async move {
+            self.tasks.spawn(async move {
                 if tokio::time::timeout(pause, taken.cancelled()).await.is_err() {
                     outbox.flush().await;
                 }
@@ -177,8 +191,18 @@ impl Outbox {
         }
     }
 
+    /// Writes all scrapes that wait. Those that are not written within `limit` are recorded as lost.
+    pub async fn close(self: &Arc<Self>, limit: Duration) {
+        let outbox = Arc::clone(self);
+        self.tasks.spawn(async move { outbox.flush().await });
+        self.tasks.close();
+        let _ = tokio::time::timeout(limit, self.tasks.wait()).await;
+        self.stopped.cancel();
+        self.tasks.wait().await;
+    }
+
     /// Writes the current batch.
-    pub async fn flush(&self) {
+    async fn flush(&self) {
         let scrapes = std::mem::take(&mut *self.batch.lock()).scrapes;
         self.deliver_together(scrapes).await;
     }
@@ -270,7 +294,7 @@ impl Outbox {
         let mut pause = BACKOFF_MIN;
         while matches!(written, Err(WriteFailure::Unavailable(_))) {
             // With jitter.
-            tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            let _ = tokio::time::timeout(pause.mul_f64(rand::random_range(0.5..1.0)), self.stopped.cancelled()).await;
             pause = (pause * 2).min(BACKOFF_MAX);
             written = self.try_write(columns, rules).await;
         }
@@ -292,7 +316,8 @@ impl Outbox {
             columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse).await
+        let writing = self.writer.write(origins, Bytes::new(), Some(bytes), rules, parse);
+        self.stopped.run_until_cancelled(writing).await.unwrap_or_else(|| Err(WriteFailure::Internal(STOPPED.to_owned())))
     }
 
     pub fn refusals(&self) -> &RefusalLog {
