@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendResult, StreamAppendError, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -143,25 +143,26 @@ pub fn append_from_proto(request: wire::AppendRequest) -> Result<AppendEntriesRe
     })
 }
 
-pub fn append_answer_to_proto(result: StreamAppendResult<TypeConfig>) -> wire::AppendAnswer {
+pub fn append_answer_to_proto(result: AppendResult<TypeConfig>) -> wire::AppendAnswer {
     let answer = |outcome: AppendOutcome, log_id: Option<LogId>, vote: Option<Vote>| wire::AppendAnswer {
         outcome: outcome.into(),
         log_id: log_id.as_ref().map(log_id_to_proto),
         vote: vote.as_ref().map(vote_to_proto),
     };
-    match result {
+    // Without the conflict hint, the leader finds the matching entry by binary search.
+    match result.map_err(StreamAppendError::from) {
         Ok(matched) => answer(AppendOutcome::Matched, matched, None),
         Err(StreamAppendError::Conflict(at)) => answer(AppendOutcome::Conflict, Some(at), None),
         Err(StreamAppendError::HigherVote(vote)) => answer(AppendOutcome::HigherVote, None, Some(vote)),
     }
 }
 
-pub fn append_answer_from_proto(answer: wire::AppendAnswer) -> Result<StreamAppendResult<TypeConfig>, InvalidMessage> {
+pub fn append_answer_from_proto(answer: wire::AppendAnswer) -> Result<AppendResult<TypeConfig>, InvalidMessage> {
     let log_id = answer.log_id.map(log_id_from_proto);
     Ok(match AppendOutcome::try_from(answer.outcome) {
         Ok(AppendOutcome::Matched) => Ok(log_id),
-        Ok(AppendOutcome::Conflict) => Err(StreamAppendError::Conflict(log_id.ok_or("a conflict that does not say where")?)),
-        Ok(AppendOutcome::HigherVote) => Err(StreamAppendError::HigherVote(vote_from_proto(answer.vote)?)),
+        Ok(AppendOutcome::Conflict) => Err(StreamAppendError::Conflict(log_id.ok_or("a conflict that does not say where")?).into()),
+        Ok(AppendOutcome::HigherVote) => Err(StreamAppendError::HigherVote(vote_from_proto(answer.vote)?).into()),
         Err(error) => return Err(error.to_string()),
     })
 }

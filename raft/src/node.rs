@@ -60,7 +60,7 @@ impl Node {
     pub async fn start(config: NodeConfig, engine: Arc<Engine>, log_db: Arc<LogDb>, routes: Routes) -> Result<Arc<Self>, NodeError> {
         refuse_shortened(&log_db)?;
         let settings = Arc::new(config.settings.clone());
-        runtime::set_timing(settings.heartbeat_interval, settings.election_timeout_min);
+        runtime::set_heartbeat_interval(settings.heartbeat_interval);
         let writer = LogWriter::start(log_db, settings.log_batch_bytes_max, LogWriter::abort_on_fatal())
             .map_err(|e| NodeError::storage("start log writer", e))?;
         let identity = establish_identity(&config, &writer).await?;

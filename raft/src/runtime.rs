@@ -173,20 +173,16 @@ impl Drop for Present {
     }
 }
 
-/// The interval between the shared ticks of all groups; see [`NodeRuntime::sleep_until`].
+/// The interval between the shared ticks of all groups; see [`NodeRuntime::timeout_at`].
 static TICK_MICROS: AtomicU64 = AtomicU64::new(1);
-
-/// The shortest time that openraft waits for a response; see [`NodeRuntime::timeout`].
-static TIMEOUT_MICROS_MIN: AtomicU64 = AtomicU64::new(0);
 
 /// Shorter than any tick.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
 /// Call before groups are opened. A heartbeat waits for the next tick; with four ticks per interval, two heartbeats still fit into an
 /// election timeout.
-pub fn set_timing(heartbeat_interval: Duration, election_timeout_min: Duration) {
+pub fn set_heartbeat_interval(heartbeat_interval: Duration) {
     TICK_MICROS.store(heartbeat_interval.as_micros() as u64 / 4, Ordering::Relaxed);
-    TIMEOUT_MICROS_MIN.store(election_timeout_min.as_micros() as u64, Ordering::Relaxed);
 }
 
 /// Tokio for openraft, whose tasks have a host like all others.
@@ -223,27 +219,25 @@ impl AsyncRuntime for NodeRuntime {
         TokioRuntime::sleep(duration)
     }
 
-    /// openraft's timers, one per group, sleep with this. Deadlines are rounded up to shared ticks, so that an idle node wakes less often
-    /// and heartbeats to one peer are sent together. Short waits are not rounded: openraft uses them to collect the log's sync results.
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
+        TokioRuntime::sleep_until(deadline)
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout(duration, future)
+    }
+
+    /// openraft's heartbeat and election timers wait with this. Deadlines are rounded up to shared ticks, so that an idle node wakes less
+    /// often and heartbeats to one peer are sent together. Short waits are not rounded: openraft uses them to batch proposals.
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: TokioInstant, future: F) -> Self::Timeout<R, F> {
         static FIRST: OnceLock<TokioInstant> = OnceLock::new();
         if deadline.saturating_duration_since(TokioInstant::now()) < SHORT_WAIT {
-            return TokioRuntime::sleep_until(deadline);
+            return TokioRuntime::timeout_at(deadline, future);
         }
         let first = *FIRST.get_or_init(TokioInstant::now);
         let period = TICK_MICROS.load(Ordering::Relaxed).max(1);
         let behind = deadline.saturating_duration_since(first).as_micros() as u64 % period;
-        TokioRuntime::sleep_until(deadline + Duration::from_micros((period - behind) % period))
-    }
-
-    /// openraft gives up on a heartbeat after one heartbeat interval, and a leader without responses accepts no writes. So a slower network
-    /// or a busy peer would stop the cluster. Here a heartbeat gets as long as a vote request does.
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(Duration::from_micros(TIMEOUT_MICROS_MIN.load(Ordering::Relaxed))), future)
-    }
-
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: TokioInstant, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(deadline + Duration::from_micros((period - behind) % period), future)
     }
 
     fn is_panic(join_error: &JoinError) -> bool {
@@ -272,17 +266,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ticks_share_their_moments_and_short_waits_stay_short() {
-        set_timing(Duration::from_millis(100), Duration::from_millis(275));
+        set_heartbeat_interval(Duration::from_millis(100));
+        let sleep_until = async |deadline| NodeRuntime::timeout_at(deadline, std::future::pending::<()>()).await.unwrap_err();
         let wait = async |duration: Duration| {
             let begun = TokioInstant::now();
-            NodeRuntime::sleep_until(begun + duration).await;
+            sleep_until(begun + duration).await;
             TokioInstant::now().saturating_duration_since(begun)
         };
         wait(Duration::from_millis(20)).await;
         // Tokio's own clock counts milliseconds.
         assert!(wait(Duration::from_micros(1)).await <= Duration::from_millis(1));
         let ends = futures::future::join_all([3, 9, 17, 22].map(|ms| async move {
-            NodeRuntime::sleep_until(TokioInstant::now() + Duration::from_millis(ms)).await;
+            sleep_until(TokioInstant::now() + Duration::from_millis(ms)).await;
             TokioInstant::now()
         }));
         let ends = ends.await;

@@ -81,9 +81,8 @@ async fn hear_heartbeat(context: &NodeContext, request: wire::AppendRequest) -> 
     let group = group(context, request.group)?;
     let request = check_append(&group, request)?;
     group.hear();
-    let (previous, last) = (request.prev_log_id, request.prev_log_id);
     let answer = group.raft.append_entries(request).await.map_err(stopped)?;
-    Ok(convert::append_answer_to_proto(answer.into_stream_result(previous, last)))
+    Ok(convert::append_answer_to_proto(answer))
 }
 
 async fn views(context: &NodeContext, request: wire::ViewsRequest) -> Result<wire::ViewsAnswer, Status> {

@@ -25,14 +25,14 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         let db = Arc::new(LogDb::open(directory.path(), LogOptions::default()).unwrap());
         let fatal = Arc::new(|reason: &str| panic!("{reason}"));
         let writer = LogWriter::start(db, self.settings.log_batch_bytes_max, fatal).unwrap();
-        let log = LogStore::open(META_GROUP, writer.clone(), &self.settings).unwrap();
+        let log = LogStore::open(META_GROUP, writer, &self.settings).unwrap();
         let machine = Machine::Meta(Box::new(MetaMachine::open(None, watch::Sender::default()).unwrap()));
         let machine = StateMachine::new(
             META_GROUP,
             machine,
             Arc::new(DurableImage::default()),
             watch::Sender::default(),
-            writer,
+            log.clone(),
             ImageLock::default(),
         )
         .unwrap();

@@ -109,8 +109,7 @@ impl Group {
         let durable = Arc::new(durable);
         let (applied_sender, applied) = watch::channel(None);
         let image_lock = ImageLock::default();
-        let writer = common.writer.clone();
-        let machine = StateMachine::new(id, machine, Arc::clone(&durable), applied_sender, writer, Arc::clone(&image_lock))
+        let machine = StateMachine::new(id, machine, Arc::clone(&durable), applied_sender, log.clone(), Arc::clone(&image_lock))
             .map_err(|e| NodeError::storage("decode marker", e))?;
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
@@ -349,7 +348,8 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         enable_leader_restore: Some(false),
         // A follower whose disk was set back to a snapshot gets the entries again. Otherwise it would lack them until the next election.
         allow_log_reversion: Some(true),
-        backoff: "100ms 200ms ...500ms".into(),
+        // Short: a peer that restarts should be found again at once, and a refused connection costs little.
+        backoff: Some("50ms 100ms 200ms 300ms".into()),
         ..Default::default()
     };
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
@@ -489,7 +489,7 @@ mod tests {
         let receive = async |at: usize| {
             let (prev_log_id, entries) = (at.checked_sub(1).map(|before| entries[before].log_id), vec![entries[at].clone()]);
             let request = AppendEntriesRequest { vote: Vote::new_committed(9, 2), prev_log_id, entries, leader_commit: None };
-            assert!(group.raft.append_entries(request).await.unwrap().is_success());
+            assert!(group.raft.append_entries(request).await.unwrap().is_ok());
         };
         receive(0).await;
         group.raft.wait(limit).voter_ids([1], "the old membership").await.unwrap();

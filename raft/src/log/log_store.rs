@@ -26,7 +26,7 @@ use crate::convert;
 use crate::log::log_writer::{Completion, LogWriter, Request};
 use crate::log::record::{self, LogRecord};
 use crate::settings::Settings;
-use crate::types::{Entry, EntryPayload, GroupId, LogId, LogLine, TypeConfig, Vote};
+use crate::types::{Entry, EntryPayload, GroupId, LogId, LogLine, Payload, TypeConfig, Vote};
 
 const KEY_VOTE: &str = "vote";
 const KEY_COMMITTED: &str = "committed";
@@ -161,6 +161,10 @@ impl LogStore {
     /// The first entries of a range, up to the size of one read; at least one, if the log has any.
     pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         self.read(range.start, range.end, self.shared.read_bytes_max)
+    }
+
+    pub fn writer(&self) -> &LogWriter {
+        &self.shared.writer
     }
 
     /// Whether all appended entries are in the database. They may not be synced yet.
@@ -316,7 +320,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, self.shared.read_bytes_max)
     }
 
-    /// Reads on demand in pieces, so that `apply` of a long range never holds all of it in memory.
+    /// The entries for `apply`, with empty payloads: openraft holds the whole range in memory, and a replica that is behind may have
+    /// gigabytes to apply. The state machine reads each payload when it needs it.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl futures::Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -330,9 +335,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 if entries.is_empty() {
                     break;
                 }
-                for entry in entries {
+                for mut entry in entries {
                     next = entry.log_id.index() + 1;
+                    if let EntryPayload::Normal(payload) = &mut entry.payload {
+                        *payload = Payload::default();
+                    }
                     yield entry;
+                }
+                if next < end {
+                    tokio::task::yield_now().await;
                 }
             }
         })

@@ -10,6 +10,7 @@ pub mod machine;
 pub mod meta_image;
 pub mod snapshot;
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use storage::Shard;
 use tokio::sync::watch;
 
-use crate::log::log_writer::LogWriter;
+use crate::log::log_store::LogStore;
 use crate::meta::MetaState;
 use crate::runtime;
 use crate::state_machine::applied_batches::AppliedBatches;
@@ -45,7 +46,7 @@ pub struct StateMachine {
     membership: StoredMembership,
     durable: Arc<DurableImage>,
     applied_index: watch::Sender<Option<EntryAt>>,
-    writer: LogWriter,
+    log: LogStore,
     image_lock: ImageLock,
     applied_batches: AppliedBatches,
     /// What is left of [`BLOCKING_RUNS_AFTER_LOOKUP`].
@@ -66,14 +67,27 @@ impl StateMachine {
         machine: Machine,
         durable: Arc<DurableImage>,
         applied_index: watch::Sender<Option<EntryAt>>,
-        writer: LogWriter,
+        log: LogStore,
         image_lock: ImageLock,
     ) -> io::Result<Self> {
         let Marker { meta, applied_batches, .. } = durable.marker();
         let applied_batches = AppliedBatches::decode(applied_batches)?;
         let (applied, membership) = (meta.last_log_id, meta.last_membership);
         applied_index.send_replace(applied.as_ref().map(EntryAt::from));
-        Ok(Self { group, machine, applied, membership, durable, applied_index, writer, image_lock, applied_batches, blocking_runs: 0 })
+        Ok(Self { group, machine, applied, membership, durable, applied_index, log, image_lock, applied_batches, blocking_runs: 0 })
+    }
+
+    /// Reads the payload that `LogStore::entries_stream` has left out. `read` keeps the following entries for the next calls.
+    fn with_payload(&self, entry: Entry, read: &mut VecDeque<Entry>) -> io::Result<Entry> {
+        let id = entry.log_id;
+        if !matches!(&entry.payload, EntryPayload::Normal(payload) if payload.bytes() == 0) {
+            return Ok(entry);
+        }
+        if read.front().is_none_or(|next| next.log_id != id) {
+            *read = self.log.entries(id.index()..id.index() + RUN_ENTRIES_MAX as u64)?.into();
+        }
+        let whole = read.pop_front().filter(|whole| whole.log_id == id);
+        whole.ok_or_else(|| io::Error::other(format!("the log of group {} lacks the committed entry {id}", self.group)))
     }
 
     async fn apply_together(&mut self, run: JointEntries) -> io::Result<()> {
@@ -134,7 +148,7 @@ impl StateMachine {
             marker: self.marker(),
             source,
             durable: Arc::clone(&self.durable),
-            writer: self.writer.clone(),
+            writer: self.log.writer().clone(),
             _lock: lock,
         }
     }
@@ -151,12 +165,12 @@ impl StateMachine {
             (Machine::Shard(shard), Image::ReceivedShard(import)) => {
                 *shard = blocking(move || import.finish()).await?;
                 marker.image = shard.stamp();
-                write_marker(&self.writer, self.group, &marker).await?;
+                write_marker(self.log.writer(), self.group, &marker).await?;
             }
             (Machine::Meta(machine), Image::Meta(image)) => {
                 let encoded = image.clone();
                 let state = runtime::blocking(move || MetaState::decode(&encoded)).await?.map_err(io::Error::other)?;
-                meta_image::write(&self.writer, &marker, image).await?;
+                meta_image::write(self.log.writer(), &marker, image).await?;
                 machine.state = state;
                 machine.publish();
             }
@@ -236,9 +250,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
     {
-        let mut run = JointEntries::default();
+        let (mut run, mut read) = (JointEntries::default(), VecDeque::new());
         while let Some(item) = entries.next().await {
-            run.add(item?);
+            let (entry, responder) = item?;
+            run.add((self.with_payload(entry, &mut read)?, responder));
             if run.is_full() {
                 self.apply_together(std::mem::take(&mut run)).await?;
             }
@@ -264,7 +279,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (marker, image) = match &self.machine {
             Machine::Shard(shard) => (self.durable.marker(), Image::LocalShard(Arc::clone(shard))),
             Machine::Meta(_) => {
-                let db = Arc::clone(self.writer.db());
+                let db = Arc::clone(self.log.writer().db());
                 let (marker, Some(image)) = runtime::blocking(move || meta_image::read(&db)).await?? else { return Ok(None) };
                 (marker, Image::Meta(image))
             }
@@ -281,14 +296,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 mod tests {
     use bytes::Bytes;
     use model::matcher::Matcher;
-    use openraft::RaftSnapshotBuilder;
     use openraft::entry::RaftEntry;
+    use openraft::storage::RaftLogStorageExt;
+    use openraft::{RaftLogReader, RaftSnapshotBuilder};
     use storage::batch::{self, BatchBuilder, ConflictPolicy, Deletion};
     use storage::{Engine, EngineOptions, HashKey, LogDb, LogOptions, labels};
     use tempfile::TempDir;
 
     use super::*;
     use crate::batch_id::{self, BatchId};
+    use crate::log::log_writer::LogWriter;
+    use crate::settings::Settings;
     use crate::state_machine::snapshot::read_marker;
     use crate::types::{LeaderId, Payload, group_of};
 
@@ -315,7 +333,8 @@ mod tests {
         fn open(&self) -> StateMachine {
             let machine = Machine::Shard(self.engine.open_shard(0).unwrap());
             let durable = Arc::new(DurableImage::new(read_marker(&self.writer, group_of(0)).unwrap()));
-            StateMachine::new(group_of(0), machine, durable, watch::Sender::default(), self.writer.clone(), ImageLock::default()).unwrap()
+            let log = LogStore::open(group_of(0), self.writer.clone(), &Settings::default()).unwrap();
+            StateMachine::new(group_of(0), machine, durable, watch::Sender::default(), log, ImageLock::default()).unwrap()
         }
 
         fn value(&self) -> Option<f64> {
@@ -359,6 +378,18 @@ mod tests {
     async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
         let entries = entries.into_iter().map(|entry| Ok((entry, None)));
         machine.apply(futures::stream::iter(entries)).await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn entries_wait_for_apply_without_their_payloads() {
+        let replica = Replica::new();
+        let mut machine = replica.open();
+        let mut log = machine.log.clone();
+        log.blocking_append((0..600).map(|index| entry(index, index + 1, write(index as f64)))).await.unwrap();
+        let waiting: Vec<Entry> = log.entries_stream(0..500).await.map(Result::unwrap).collect().await;
+        assert!(waiting.iter().all(|entry| entry.payload == EntryPayload::Normal(Payload::default())));
+        apply(&mut machine, waiting).await;
+        assert_eq!(replica.value(), Some(499.0));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,7 +21,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use proto::raft as wire;
 use proto::raft::raft_peer_client::RaftPeerClient;
@@ -41,7 +41,7 @@ use crate::types::{GroupId, NodeId, TypeConfig, Vote};
 const REQUESTS_AHEAD: usize = 4;
 
 type CallError = RPCError<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, CallError>;
+type AppendResult = Result<openraft::raft::AppendResult<TypeConfig>, CallError>;
 
 /// Makes clients for the peers of one group.
 pub struct NetworkFactory {
@@ -330,10 +330,9 @@ impl NetSnapshot<TypeConfig> for Network {
 }
 
 impl NetBackoff<TypeConfig> for Network {
-    /// Short: a peer that restarts should be found again at once, and a refused connection costs little.
+    /// The one of the group's configuration.
     fn backoff(&self) -> Option<Backoff> {
-        let delays = [50, 100, 200, 300].into_iter().chain(std::iter::repeat(300));
-        Some(Backoff::new(delays.map(Duration::from_millis)))
+        None
     }
 }
 
