@@ -366,10 +366,16 @@ fn failed(action: &'static str, error: rocksdb::Error) -> StorageError {
 }
 
 fn failed_in(what: &'static str, action: &'static str, error: rocksdb::Error) -> StorageError {
-    if error.kind() == rocksdb::ErrorKind::Corruption {
-        return StorageError::corrupt(what, format!("{action}: {}", error.into_string()));
+    classify(what, action, error.kind(), error.into_string())
+}
+
+/// A shard's table with a bad sector is damaged like one with a wrong checksum. Elsewhere an I/O error is no damage: it may pass, and that
+/// repair gives up a whole database.
+fn classify(what: &'static str, action: &'static str, kind: rocksdb::ErrorKind, reason: String) -> StorageError {
+    if kind == rocksdb::ErrorKind::Corruption || (what == TABLE_FILE && reason.contains("Input/output error")) {
+        return StorageError::corrupt(what, format!("{action}: {reason}"));
     }
-    StorageError::Database { action, reason: error.into_string() }
+    StorageError::Database { action, reason }
 }
 
 /// While opening, a file that should be there and is not is damage too. (A lock that another process holds is not.)
@@ -388,5 +394,22 @@ fn refuse_remains(path: &Path) -> Result<()> {
     match names.into_iter().find(|name| name.starts_with("MANIFEST-") || name.ends_with(".sst")) {
         None => Ok(()),
         Some(found) => Err(StorageError::corrupt(DATABASE, format!("{} has {found} but no CURRENT", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_sector_in_a_table_is_damage_and_a_shortage_is_not() {
+        // EIO, ENOMEM, EMFILE and ENOSPC.
+        for (family, errno, is_damage) in
+            [("raw_1", 5, true), (FAMILY_DEFAULT, 5, false), ("raw_1", 12, false), ("raw_1", 24, false), ("raw_1", 28, false)]
+        {
+            let reason = format!("IO error: While pread offset 0 len 9: 000012.sst: {}", std::io::Error::from_raw_os_error(errno));
+            let error = classify(what_of(family), "scan", rocksdb::ErrorKind::IOError, reason);
+            assert_eq!((error.is_damage(), error.is_of_database()), (is_damage, false), "{error}");
+        }
     }
 }
