@@ -69,7 +69,7 @@ pub struct Settings {
     pub connect_timeout: Duration,
     /// A stream whose request stays unanswered this long is closed and reopened.
     pub stream_idle_timeout: Duration,
-    /// A snapshot transfer without progress for this long is cancelled. Installing counts as part of the transfer.
+    /// A snapshot transfer without progress for this long is cancelled. Installing gets longer, by the size of the image.
     pub snapshot_idle_timeout: Duration,
 
     /// How often the meta leader compares the actual state of the cluster with the wanted one.

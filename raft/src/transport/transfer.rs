@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -10,7 +9,7 @@ use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use proto::raft as wire;
 use storage::{Engine, SnapshotReader};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::convert;
@@ -24,12 +23,15 @@ const FRAMES_AHEAD: usize = 4;
 const META_FRAME_BYTES: usize = 1 << 20;
 /// The largest image of the meta group that is accepted.
 const META_IMAGE_BYTES_MAX: usize = 1 << 30;
+/// Installing an image may take one more idle timeout for this many frames, of about a megabyte each.
+const FRAMES_PER_TIMEOUT: u32 = 128;
+const INSTALL_TIMEOUTS_MAX: u32 = 60;
 
 /// A transfer under way.
 pub struct Outgoing {
     pub frames: ReceiverStream<wire::SnapshotFrame>,
-    /// Counts frames handed to the network.
-    pub progress: Arc<AtomicU64>,
+    /// Counts frames handed to the network; closed after the last.
+    pub progress: watch::Receiver<u32>,
 }
 
 /// The snapshots of one group that are being sent. Their receivers need the log after them, so it is not purged.
@@ -70,7 +72,7 @@ impl Drop for TransferGuard {
 /// Starts to read a snapshot. Reading stops when `frames` is dropped.
 pub fn send(group: GroupId, vote: &Vote, snapshot: Snapshot) -> Outgoing {
     let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
-    let progress = Arc::new(AtomicU64::new(0));
+    let (counter, progress) = watch::channel(0u32);
     let Snapshot { meta, snapshot: SnapshotData { image: content, applied_batches } } = snapshot;
     let image = match &content {
         Image::Meta(image) => Some(image),
@@ -83,12 +85,11 @@ pub fn send(group: GroupId, vote: &Vote, snapshot: Snapshot) -> Outgoing {
         image_bytes: image.map_or(0, |image| image.len() as u64),
         image_crc32c: image.map_or(0, |image| crc32c::crc32c(image)),
     };
-    let counter = Arc::clone(&progress);
     runtime::spawn(async move {
         let mut next = Some(wire::SnapshotFrame { head: Some(head), data: Bytes::new() });
         let mut source = FrameSource::of(content).await;
         while let Some(frame) = next.take() {
-            counter.fetch_add(1, Ordering::Relaxed);
+            counter.send_modify(|sent| *sent += 1);
             if frames.send(frame).await.is_err() {
                 return;
             }
@@ -142,17 +143,18 @@ impl FrameSource {
     }
 }
 
-/// Returns `limit` once no frame has been sent for that long.
-pub async fn stalled(progress: Arc<AtomicU64>, limit: Duration) -> Duration {
-    let mut seen = u64::MAX;
-    loop {
-        let now = progress.load(Ordering::Relaxed);
-        if now == seen {
+/// Returns the time waited once no frame has been sent for `idle_timeout`. After the last frame the receiver installs the image and
+/// reports no progress, so a large one gets longer.
+pub async fn stalled(mut progress: watch::Receiver<u32>, idle_timeout: Duration) -> Duration {
+    while let Ok(changed) = tokio::time::timeout(idle_timeout, progress.changed()).await {
+        if changed.is_err() {
+            let frames = *progress.borrow();
+            let limit = idle_timeout * (2 + frames / FRAMES_PER_TIMEOUT).min(INSTALL_TIMEOUTS_MAX);
+            tokio::time::sleep(limit).await;
             return limit;
         }
-        seen = now;
-        tokio::time::sleep(limit).await;
     }
+    idle_timeout
 }
 
 /// The header of a transfer.
@@ -240,5 +242,14 @@ mod tests {
         frames.pop();
         let error = receive(&head, &receiver, futures::stream::iter(frames)).await.err().unwrap();
         assert!(error.to_string().contains("ended before its last frame"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_image_gets_time_to_be_installed() {
+        let minute = Duration::from_secs(60);
+        let (counter, progress) = watch::channel(10 * FRAMES_PER_TIMEOUT);
+        assert_eq!(stalled(progress.clone(), minute).await, minute);
+        drop(counter);
+        assert_eq!(stalled(progress, minute).await, minute * 12);
     }
 }
