@@ -57,6 +57,18 @@ pub fn key_and_text<'a>(mut pair: Cursor<'a>) -> Result<(&'a str, Cow<'a, str>),
     Ok((key, text(value)?))
 }
 
+/// The key of a `KeyValue` whose value may be unreadable.
+pub fn key_of(mut pair: Cursor<'_>) -> Option<&str> {
+    let mut key = None;
+    while !pair.is_empty() {
+        match pair.tag().ok()? {
+            KEY => key = Some(utf8(&mut pair).ok()?),
+            other => pair.skip(other).ok()?,
+        }
+    }
+    key
+}
+
 fn text(value: Value) -> Result<Cow<str>, DecodeError> {
     Ok(Cow::Owned(match value {
         Value::Nothing => return Ok(Cow::Borrowed("")),

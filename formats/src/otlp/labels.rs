@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::decode_error::DecodeError;
 use crate::label_forms::{LABELS_MAX, LabelProblem, SERIES_BYTES_MAX};
-use crate::otlp::any_value::{key_and_text, utf8};
+use crate::otlp::any_value::{key_and_text, key_of, utf8};
 use crate::otlp::fault::Fault;
 use crate::otlp::names::LabelNamer;
 use crate::otlp::settings::{OtlpSettings, PromotedAttributes};
@@ -116,7 +116,16 @@ pub struct Resource<'a> {
 const ATTRIBUTES_BYTES_MAX: usize = 16 * SERIES_BYTES_MAX;
 
 /// Reads the attributes in a field of a message.
-pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<'a>, Fault> {
+pub fn attributes<'a>(message: Cursor<'a>, field: u32) -> Result<Attributes<'a>, Fault> {
+    readable_attributes(message, field, |_, _| false)
+}
+
+/// `skips` gets the key of an attribute that cannot be read, and says whether to go on without it.
+fn readable_attributes<'a>(
+    mut message: Cursor<'a>,
+    field: u32,
+    mut skips: impl FnMut(&str, &DecodeError) -> bool,
+) -> Result<Attributes<'a>, Fault> {
     let (mut attributes, mut bytes) = (Vec::new(), 0);
     while !message.is_empty() {
         let found = message.tag()?;
@@ -127,8 +136,12 @@ pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<
         if attributes.len() == LABELS_MAX {
             return Err(Fault::labels(LabelProblem::TooManyLabels.to_string()));
         }
-        let attribute = key_and_text(message.message()?);
-        let (key, text) = attribute.map_err(|error| Fault::labels(format!("an attribute cannot be read: {error}")))?;
+        let pair = message.message()?;
+        let (key, text) = match key_and_text(pair) {
+            Ok(attribute) => attribute,
+            Err(error) if key_of(pair).is_some_and(|key| skips(key, &error)) => continue,
+            Err(error) => return Err(Fault::labels(format!("an attribute cannot be read: {error}"))),
+        };
         bytes += key.len() + text.len();
         if bytes > ATTRIBUTES_BYTES_MAX {
             return Err(Fault::labels(LabelProblem::SeriesTooLong.to_string()));
@@ -136,6 +149,17 @@ pub fn attributes<'a>(mut message: Cursor<'a>, field: u32) -> Result<Attributes<
         attributes.push((key, text));
     }
     Ok(attributes)
+}
+
+fn identifies(key: &str) -> bool {
+    [SERVICE_NAME, SERVICE_NAMESPACE, SERVICE_INSTANCE].contains(&key)
+}
+
+fn is_promoted(settings: &OtlpSettings, key: &str) -> bool {
+    match &settings.promoted {
+        PromotedAttributes::AllExcept(keys) => !keys.contains(key),
+        PromotedAttributes::Only(keys) => keys.contains(key),
+    }
 }
 
 /// Builds labels by the settings; one for each request.
@@ -147,6 +171,8 @@ pub struct Labeller<'s, 'a> {
     instance: Rc<str>,
     /// A description of the first two attributes whose values were joined.
     pub first_joined: Option<String>,
+    /// A description of the first attribute of a resource that was left out.
+    pub first_unreadable: Option<String>,
     /// The label bytes of all points so far, including those that are not staged.
     pub expanded_label_bytes: usize,
 }
@@ -165,8 +191,20 @@ impl<'s, 'a> Labeller<'s, 'a> {
             job: Rc::from("job"),
             instance: Rc::from("instance"),
             first_joined: None,
+            first_unreadable: None,
             expanded_label_bytes: 0,
         }
+    }
+
+    /// Reads the attributes of a resource. One that cannot be read is left out, unless it would be a label of the points.
+    pub fn resource_attributes(&mut self, resource: Cursor<'a>) -> Result<Attributes<'a>, Fault> {
+        readable_attributes(resource, tag(1, LENGTH), |key, error| {
+            let skips = !identifies(key) && !is_promoted(self.settings, key);
+            if skips && self.first_unreadable.is_none() {
+                self.first_unreadable = Some(format!("the resource attribute \"{key:.200}\" is left out of target_info: {error}"));
+            }
+            skips
+        })
     }
 
     /// The labels that a resource contributes to its series.
@@ -179,11 +217,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
         let instance = find(SERVICE_INSTANCE);
         let mut promoted = AttributeLabels::default();
         for (key, value) in &attributes {
-            let is_promoted = match &self.settings.promoted {
-                PromotedAttributes::AllExcept(keys) => !keys.contains(*key),
-                PromotedAttributes::Only(keys) => keys.contains(*key),
-            };
-            if is_promoted {
+            if is_promoted(self.settings, key) {
                 promoted.set(self.label_name(key)?, value.clone());
             }
         }
@@ -237,7 +271,6 @@ impl<'s, 'a> Labeller<'s, 'a> {
 
     /// The labels of `target_info`; none when the resource has only identifying attributes, or has no identity.
     pub fn target_info<'r>(&mut self, resource: &'r Resource<'a>) -> Result<Option<AttributeLabels<'r>>, Fault> {
-        let identifies = |key: &str| [SERVICE_NAME, SERVICE_NAMESPACE, SERVICE_INSTANCE].contains(&key);
         if resource.attributes.iter().all(|(key, _)| identifies(key)) {
             return Ok(None);
         }

@@ -453,6 +453,23 @@ fn protobuf_and_json_say_the_same() {
     );
 }
 
+#[test]
+fn an_unreadable_attribute_of_a_resource_costs_its_points_only_if_it_is_their_label() {
+    let promoting = OtlpSettings { promoted: PromotedAttributes::AllExcept(Default::default()), ..settings() };
+    for (key, settings, is_stored) in [("path", settings(), true), ("path", promoting, false), ("service.name", settings(), false)] {
+        let mut request = example();
+        request.resources[0].resource.as_mut().unwrap().attributes.push(pair(key, "~~~"));
+        let (mut body, mut columns) = (request.encode_to_vec(), SampleColumns::new());
+        let at = body.windows(3).position(|bytes| bytes == b"~~~").unwrap();
+        body[at] = 0xff;
+        decode(&body, &settings, LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).unwrap();
+        let got = shown(&columns);
+        let has = |start: &str| got.iter().any(|line| line.starts_with(start));
+        let found = [has("g{"), has("target_info{"), has("refused 0: the resource attribute \"path\""), !has("refused 2")];
+        assert_eq!(found, [is_stored; 4], "{got:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn damaged_bytes_are_no_panic_and_bounded(

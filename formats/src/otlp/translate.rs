@@ -100,7 +100,7 @@ pub fn decode(
         }
     }
     let warnings = [translation.first_of_replicas.take(), translation.first_added.take(), translation.labeller.first_joined.take()];
-    for warning in warnings.into_iter().flatten() {
+    for warning in warnings.into_iter().chain([translation.labeller.first_unreadable.take()]).flatten() {
         translation.refuse(RefusalCause::Warning, 0, &warning);
     }
     Ok(())
@@ -161,7 +161,7 @@ impl<'a> Translation<'_, 'a> {
         let mut parts = whole;
         while !parts.is_empty() {
             match parts.tag()? {
-                PART => match attributes(parts.message().inspect(|resource| hash = xxh3_64(resource.rest()))?, PART) {
+                PART => match self.labeller.resource_attributes(parts.message().inspect(|resource| hash = xxh3_64(resource.rest()))?) {
                     Ok(attributes) => found = attributes,
                     Err(Fault::Refused(_, reason)) => problem = Some(reason),
                     Err(Fault::Broken(error)) => return Err(error),
