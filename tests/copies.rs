@@ -325,15 +325,27 @@ async fn aggregates_are_backed_up_but_never_replace_raw_samples() -> TestResult 
     source.cluster.finish()
 }
 
-/// Forwards to a node. After the first export it reports every day as past the retention, as if that had been shortened meanwhile.
-async fn age_during_export(listener: tokio::net::TcpListener, node: Client) -> std::io::Result<()> {
+/// What happens between a backup's digest of a day and its export.
+#[derive(Clone, Copy, PartialEq)]
+enum Accident {
+    /// Every day is reported as past the retention, as if that had been shortened.
+    Aged,
+    Deleted,
+}
+
+/// Forwards to a node.
+async fn during_export(listener: tokio::net::TcpListener, node: Client, accident: Accident) -> std::io::Result<()> {
     let has_exported = Arc::new(AtomicBool::new(false));
     loop {
         let (node, has_exported) = (node.clone(), Arc::clone(&has_exported));
         let forward = service_fn(move |request: Request<Incoming>| {
             let (node, path) = (node.clone(), request.uri().to_string());
-            let is_aged = has_exported.fetch_or(path.starts_with("/api/v1/export?") && !path.contains("probe"), Ordering::SeqCst);
+            let is_export = path.starts_with("/api/v1/export?") && !path.contains("probe");
+            let is_aged = has_exported.fetch_or(is_export, Ordering::SeqCst) && accident == Accident::Aged;
             async move {
+                if is_export && accident == Accident::Deleted {
+                    expect_status(&node.post("/api/v1/admin/tsdb/delete_series?match[]={job=%22a%22}", &[], "").await?, 204);
+                }
                 let text = node.get(&path, &[]).await?.text();
                 let text = if is_aged { text.replace(r#""aged":false"#, r#""aged":true"#) } else { text };
                 anyhow::Ok(Response::new(text))
@@ -345,6 +357,15 @@ async fn age_during_export(listener: tokio::net::TcpListener, node: Client) -> s
 
 #[tokio::test]
 async fn the_file_of_a_day_that_is_rolled_up_during_its_export_is_kept() -> TestResult {
+    file_is_set_aside(Accident::Aged, ".earlier-").await
+}
+
+#[tokio::test]
+async fn the_file_of_a_day_with_a_deletion_during_its_export_is_kept() -> TestResult {
+    file_is_set_aside(Accident::Deleted, ".previous-").await
+}
+
+async fn file_is_set_aside(accident: Accident, suffix: &str) -> TestResult {
     let source = BackedUp::start().await?;
     source.write("a", 0).await?;
     source.back_up()?;
@@ -352,11 +373,11 @@ async fn the_file_of_a_day_that_is_rolled_up_during_its_export_is_kept() -> Test
     source.write("late", 0).await?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let (address, copy) = (listener.local_addr()?.to_string(), source.place.path().join("copy"));
-    let proxy = tokio::spawn(age_during_export(listener, source.cluster.client(1)));
+    let proxy = tokio::spawn(during_export(listener, source.cluster.client(1), accident));
     let output = tokio::process::Command::new(TERN).args(["backup", "--http", &address]).arg(&copy).output().await?;
     proxy.abort();
     ensure!(output.status.success(), "{output:?}");
-    let earlier = std::fs::read_dir(&copy)?.flatten().find(|entry| entry.file_name().to_string_lossy().contains(".earlier-"));
+    let earlier = std::fs::read_dir(&copy)?.flatten().find(|entry| entry.file_name().to_string_lossy().contains(suffix));
     assert_eq!(std::fs::read(earlier.context("nothing was set aside")?.path())?, raw);
     source.cluster.finish()
 }

@@ -133,10 +133,13 @@ impl Run<'_> {
             }
         }
         let found = self.find(&name).await?;
-        let digest = self.digest(day, ALL_SERIES).await?;
+        let mut digest = self.digest(day, ALL_SERIES).await?;
         let is_partial = self.now_ms < (day + 1) * DAY_MS;
         let earlier = format!("{}.earlier-{}{SAMPLES}", date(day), self.now_ms);
-        let was_raw = matches!(found, Found::Known(_)) && !digest.aged;
+        let raw_before = match &found {
+            Found::Known(entry) if !digest.aged => Some(entry.clone()),
+            _ => None,
+        };
         let mut aside = match found {
             Found::Known(entry) if entry.hash == digest.hash => {
                 if entry.is_partial != is_partial || entry.cluster != self.cluster_id {
@@ -144,14 +147,7 @@ impl Run<'_> {
                 }
                 return Ok(true);
             }
-            Found::Known(entry) if entry.cluster == self.cluster_id && !digest.aged => {
-                let has_shrunk = match entry.arrived {
-                    _ if digest.samples < entry.samples => true,
-                    Some((end_ms, samples)) => self.digest_until(day, end_ms, ALL_SERIES).await?.samples < samples,
-                    None => false,
-                };
-                has_shrunk.then(|| format!("{name}.previous-{}", self.now_ms))
-            }
+            Found::Known(entry) if entry.cluster == self.cluster_id && !digest.aged => None,
             Found::Lost if digest.samples == 0 && self.files.contains_key(&name) => return Ok(false),
             Found::Lost if digest.samples == 0 => {
                 eprintln!("{}/{name} is gone, and the cluster has no samples of that day", self.shown);
@@ -168,9 +164,18 @@ impl Run<'_> {
         let ask = ApiRequest::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
-        // Retention may have rolled up or truncated the day while it was fetched.
-        if was_raw && self.digest(day, NO_SERIES).await?.aged {
-            aside = Some(earlier);
+        // Judged after the export, because a deletion or the retention may have taken samples since the first digest.
+        if let Some(entry) = raw_before {
+            let after = self.digest(day, ALL_SERIES).await?;
+            if after.aged {
+                aside = Some(earlier);
+            } else if aside.is_none() && self.has_shrunk(day, &entry, &digest, &after).await? {
+                aside = Some(format!("{name}.previous-{}", self.now_ms));
+            }
+            if after.hash != digest.hash {
+                // The file may match neither, so the next backup fetches the day again, even if a deletion was undone.
+                digest.hash.clear();
+            }
         }
         if let Some(aside) = aside {
             self.place.copy(&name, &aside).await?;
@@ -181,6 +186,15 @@ impl Run<'_> {
         self.note(&name, Some(Entry { cluster: self.cluster_id.clone(), samples, hash, is_partial, arrived, bytes, crc32c })).await?;
         println!("{}/{name}: {samples} samples, {bytes} bytes{}", self.shown, if aged { " (what retention has left)" } else { "" });
         Ok(true)
+    }
+
+    /// Whether the day has lost samples since `entry`, by its digests before and after the export.
+    async fn has_shrunk(&self, day: i64, entry: &Entry, before: &Digest, after: &Digest) -> anyhow::Result<bool> {
+        Ok(match entry.arrived {
+            _ if before.samples < entry.samples || after.samples < before.samples => true,
+            Some((end_ms, samples)) => self.digest_until(day, end_ms, ALL_SERIES).await?.samples < samples,
+            None => false,
+        })
     }
 
     /// Verifies a file. In a bucket a matching size is enough, because a bucket has its own checksums and charges for downloads.
