@@ -73,7 +73,7 @@ pub fn subplan_to_wire(subplan: &Subplan, selection: wire::Selection, conditions
     }
 }
 
-/// `None` if the request has another version. The parser's default limits apply to the query text.
+/// `None` if the request has another version. The caller has already applied its `query.text_bytes`.
 pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
     if request.version != SUBPLAN_VERSION {
         return None;
@@ -82,6 +82,7 @@ pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
         experimental_functions: request.experimental_functions,
         extended_range_selectors: request.extended_range_selectors,
         fill_modifiers: request.fill_modifiers,
+        text_bytes_max: request.text.len(),
         ..ParserOptions::default()
     };
     Some(Subplan {
@@ -156,6 +157,14 @@ mod tests {
         let conditional = subplan_to_wire(&subplan, wire::Selection::default(), &conditions);
         assert_eq!(conditions_from_wire(&conditional.conditions).expect("valid"), conditions);
         assert!(subplan_from_wire(&wire::EvaluateRequest { version: SUBPLAN_VERSION + 1, ..conditional }).is_none());
+    }
+
+    #[test]
+    fn a_peer_parses_a_query_that_is_longer_than_the_default_limit() {
+        let text = " ".repeat(ParserOptions::default().text_bytes_max) + "up";
+        let request = wire::EvaluateRequest { version: SUBPLAN_VERSION, text, ..Default::default() };
+        let query = subplan_from_wire(&request).expect("this version").query;
+        assert!(promql::parse(&query.text, query.parser).is_ok());
     }
 
     #[test]
