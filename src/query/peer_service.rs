@@ -136,13 +136,13 @@ impl Query for PeerService {
     type SeriesStream = FrameStream<wire::SeriesFrame>;
 
     async fn samples(&self, request: Request<wire::SamplesRequest>) -> Result<Response<Self::SamplesStream>, Status> {
-        let request = request.into_inner();
-        let (selected, cancel) = self.open(request.selection).await?;
+        let mut request = request.into_inner();
+        let (selected, cancel) = self.open(request.selection.take()).await?;
         let metrics = Arc::clone(&self.metrics);
         if request.by_labels {
             return Ok(stream_blocking(cancel, move |sender| send_by_labels(selected, &request.selectors, metrics, sender)));
         }
-        Ok(stream_blocking(cancel, move |sender| send_samples(selected, metrics, sender)))
+        Ok(stream_blocking(cancel, move |sender| send_samples(selected, &request, metrics, sender)))
     }
 
     async fn evaluate(&self, request: Request<wire::EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
@@ -261,12 +261,13 @@ where
 
 fn send_samples(
     selected: Selected,
+    request: &wire::SamplesRequest,
     metrics: Arc<SelfMetrics>,
     sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
 ) -> Result<(), Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&SelectHints::default(), usize::MAX), &deadline, metrics)
-        .map_err(status)?;
+    let hints = SelectHints { step_ms: request.step_ms, range_ms: request.range_ms, ..SelectHints::default() };
+    let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&hints, usize::MAX), &deadline, metrics).map_err(status)?;
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     let mut encoder = Encoder::new();
     let mut frame = wire::SamplesFrame::default();
@@ -404,5 +405,52 @@ fn status(error: SourceError) -> Status {
         SourceError::Timeout(text) => Status::deadline_exceeded(text),
         SourceError::Canceled(text) => Status::cancelled(text),
         SourceError::Failed(text) => Status::internal(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
+    use storage::index::DAY_MS;
+    use storage::rollup::Resolution;
+    use storage::{HashKey, MemoryDisk, RollupRetention};
+
+    use super::*;
+
+    #[test]
+    fn a_peer_reads_the_rollups_that_a_local_replica_would() {
+        let (day, rollups) = (20_029, RollupRetention { five_minutes_ms: 100 * DAY_MS, hour_ms: 100 * DAY_MS });
+        let engine = storage::Engine::open_in_memory(&MemoryDisk::new(), storage::EngineOptions { rollups, ..Default::default() }).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (replica, start_ms, end_ms) = (engine.open_shard(0).unwrap(), day * DAY_MS, (day + 7) * DAY_MS);
+        let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).unwrap();
+        let series = samples.define(&labels);
+        for time_ms in (start_ms..end_ms).step_by(20 * 60_000) {
+            samples.push_defined(series, time_ms, 1.0);
+        }
+        replica.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let frozen = replica.freeze().unwrap();
+        frozen.persist().unwrap();
+        replica.release(frozen);
+        let mut command = BatchBuilder::new(ConflictPolicy::Reject);
+        command.set_command(&Command::RollUp { now_ms: end_ms, days: vec![day], finest: Some(Resolution::FiveMinutes) });
+        replica.apply(2, &batch::join(&[command.encode().into()])).unwrap();
+        engine.roll_up(0, &|| true).unwrap();
+
+        let cancel = Cancel::default();
+        let buckets = |step_ms: i64, range_ms: i64| {
+            let (matchers, deadline) = (vec![Matcher::equal("__name__", "up")], cancel.deadline(Instant::now() + Duration::from_secs(600)));
+            let selected = Selected { replica: Arc::clone(&replica), matchers, start_ms, end_ms, deadline };
+            let (sender, mut frames) = mpsc::channel(FRAMES_WAITING);
+            send_samples(selected, &wire::SamplesRequest { step_ms, range_ms, ..Default::default() }, Arc::default(), &sender).unwrap();
+            let (frame, mut buckets) = (frames.try_recv().unwrap().unwrap(), Vec::new());
+            for record in &frame.series[0].rollups {
+                storage::rollup::decode(record, start_ms, &mut buckets).unwrap();
+            }
+            buckets.len()
+        };
+        assert!(buckets(0, DAY_MS) < buckets(0, 0));
+        assert_eq!((buckets(DAY_MS, 0), buckets(DAY_MS, 60_000)), (buckets(0, DAY_MS), buckets(0, 0)));
     }
 }

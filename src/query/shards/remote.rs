@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
 use model::rollup::Thinned;
-use promql::source::{PartFrame, SeriesBuffer, SeriesCursor, SourceError};
+use promql::source::{PartFrame, SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use proto::query as wire;
 use storage::chunk::ChunkView;
 use storage::histogram::chunk::HistogramSample;
@@ -36,19 +36,20 @@ pub struct RemoteCursor {
 
 impl RemoteCursor {
     /// Sends the request in the background; the first `next` waits for the first frame.
-    pub fn open(peers: &Peers, runtime: &Handle, selection: wire::Selection) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, selection, None)
+    pub fn open(peers: &Peers, runtime: &Handle, selection: wire::Selection, hints: &SelectHints) -> RemoteCursor {
+        let request = wire::SamplesRequest { step_ms: hints.step_ms, range_ms: hints.range_ms, ..Default::default() };
+        RemoteCursor::ask(peers, runtime, selection, request)
     }
 
     /// The same with the series of any of `selectors`, in the order of their labels.
     pub fn open_by_labels(peers: &Peers, runtime: &Handle, selection: wire::Selection, selectors: Vec<wire::MatcherSet>) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, selection, Some(selectors))
+        RemoteCursor::ask(peers, runtime, selection, wire::SamplesRequest { by_labels: true, selectors, ..Default::default() })
     }
 
-    fn ask(peers: &Peers, runtime: &Handle, selection: wire::Selection, by_labels: Option<Vec<wire::MatcherSet>>) -> RemoteCursor {
+    fn ask(peers: &Peers, runtime: &Handle, selection: wire::Selection, request: wire::SamplesRequest) -> RemoteCursor {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
         let cursor = RemoteCursor::over(selection.shard, selection.start_ms, frames);
-        runtime.spawn(pump(peers.clone(), selection, by_labels, sender));
+        runtime.spawn(pump(peers.clone(), selection, request, sender));
         cursor
     }
 
@@ -123,13 +124,9 @@ impl SeriesCursor for RemoteCursor {
 }
 
 /// Tries the nodes that hold the shard, and forwards the frames of the one that responds.
-async fn pump(peers: Peers, selection: wire::Selection, by_labels: Option<Vec<wire::MatcherSet>>, sender: mpsc::Sender<Frame>) {
+async fn pump(peers: Peers, selection: wire::Selection, request: wire::SamplesRequest, sender: mpsc::Sender<Frame>) {
     let answer = peers.ask(selection.shard, |mut client| {
-        let request = wire::SamplesRequest {
-            selection: Some(selection.clone()),
-            by_labels: by_labels.is_some(),
-            selectors: by_labels.clone().unwrap_or_default(),
-        };
+        let request = wire::SamplesRequest { selection: Some(selection.clone()), ..request.clone() };
         async move { client.samples(request).await }
     });
     pass_on(answer.await, &sender).await;

@@ -85,7 +85,8 @@ impl ClusterSource {
 
     fn remote<'a>(&self, shard: ShardId, request: &SelectRequest, start_ms: i64) -> Cursor<'a> {
         let matchers = matchers_to_wire(&[&request.matchers[..], &self.conditions].concat());
-        Box::new(RemoteCursor::open(&self.peers, &self.runtime, self.selection(shard, matchers, start_ms, request.end_ms)))
+        let selection = self.selection(shard, matchers, start_ms, request.end_ms);
+        Box::new(RemoteCursor::open(&self.peers, &self.runtime, selection, &request.hints))
     }
 
     /// The request to a peer about one shard.
