@@ -346,6 +346,7 @@ mod tests {
     #[test]
     fn an_unknown_encoding_is_named() {
         assert_eq!(read(9, &[0, 1, 2]).err(), Some(BrokenBlock::Encoding(9)));
+        assert!(read(4, &[0, 1, 2]).is_err_and(|error| error.to_string().contains("(XOR2). Convert floats with `promtool")));
         assert_eq!(read(1, &[0]).err(), Some(BrokenBlock::Cut("a chunk")));
     }
 }
