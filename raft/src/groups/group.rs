@@ -349,7 +349,7 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         // A follower whose disk was set back to a snapshot gets the entries again. Otherwise it would lack them until the next election.
         allow_log_reversion: Some(true),
         // Short: a peer that restarts should be found again at once, and a refused connection costs little.
-        backoff: Some("50ms 100ms 200ms 300ms".into()),
+        backoff: Some("50ms 100ms 200ms ...300ms".into()),
         ..Default::default()
     };
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
