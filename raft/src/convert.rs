@@ -179,14 +179,15 @@ pub fn vote_request_to_proto(group: GroupId, kind: VoteKind, request: &VoteReque
         group,
         vote: Some(vote_to_proto(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_proto),
         pre_vote: kind == VoteKind::PreVote,
     }
 }
 
 pub fn vote_request_from_proto(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, InvalidMessage> {
     let mut vote = VoteRequest::new(vote_from_proto(request.vote)?, request.last.map(log_id_from_proto));
-    vote.leadership_transfer = request.leadership_transfer;
+    vote.leadership_transfer_from = request.transfer_from.map(|from| vote_from_proto(Some(from))).transpose()?;
     Ok(vote)
 }
 

@@ -123,10 +123,10 @@ pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 pub type LogId = openraft::LogId<LeaderId>;
 pub type Vote = openraft::impls::Vote<LeaderId>;
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-pub type EntryPayload = openraft::EntryPayload<Payload, NodeId, ()>;
+pub type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 pub type Membership = openraft::Membership<NodeId, ()>;
-pub type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, ()>;
-pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, ()>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 
 /// The last entry in a durable image, and the state at exactly that entry.
 #[derive(Debug, Clone, Default)]

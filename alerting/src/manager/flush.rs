@@ -324,10 +324,12 @@ impl Manager {
                 entry.give_up(true);
             }
             Outcome::Refused { cause } => {
+                // An earlier attempt may have arrived without a response.
+                let was_retried = intent.attempts > 1;
                 if has_fallback {
                     entry.fail(&cause, now_ms);
                 }
-                entry.give_up(false);
+                entry.give_up(was_retried);
             }
         }
         let missed_flush = std::mem::take(&mut entry.missed_flush);

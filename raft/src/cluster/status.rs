@@ -82,7 +82,7 @@ pub fn group_status(group: &Group, leader_timeout: Duration) -> wire::GroupStatu
         durable_index: group.durable.index().unwrap_or(0),
         purged_index: metrics.purged.map_or(0, |id| id.index()),
         voters: membership.voter_ids().collect(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
         changing: joint || metrics.membership_config != metrics.committed_membership_config,
         leader_age_ms: group.leader_age().as_millis() as u64,
         lags: lags.collect(),
