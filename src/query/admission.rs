@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use model::matcher::RegexDeadline;
 use promql::source::SourceError;
 use tokio::sync::Mutex;
 
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
+use crate::system::throttle;
 
 /// Queue length per slot.
 const WAITING_FACTOR: usize = 500;
@@ -120,9 +122,15 @@ impl QueryDeadline {
         QueryDeadline { at, is_canceled: Arc::default() }
     }
 
-    /// Fails if the work must stop. `doing` completes "query timed out while …".
+    /// Fails if the work must stop. `doing` completes "query timed out while …". It may sleep, see [`throttle::checkpoint`].
     pub fn check(&self, doing: &str) -> Result<(), SourceError> {
-        if self.is_canceled.load(Ordering::Relaxed) || Instant::now() >= self.at { Err(self.error(doing)) } else { Ok(()) }
+        let now = Instant::now();
+        throttle::checkpoint(now);
+        if self.is_canceled.load(Ordering::Relaxed) || now >= self.at { Err(self.error(doing)) } else { Ok(()) }
+    }
+
+    pub fn for_patterns(&self) -> Arc<RegexDeadline> {
+        RegexDeadline::new(self.at, Some(Arc::clone(&self.is_canceled)), throttle::checkpoint)
     }
 
     /// The error for work that timed out or was canceled.

@@ -14,6 +14,7 @@ use tonic::Status;
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::local::LocalCursor;
 use crate::self_metrics::SelfMetrics;
+use crate::system::throttle;
 
 /// One replica as the engine's data source; it has one part.
 pub struct ShardSource {
@@ -48,7 +49,8 @@ pub fn send_evaluated(
     sender: &mpsc::Sender<Result<wire::EvaluateFrame, Status>>,
 ) -> Result<(), Status> {
     let QueryDeadline { at, is_canceled } = source.deadline.clone();
-    let limits = QueryOptions { cancel: Some(is_canceled), deadline: Some(at), ..QueryOptions::default() };
+    let limits =
+        QueryOptions { cancel: Some(is_canceled), deadline: Some(at), checkpoint: Some(throttle::checkpoint), ..QueryOptions::default() };
     let send = |frame: Vec<u8>| {
         let frame = wire::EvaluateFrame { frame: frame.into() };
         sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))

@@ -33,6 +33,7 @@ use crate::query::tracking::name_use::NameUse;
 pub use crate::query::tracking::times::Times;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
+use crate::system::throttle;
 
 /// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
@@ -280,6 +281,7 @@ impl Runner {
             count_first_value: query.count_first_value,
             cancel,
             deadline: None,
+            checkpoint: Some(throttle::checkpoint),
             stats: query.stats,
             text,
         };

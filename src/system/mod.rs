@@ -7,6 +7,7 @@ pub mod service_manager;
 pub mod priority;
 pub mod stack;
 pub mod supervision;
-pub mod blocking;
 pub mod cpu_time;
+pub mod throttle;
+pub mod blocking;
 pub mod inline_pause;

@@ -2,14 +2,33 @@
 
 /// Such a thread gets a third of the processor time of another one, and only when they compete.
 const NICENESS: libc::c_int = 5;
+/// Its time slice. Since Linux 6.12 a thread that wakes up runs before those with longer slices (sched_setattr(2)); older kernels ignore it.
+const SLICE_NS: u64 = 6_000_000;
 
 /// Lowers the priority of the calling thread below that of the process. On Linux niceness belongs to a thread, and new threads inherit it.
 /// As a batch thread it also does not preempt the thread that wakes it, which has other requests to serve.
 pub fn lower_this_thread() {
-    // SAFETY: the calls take plain numbers, and a struct of numbers that outlives them. If one fails, the thread keeps its priority.
-    unsafe {
-        let process = libc::getpriority(libc::PRIO_PROCESS, std::process::id());
-        libc::setpriority(libc::PRIO_PROCESS, 0, process + NICENESS);
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed::<libc::sched_param>());
-    }
+    let attributes = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_BATCH as u32,
+        sched_flags: 0,
+        sched_nice: niceness(std::process::id()) + NICENESS,
+        sched_priority: 0,
+        sched_runtime: SLICE_NS,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the call reads a struct of numbers that outlives it. If it fails, the thread keeps its priority.
+    unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+}
+
+/// Whether the calling thread, or one that started it, has called [`lower_this_thread`].
+pub fn is_lowered() -> bool {
+    niceness(0) > niceness(std::process::id())
+}
+
+/// Of a thread; 0 is the calling one.
+fn niceness(thread: u32) -> libc::c_int {
+    // SAFETY: the call takes plain numbers.
+    unsafe { libc::getpriority(libc::PRIO_PROCESS, thread) }
 }

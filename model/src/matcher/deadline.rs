@@ -13,12 +13,14 @@ pub struct RegexDeadline {
     at: Instant,
     /// Makes the deadline pass at once.
     is_canceled: Option<Arc<AtomicBool>>,
+    /// Called between the matches that run without a lock.
+    pub(super) checkpoint: fn(Instant),
     is_missed: AtomicBool,
 }
 
 impl RegexDeadline {
-    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>) -> Arc<RegexDeadline> {
-        Arc::new(RegexDeadline { at, is_canceled, is_missed: AtomicBool::new(false) })
+    pub fn new(at: Instant, is_canceled: Option<Arc<AtomicBool>>, checkpoint: fn(Instant)) -> Arc<RegexDeadline> {
+        Arc::new(RegexDeadline { at, is_canceled, checkpoint, is_missed: AtomicBool::new(false) })
     }
 
     /// Whether a value was skipped because of the deadline.

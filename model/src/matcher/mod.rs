@@ -6,7 +6,6 @@ mod pattern;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -141,15 +140,9 @@ impl Matcher {
         matchers.len() > FEW_MATCHERS || matchers.iter().filter(|matcher| matcher.pattern.is_some()).count() > FEW_PATTERNS
     }
 
-    /// Calls `select` with matchers whose regular expressions stop running at `deadline`, or when `is_canceled` is set. `None` if one has
-    /// stopped: what was selected is then incomplete.
-    pub fn until<R>(
-        selectors: &[&[Self]],
-        deadline: Instant,
-        is_canceled: &Arc<AtomicBool>,
-        select: impl FnOnce(&[Vec<Self>]) -> R,
-    ) -> Option<R> {
-        let deadline = RegexDeadline::new(deadline, Some(Arc::clone(is_canceled)));
+    /// Calls `select` with matchers whose regular expressions stop running at `deadline`. `None` if one has stopped: what was selected is
+    /// then incomplete.
+    pub fn until<R>(selectors: &[&[Self]], deadline: Arc<RegexDeadline>, select: impl FnOnce(&[Vec<Self>]) -> R) -> Option<R> {
         let limited = |matchers: &&[Self]| Self::with_deadline(matchers, &deadline);
         let selected = select(&selectors.iter().map(limited).collect::<Vec<_>>());
         (!deadline.is_missed()).then_some(selected)
@@ -187,6 +180,12 @@ impl Matcher {
         for (name, group) in by_name {
             let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
             let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].is_overdue());
+            let tried = tried.enumerate().map(|(number, value)| {
+                if let Some(deadline) = group[0].deadline.as_ref().filter(|_| number % 16 == 0) {
+                    (deadline.checkpoint)(Instant::now());
+                }
+                value
+            });
             let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
             let mut literals: Vec<String> = passing.map(str::to_owned).collect();
             literals.sort_unstable();
@@ -283,7 +282,9 @@ mod tests {
         let matchers = [Matcher::new(MatchOp::Regex, "l", ".*x").unwrap()];
         let select = |selectors: &[Vec<Matcher>]| Matcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
         let later = Instant::now() + Duration::from_secs(3600);
-        let until = |deadline, is_canceled: bool| Matcher::until(&[&matchers], deadline, &Arc::new(is_canceled.into()), select);
+        let until = |deadline, is_canceled: bool| {
+            Matcher::until(&[&matchers], RegexDeadline::new(deadline, Some(Arc::new(is_canceled.into())), drop), select)
+        };
         assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(1), None, None]);
     }
 
@@ -292,7 +293,8 @@ mod tests {
         // This pattern fails at the first byte, but its size does not say so.
         let matchers = [Matcher::new(MatchOp::Regex, "l", r"\d\w{1000}").unwrap()];
         let value = "-".repeat(16_000);
-        let until = |time| Matcher::until(&[&matchers], Instant::now() + time, &Arc::default(), |it| it[0][0].matches(&value));
+        let until =
+            |time| Matcher::until(&[&matchers], RegexDeadline::new(Instant::now() + time, None, drop), |it| it[0][0].matches(&value));
         assert_eq!([until(SLOW_MATCH_TIME), until(Duration::from_secs(3600))], [None, Some(false)]);
     }
 
@@ -322,6 +324,9 @@ mod tests {
         let many: Vec<_> = (0..300).map(|number| Matcher::new(MatchOp::NotEqual, "a", number.to_string()).unwrap()).collect();
         let joined = Matcher::without_patterns(&many, |_| ["299", "300"].map(Arc::from).to_vec());
         assert!(joined.len() == 1 && joined[0].matches("300") && joined[0].matches("") && !joined[0].matches("299"));
-        assert_eq!(Matcher::until(&[&many], Instant::now(), &Arc::default(), |selectors| selectors[0][0].is_overdue()), None);
+        assert_eq!(
+            Matcher::until(&[&many], RegexDeadline::new(Instant::now(), None, drop), |selectors| selectors[0][0].is_overdue()),
+            None
+        );
     }
 }

@@ -21,6 +21,7 @@ pub struct Budget {
     bytes_max: usize,
     deadline: Option<Instant>,
     cancel: Option<Arc<AtomicBool>>,
+    checkpoint: Option<fn(Instant)>,
     samples: AtomicUsize,
     samples_peak: AtomicUsize,
     bytes: AtomicUsize,
@@ -69,6 +70,7 @@ impl Budget {
             bytes_max: engine.memory_bytes_max,
             deadline: None,
             cancel: None,
+            checkpoint: None,
             samples: AtomicUsize::new(0),
             samples_peak: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -79,7 +81,7 @@ impl Budget {
     pub fn of(engine: &EngineOptions, query: &QueryOptions) -> Budget {
         let timeout = Instant::now().checked_add(engine.timeout);
         let deadline = query.deadline.into_iter().chain(timeout).min();
-        Budget { deadline, cancel: query.cancel.clone(), ..Budget::new(engine) }
+        Budget { deadline, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
     }
 
     pub fn samples_max(&self) -> usize {
@@ -100,9 +102,12 @@ impl Budget {
         if self.cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed)) {
             return Err(QueryError::Canceled(phase));
         }
-        if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+        let Some(deadline) = self.deadline else { return Ok(()) };
+        let now = Instant::now();
+        if now >= deadline {
             return Err(QueryError::Timeout(phase));
         }
+        self.checkpoint.inspect(|checkpoint| checkpoint(now));
         Ok(())
     }
 

@@ -66,6 +66,8 @@ pub struct QueryOptions {
     pub cancel: Option<Arc<AtomicBool>>,
     /// The query ends with an error soon after this, or after the engine's timeout, whichever is earlier.
     pub deadline: Option<Instant>,
+    /// Called with the time at each check of the deadline, on any thread of the query. It may sleep, to let others run.
+    pub checkpoint: Option<fn(Instant)>,
     /// Whether to count samples for every step.
     pub stats: StatsDetail,
     /// The query's text. Without it nothing is pushed down.

@@ -26,6 +26,7 @@ use crate::http::transport::read_budget::{AnswerReceiver, AnswerSender, ReadBudg
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
+use crate::system::throttle;
 
 /// The size of one piece of a streamed response.
 const PIECE_BYTES: usize = 32 << 10;
@@ -82,6 +83,7 @@ impl Write for Pieces {
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        throttle::checkpoint(Instant::now());
         match std::mem::take(&mut self.buffer) {
             piece if piece.is_empty() => Ok(()),
             piece => self.sender.send(piece, self.deadline).map_err(io::Error::other),

@@ -208,7 +208,7 @@ fn resolution_for(hints: &SelectHints) -> Resolution {
 ///
 /// Errors: `Timeout` or `Canceled` when the deadline was missed.
 pub fn select_until<R>(matchers: &[Matcher], deadline: &QueryDeadline, select: impl FnOnce(&[Matcher]) -> R) -> Result<R, SourceError> {
-    let selected = Matcher::until(&[matchers], deadline.at, &deadline.is_canceled, |selectors| select(&selectors[0]));
+    let selected = Matcher::until(&[matchers], deadline.for_patterns(), |selectors| select(&selectors[0]));
     selected.ok_or_else(|| selection_stopped(deadline))
 }
 
@@ -219,7 +219,7 @@ pub fn select_any_until<R>(
     select: impl FnOnce(&[Vec<Matcher>]) -> R,
 ) -> Result<R, SourceError> {
     let selectors: Vec<_> = selectors.iter().map(Vec::as_slice).collect();
-    Matcher::until(&selectors, deadline.at, &deadline.is_canceled, select).ok_or_else(|| selection_stopped(deadline))
+    Matcher::until(&selectors, deadline.for_patterns(), select).ok_or_else(|| selection_stopped(deadline))
 }
 
 fn selection_stopped(deadline: &QueryDeadline) -> SourceError {

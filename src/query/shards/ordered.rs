@@ -77,6 +77,7 @@ impl OrderedCursor {
         let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
         let mut waiting = Vec::with_capacity(selected.len());
         for ids in selected.chunks(LABELS_AT_ONCE) {
+            deadline.check("collecting labels")?;
             for (id, labels) in shard.labels_of(ids) {
                 waiting.push(Waiting { labels, rank: waiting.len(), id });
             }

@@ -24,7 +24,7 @@ impl ShardState {
         }
         if !has_many && !matchers[0].is_overdue() {
             let index = self.series.index();
-            let deadline = RegexDeadline::new(Instant::now() + LOCKED_TIME_MAX, None);
+            let deadline = RegexDeadline::new(Instant::now() + LOCKED_TIME_MAX, None, drop);
             let answer = read(&index, &Matcher::with_deadline(matchers, &deadline));
             if !deadline.is_missed() {
                 return answer;
