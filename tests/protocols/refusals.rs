@@ -278,8 +278,8 @@ async fn what_is_scraped_pushed_or_recorded_is_stored_or_named() -> TestResult {
 }
 
 #[tokio::test]
-async fn metadata_without_room_is_named_and_a_deletion_makes_room() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true"]).await?;
+async fn metadata_without_room_is_named() -> TestResult {
+    let cluster = one_node().await?;
     let client = cluster.client(1);
     // Three shards have room for 100 000 metrics each.
     let mut answer: Option<Answer> = None;
@@ -290,15 +290,6 @@ async fn metadata_without_room_is_named_and_a_deletion_makes_room() -> TestResul
     let warning = answer.as_ref().and_then(|answer| answer.header("x-tern-warning"));
     assert!(warning.is_some_and(|text| text.contains("the type and help of m3_")), "{warning:?}");
     assert!(refusals_of(&client, "(many)").await?.contains_key("warning"));
-    let is_known = async |metric: &str| -> anyhow::Result<bool> {
-        Ok(client.get("/api/v1/metadata", &[("metric", metric)]).await?.data()?.get(metric).is_some())
-    };
-    for selector in ["{__name__=~\"m0_.*\"}", "m1_0{team=\"a\"}", "m1_0&end=1"] {
-        let form = [("content-type", "application/x-www-form-urlencoded")];
-        expect_status(&client.post("/api/v1/admin/tsdb/delete_series", &form, format!("match[]={selector}")).await?, 204);
-    }
-    expect_status(&client.post("/api/v1/import/prometheus", &[], "# TYPE later gauge\nlater 1\n").await?, 204);
-    assert_eq!((is_known("m0_0").await?, is_known("m1_0").await?, is_known("later").await?), (false, true, true));
     cluster.finish()
 }
 

@@ -52,7 +52,7 @@ impl Routed {
             refusals.add(RefusalCause::Warning, series.unwrap_or(0), 0, || {
                 format!(
                     "the type and help of {metric} and later metrics are not stored: shard {shard} has the metadata of 100 000 metrics, \
-                     or 32 MiB of it; send fewer metric names or shorter help texts, and free the room with delete_series by __name__"
+                     or 32 MiB of it; send fewer metric names or shorter help texts"
                 )
             });
         }

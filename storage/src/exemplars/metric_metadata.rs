@@ -1,14 +1,12 @@
 //! The metadata of a shard's metrics: for each metric its distinct entries, the latest first.
 //!
 //! Targets may report different metadata for one metric; a few variants are kept. Entries beyond the limits are refused, on every replica
-//! alike. Deleting a metric by its name alone frees its entries.
+//! alike.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::labels::METRIC_NAME;
-
-use crate::batch::{Deletion, records};
+use crate::batch::records;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 use crate::exemplar::Metadata;
@@ -52,17 +50,6 @@ impl MetricMetadata {
         entries.truncate(ENTRIES_MAX);
         self.bytes += entries.iter().map(|entry| text_bytes(entry)).sum::<usize>();
         true
-    }
-
-    /// Removes the metrics whose names match, if the deletion spans all time and selects by name only. Returns whether anything changed.
-    pub fn remove(&mut self, Deletion { matchers, start_ms, end_ms }: &Deletion) -> bool {
-        if (*start_ms, *end_ms) != (i64::MIN, i64::MAX) || matchers.iter().any(|matcher| &*matcher.name != METRIC_NAME) {
-            return false;
-        }
-        let before = self.metrics.len();
-        self.metrics.retain(|name, _| !matchers.iter().all(|matcher| matcher.matches(name)));
-        self.bytes = self.metrics.values().flatten().map(|entry| text_bytes(entry)).sum();
-        self.metrics.len() < before
     }
 
     /// The entries of one metric, or of all metrics by name; of each the latest first.

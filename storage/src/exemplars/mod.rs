@@ -6,7 +6,6 @@
 pub mod exemplar_ring;
 pub mod metric_metadata;
 
-use crate::batch::Deletion;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 use crate::exemplar::{Exemplar, Metadata};
@@ -34,8 +33,8 @@ pub(crate) struct ExemplarBatch<'a> {
     /// Exemplars of existing series.
     pub exemplars: &'a mut dyn Iterator<Item = (SeriesId, &'a Exemplar)>,
     pub metadata: &'a [Metadata],
-    /// Deletions with the series that they match. They apply after the exemplars and the metadata were added.
-    pub deleted: &'a [(&'a Deletion, SeriesSet)],
+    /// Series and time ranges to delete, after the exemplars were added.
+    pub deleted: &'a [(SeriesSet, i64, i64)],
     /// The exemplars that the shard may keep.
     pub exemplars_max: usize,
 }
@@ -78,9 +77,8 @@ impl ExemplarsAndMetadata {
             }
             changed |= self.metadata.push(metadata);
         }
-        for (deletion, series) in batch.deleted {
-            changed |= self.exemplars.remove(series, deletion.start_ms, deletion.end_ms);
-            changed |= self.metadata.remove(deletion);
+        for (series, start_ms, end_ms) in batch.deleted {
+            changed |= self.exemplars.remove(series, *start_ms, *end_ms);
         }
         self.changes += u64::from(changed);
         tally

@@ -248,7 +248,7 @@ impl ShardState {
         exemplars: &mut ExemplarsAndMetadata,
         outcome: &mut PartOutcome,
     ) {
-        let deleted: Vec<_> = reader.deletions().iter().map(|it| (it, self.delete(it))).collect();
+        let deleted: Vec<_> = reader.deletions().iter().map(|it| (self.delete(it), it.start_ms, it.end_ms)).collect();
         if deleted.is_empty() && reader.exemplars().is_empty() && reader.metadata().is_empty() {
             return;
         }
