@@ -53,7 +53,7 @@ pub fn membership_to_proto(membership: &Membership) -> wire::Membership {
 }
 
 pub fn membership_from_proto(membership: wire::Membership) -> Result<Membership, InvalidMessage> {
-    // A membership that was never set has no configuration at all; openraft's constructor refuses it.
+    // A membership that was never set has no configuration at all.
     if membership.configs.is_empty() {
         return Ok(Membership::default());
     }

@@ -169,8 +169,13 @@ impl RaftPeer for RaftService {
         let request = request.into_inner();
         let group = group(&self.context, request.group)?;
         let raft = group.raft.clone();
-        let pre_vote = request.pre_vote;
-        let request = convert::vote_request_from_proto(request).map_err(invalid)?;
+        let (pre_vote, is_transfer) = (request.pre_vote, request.leadership_transfer);
+        let mut request = convert::vote_request_from_proto(request).map_err(invalid)?;
+        // 0.1.0 does not say which leader has asked for the election. Reads use no leases, so it is safe to assume the previous one.
+        if is_transfer && request.leadership_transfer_from.is_none() {
+            let term = request.vote.leader_id.term;
+            request.leadership_transfer_from = group.log.vote_and_committed().0.filter(|own| own.leader_id.term + 1 == term);
+        }
         // A candidate that does not know that this node left and rejoined must not get its vote just because the log is empty now.
         if group.log.forgotten() > request.last_log_id {
             return Err(Status::failed_precondition("this node had a newer log of the group before it left"));

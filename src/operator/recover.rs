@@ -59,7 +59,7 @@ impl Recover {
             println!("Node {node} is the only member of its cluster already, so nothing was changed. Start it.");
             return Ok(());
         }
-        print!("{}", plan_text(&recovery).await?);
+        print!("{}", plan_text(&recovery)?);
         check_survivors(&recovery)?;
         let silent = recovery.others.iter().filter(|(_, (_, reply))| matches!(reply, Reply::Silent(_)));
         let silent: BTreeSet<u64> = silent.map(|(id, _)| *id).collect();
@@ -123,7 +123,7 @@ fn check_folder(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn plan_text(recovery: &Recovery) -> anyhow::Result<String> {
+fn plan_text(recovery: &Recovery) -> anyhow::Result<String> {
     let mut lines = vec![format!("Node {} founds a new cluster. The other members leave it:", recovery.node)];
     lines.extend(recovery.others.iter().map(|(node, (address, reply))| {
         let state = match reply {
@@ -140,7 +140,7 @@ async fn plan_text(recovery: &Recovery) -> anyhow::Result<String> {
     lines.push(format!("Rules, silences, alerts and dashboards come from node {}.", recovery.meta_from));
     for (&shard, origin) in &recovery.shards {
         lines.push(match origin {
-            Origin::Local => match recovery.newest_local_ms(shard).await? {
+            Origin::Local => match recovery.newest_local_ms(shard)? {
                 Some(newest_ms) => format!("Shard {shard} comes from node {}, with samples up to {}.", recovery.node, rfc3339(newest_ms)),
                 None => format!("Shard {shard} comes from node {}, without samples.", recovery.node),
             },

@@ -44,7 +44,7 @@ async fn carry_out(group: &Group, request: wire::ChangeGroupRequest, leader_time
     }
 }
 
-/// openraft does not check the target of a leadership transfer, and waits for ever for one that cannot take over.
+/// openraft does not check the target of a leadership transfer, and accepts no writes for an election timeout if it cannot take over.
 fn check_transferee(group: &wire::GroupStatus, transferee: NodeId) -> Result<(), String> {
     if group.role != "leader" {
         return Err("this node does not lead the group".into());

@@ -162,9 +162,9 @@ impl Recovery {
     }
 
     /// The newest sample of the local replica of a shard, sealed or in its log, in milliseconds since 1970. Applies nothing.
-    pub async fn newest_local_ms(&self, shard: ShardId) -> Result<Option<i64>, NodeError> {
+    pub fn newest_local_ms(&self, shard: ShardId) -> Result<Option<i64>, NodeError> {
         let sealed = self.engine.open_shard(shard).map_err(|e| NodeError::storage("open shard", e))?.newest_ms();
-        Ok(sealed.max(newest_logged_ms(&self.writer, group_of(shard)).await.map_err(failed("read the log of a shard"))?))
+        Ok(sealed.max(newest_logged_ms(&self.writer, group_of(shard)).map_err(failed("read the log of a shard"))?))
     }
 
     /// Founds the new cluster and returns its id. `(grpc, http)` are the addresses of this node. `done` is called for each shard that has a
@@ -367,20 +367,23 @@ async fn replay(writer: &LogWriter, group: GroupId, machine: Machine, marker: Ma
 }
 
 /// The newest timestamp in the entries after the marker. A batch that cannot be decoded has none: `apply` refuses it too.
-async fn newest_logged_ms(writer: &LogWriter, group: GroupId) -> io::Result<Option<i64>> {
-    let mut log = open_log(writer, group)?;
-    let range = unsealed(&read_marker(writer, group)?, &log);
-    let mut entries = Box::pin(log.entries_stream(range).await);
+fn newest_logged_ms(writer: &LogWriter, group: GroupId) -> io::Result<Option<i64>> {
+    let log = open_log(writer, group)?;
+    let mut range = unsealed(&read_marker(writer, group)?, &log);
     let (mut columns, mut newest_ms) = (Columns::default(), None);
-    while let Some(entry) = entries.next().await {
-        let EntryPayload::Normal(payload) = entry?.payload else { continue };
-        for part in batch::parts(&payload.body).into_iter().flatten() {
-            if BatchReader::parse(part).and_then(|batch| batch.decode_into(&mut columns)).is_ok() {
-                newest_ms = newest_ms.max(columns.timestamps.iter().copied().max());
+    loop {
+        let entries = log.entries(range.clone())?;
+        let Some(last) = entries.last() else { return Ok(newest_ms) };
+        range.start = last.log_id.index() + 1;
+        for entry in entries {
+            let EntryPayload::Normal(payload) = entry.payload else { continue };
+            for part in batch::parts(&payload.body).into_iter().flatten() {
+                if BatchReader::parse(part).and_then(|batch| batch.decode_into(&mut columns)).is_ok() {
+                    newest_ms = newest_ms.max(columns.timestamps.iter().copied().max());
+                }
             }
         }
     }
-    Ok(newest_ms)
 }
 
 /// The indexes of the entries after the marker.

@@ -91,6 +91,7 @@ pub struct Group {
     /// Whether entries were refused because the disk is full, so that the replica may be stale.
     behind: AtomicBool,
     has_diverged: AtomicBool,
+    is_closed: Arc<AtomicBool>,
     /// The term of the vote when the group was opened.
     opened_in_term: u64,
     stopped: mpsc::UnboundedSender<Stopped>,
@@ -123,7 +124,8 @@ impl Group {
             .map_err(|error| NodeError::Group { group: id, reason: error.to_string() })?;
         allow_campaigns_later(&raft, &log, replayed);
         let recovered = watch_recovery(raft.clone(), opened_at);
-        let view = watch_view(id, raft.clone(), common.stopped.clone());
+        let is_closed = Arc::<AtomicBool>::default();
+        let view = watch_view(id, raft.clone(), Arc::clone(&is_closed), common.stopped.clone());
         Ok(Arc::new(Self {
             id,
             raft,
@@ -137,6 +139,7 @@ impl Group {
             heard: Mutex::new(Instant::now()),
             behind: AtomicBool::new(false),
             has_diverged: AtomicBool::new(false),
+            is_closed,
             opened_in_term,
             stopped: common.stopped.clone(),
             applied,
@@ -271,6 +274,7 @@ impl Group {
 
     /// Stops Raft and waits for a seal or an installing snapshot to end; no marker is written afterwards.
     pub async fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(group = self.id, %error, "failed to close the group");
         }
@@ -396,7 +400,7 @@ fn watch_recovery(raft: Raft, opened_at: Option<u64>) -> Arc<AtomicBool> {
 }
 
 /// Copies Raft's metrics into a value that can be read without blocking Raft, and reports when Raft stops.
-fn watch_view(group: GroupId, raft: Raft, stopped: mpsc::UnboundedSender<Stopped>) -> watch::Receiver<(View, Instant)> {
+fn watch_view(group: GroupId, raft: Raft, is_closed: Arc<AtomicBool>, stopped: mpsc::UnboundedSender<Stopped>) -> watch::Receiver<(View, Instant)> {
     let mut metrics = raft.server_metrics();
     let read = |metrics: &openraft::metrics::RaftServerMetrics<TypeConfig>| View {
         leader: metrics.current_leader,
@@ -420,7 +424,9 @@ fn watch_view(group: GroupId, raft: Raft, stopped: mpsc::UnboundedSender<Stopped
         let end = raft.metrics().borrow_watched().running_state.clone();
         let reason = match end {
             Err(openraft::errors::Fatal::StorageError(error)) => StopReason::Storage(error.to_string()),
-            Err(openraft::errors::Fatal::Stopped) => return,
+            Err(openraft::errors::Fatal::Stopped) if is_closed.load(Ordering::SeqCst) => return,
+            // A panic or an error in `apply`, which may have left an entry half applied.
+            Err(openraft::errors::Fatal::Stopped) => StopReason::Storage("the state machine has stopped".into()),
             Err(openraft::errors::Fatal::Panicked) | Ok(()) => StopReason::Panic,
         };
         let _ = stopped.send(Stopped { group, reason });
@@ -472,6 +478,27 @@ mod tests {
         common.replayed.send_replace(true);
         group.raft.wait(limit).state(ServerState::Leader, "an election after the replay").await.unwrap();
         group.close().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_panic_of_the_state_machine_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let ((stopped, mut reports), limit) = (mpsc::unbounded_channel(), Duration::from_secs(60));
+        let group = Group::open(META_GROUP, &Common { stopped, ..common(directory.path()) }).await.unwrap();
+        group.raft.external_state_machine_request(|_| panic!("on purpose")).await.unwrap();
+        // The first entries are committed, and cannot be applied.
+        drop(group.raft.initialize(BTreeSet::from([1])).await);
+        let proposing = async {
+            loop {
+                drop(group.raft.client_write_ff(crate::types::Payload::default(), None).await);
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let report = tokio::select! {
+            report = tokio::time::timeout(limit, reports.recv()) => report.unwrap().unwrap(),
+            () = proposing => unreachable!(),
+        };
+        assert!(matches!(report.reason, StopReason::Storage(_)), "{:?}", report.reason);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,20 +11,8 @@ use std::sync::Arc;
 
 pub const KEY_BYTES_MAX: usize = 512;
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// The size at which the store is full for all keys but those in `RESERVES`.
 pub const TOTAL_BYTES_MAX: usize = 256 << 20;
 pub const OPERATIONS_MAX: usize = 4096;
-
-/// Key prefixes that may grow in a full store, and by how many bytes it may then exceed [`TOTAL_BYTES_MAX`]. So each keeps room that those
-/// before it cannot use up: the states of rules 32 MiB, the alert manager 192 MiB (more than its own limits on alerts, silences and
-/// history together), and the cluster's small records 4 MiB.
-const RESERVES: [(&str, usize); 5] = [
-    ("tern/eval/", 32 << 20),
-    ("tern/alertmanager/", 224 << 20),
-    ("tern/members", 228 << 20),
-    ("tern/remote_write/", 228 << 20),
-    ("tern/time", 228 << 20),
-];
 
 /// A value and the revision that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,20 +130,20 @@ impl Kv {
     }
 
     /// A full store still accepts a value that is no larger than the one it replaces, so that existing keys can be updated. A key that is
-    /// put twice counts twice, so the store never exceeds its limit. That is the lowest limit of the keys that grow.
+    /// put twice counts twice, so the store never exceeds its limit.
     fn check_growth(&self, changes: &[KvChange]) -> Result<(), KvRefusal> {
-        let (mut bytes, mut bytes_max) = (self.bytes, usize::MAX);
-        for change in changes {
-            let KvChange::Put { key, value } = change else { continue };
-            let before = self.entries.get(key).map_or(0, |entry| key.len() + entry.value.len());
-            if key.len() + value.len() > before {
-                let reserve = RESERVES.iter().find(|(prefix, _)| key.starts_with(*prefix)).map_or(0, |(_, reserve)| *reserve);
-                bytes += key.len() + value.len() - before;
-                bytes_max = bytes_max.min(TOTAL_BYTES_MAX + reserve);
-            }
-        }
-        if bytes > bytes_max {
-            return Err(KvRefusal::TooLarge(format!("the store would exceed {bytes_max} bytes; delete rules, pushes or documents")));
+        let growth: usize = changes
+            .iter()
+            .map(|change| match change {
+                KvChange::Put { key, value } => {
+                    let before = self.entries.get(key).map_or(0, |entry| key.len() + entry.value.len());
+                    (key.len() + value.len()).saturating_sub(before)
+                }
+                KvChange::Delete { .. } => 0,
+            })
+            .sum();
+        if growth > 0 && self.bytes + growth > TOTAL_BYTES_MAX {
+            return Err(KvRefusal::TooLarge(format!("the store would exceed {TOTAL_BYTES_MAX} bytes")));
         }
         Ok(())
     }
@@ -191,24 +179,4 @@ fn check_limits(conditions: &[KvCondition], changes: &[KvChange]) -> Result<(), 
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_store_keeps_room_for_notifying() {
-        let fits = |reserve_used: usize, keys: &[&str]| {
-            let changes: Vec<KvChange> = keys.iter().map(|key| KvChange::Put { key: (*key).to_owned(), value: vec![0] }).collect();
-            Kv { bytes: TOTAL_BYTES_MAX + reserve_used, ..Kv::default() }.check(&[], &changes).is_ok()
-        };
-        let (state, group, members) = ("tern/eval/file/a/b", "tern/alertmanager/state/group/1", "tern/members");
-        for key in ["mine", "tern/saved/query/a", "tern/push/groups/a", "tern/rules/file/a/b"] {
-            assert!(!fits(0, &[key]) && !fits(0, &[members, key]), "{key}");
-        }
-        assert!(fits(0, &[state]) && !fits(32 << 20, &[state]));
-        assert!(fits(32 << 20, &[group]) && !fits(224 << 20, &[group]));
-        assert!(fits(224 << 20, &[members]) && !fits(228 << 20, &[members]));
-    }
 }

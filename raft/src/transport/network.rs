@@ -173,9 +173,6 @@ impl Network {
 }
 
 /// An open append stream: requests go out while answers are awaited.
-///
-/// The input is driven here and not by the connection: Raft's own state is locked while the input waits for entries, so it must be dropped
-/// as soon as Raft drops this stream, even if the connection hangs.
 struct AppendStream<S> {
     group: GroupId,
     input: S,
@@ -256,8 +253,6 @@ impl NetStreamAppend<TypeConfig> for Network {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // Awaited before connecting: after an error Raft backs off here, and only here. A peer that refuses the connection would
-            // otherwise be tried in a tight loop.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, AppendResult>);
             };
