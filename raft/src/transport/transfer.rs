@@ -22,7 +22,7 @@ const FRAMES_AHEAD: usize = 4;
 /// Size of one frame of the meta group's image.
 const META_FRAME_BYTES: usize = 1 << 20;
 /// The largest image of the meta group that is accepted.
-const META_IMAGE_BYTES_MAX: usize = 2 << 30;
+const META_IMAGE_BYTES_MAX: usize = 1 << 30;
 /// Installing an image may take one more idle timeout for this many frames, of about a megabyte each.
 const FRAMES_PER_TIMEOUT: u32 = 128;
 const INSTALL_TIMEOUTS_MAX: u32 = 60;
