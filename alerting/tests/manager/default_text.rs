@@ -70,6 +70,15 @@ fn every_kind_sends_the_default_text_when_a_template_fails() {
 }
 
 #[test]
+fn a_payload_that_fails_only_with_max_alerts_gets_the_default_text() {
+    let settings = "{url: 'http://a.test', max_alerts: 2, payload: {text: '{{ (index .Alerts 2).Status }}'}}";
+    let mut three = notification("webhook_configs", settings, false);
+    three.alerts = vec![three.alerts[0].clone(); 3];
+    let (sent, outcome) = send(three, Vec::new());
+    assert!(matches!(outcome, Outcome::Done { .. }) && sent[0].1.contains("FIRING"), "{sent:?}: {outcome:?}");
+}
+
+#[test]
 fn the_default_text_needs_no_template_and_is_none() {
     let mut fires = notification("slack_configs", "{api_url: 'http://a.test', channel: '#{{ .CommonLabels.severity }}'}", false);
     fires.world.templates = Arc::new(default_templates([("own", r#"{{ define "__subject" }}{{ index .Alerts 7 }}{{ end }}"#)]).unwrap());

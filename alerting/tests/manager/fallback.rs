@@ -110,6 +110,15 @@ fn an_alert_that_came_and_went_unheard_is_told_as_an_end() {
 }
 
 #[test]
+fn a_refused_retry_does_not_prove_that_the_first_attempt_was_lost() {
+    let config = "
+route: {receiver: one, group_by: [], group_wait: 1s, group_interval: 100s, repeat_interval: 1h}
+receivers: [{name: one, webhook_configs: [{url: '${sink}/hook'}]}]";
+    let events = [(0, Fails("hook", 504, 50)), (0, Fires("a", NEVER)), (4, Fails("hook", 400, 50)), (60, Ends("a"))];
+    assert_eq!(play(config, &events).0, ["101 hook -a"]);
+}
+
+#[test]
 fn lines_that_cannot_work_are_refused_and_own_fields_are_printed_as_comments() {
     let hook = "webhook_configs: [{url: 'http://a.test'}]";
     let read =

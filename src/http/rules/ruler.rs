@@ -44,7 +44,8 @@ async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTree
     let mut namespaces: BTreeMap<String, Vec<GroupDefinition>> = BTreeMap::new();
     for view in shown::groups(app).await? {
         let id = &view.group.id;
-        if !is_wanted(&id.namespace) {
+        // A placeholder for a group that this node cannot parse must not be exported and posted back.
+        if !is_wanted(&id.namespace) || view.group.error.is_some() {
             continue;
         }
         let mut definition = view.group.definition.clone();

@@ -17,6 +17,7 @@ use crate::manager::notification::{FALLBACK_REASON, Notification, NotifiedAlert}
 
 use super::exchange::{HttpResponse, ReceiverResponse, cut_bytes};
 use super::texts::Texts;
+use super::webhook::visible;
 
 /// Size limits of the parts of the text. Together they fit the services with the lowest limits: WeChat, and SMS through SNS.
 const TITLE_BYTES_MAX: usize = 120;
@@ -66,7 +67,10 @@ pub fn settings(texts: &Texts, fault: &str) -> Settings {
     let mut settings = texts.notification.settings.clone();
     match &mut settings {
         Settings::Webhook(webhook) => match &mut webhook.payload {
-            Some(payload) => text.replace_failing(payload),
+            Some(payload) => {
+                let shown = visible(texts.notification, webhook.max_alerts);
+                DefaultText { texts: &texts.of(&shown), ..DefaultText::new(texts, fault) }.replace_failing(payload);
+            }
             None => webhook.max_alerts = few(webhook.max_alerts),
         },
         Settings::IncidentIo(incidentio) => incidentio.max_alerts = few(incidentio.max_alerts),

@@ -67,7 +67,7 @@ fn alerts<S: Serializer>(alerts: &&[NotifiedAlert], serializer: S) -> Result<S::
 }
 
 /// A copy with at most `max_alerts` alerts, unless that is 0.
-fn visible(notification: &Notification, max_alerts: usize) -> Notification {
+pub fn visible(notification: &Notification, max_alerts: usize) -> Notification {
     let mut visible = notification.clone();
     visible.alerts.truncate(if max_alerts == 0 { usize::MAX } else { max_alerts });
     visible

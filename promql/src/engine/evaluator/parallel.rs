@@ -218,9 +218,14 @@ fn hand_over<'o, S>(
         if let Some(error) = how.failure.get() {
             return Err(error.clone());
         }
-        evaluator.budget.check_time()?;
-        let waited = place.changed.wait_timeout(outcome, LOOK_INTERVAL);
-        outcome = waited.unwrap_or_else(|poisoned| poisoned.into_inner()).0;
+        let waited = place.changed.wait_timeout(outcome, LOOK_INTERVAL).unwrap_or_else(|poisoned| poisoned.into_inner());
+        outcome = waited.0;
+        if outcome.turn != number {
+            // The check may sleep.
+            drop(outcome);
+            evaluator.budget.check_time()?;
+            outcome = lock(&place.outcome);
+        }
     }
     if let Some(state) = &mut outcome.state {
         columns.iter_mut().try_for_each(|column| take(state, column, notes))?;
