@@ -9,6 +9,7 @@ use promql::ParserOptions;
 use promql::ast::Expr;
 use promql::engine::{Engine, EngineOptions, QueryOptions, QueryOutput, StatsDetail};
 use promql::function_signatures::Function;
+use promql::operator::AggregateOp;
 use promql::subplan::QueryText;
 use promql::value::Value;
 use raft::Node;
@@ -39,6 +40,8 @@ use crate::system::throttle;
 const LOGGED_BYTES_MAX: usize = 16 << 10;
 /// The memory of a query on an async worker, and of one series in it. This bounds the work between two checks of its deadline.
 const INLINE_BYTES_MAX: usize = 16 << 20;
+/// The same for one series. Reading one cannot be interrupted, nor can an operation on one histogram.
+const INLINE_SERIES_BYTES_MAX: usize = 1 << 20;
 
 /// A query that has been parsed.
 pub struct Query {
@@ -295,7 +298,7 @@ impl Runner {
         let (deadline, work) = (work.deadline.at, Arc::clone(work));
         let attempt = move |until, is_inline| {
             let engine = if is_inline { &inline_engine } else { &engine };
-            source.series_bytes_max = if is_inline { INLINE_BYTES_MAX } else { usize::MAX };
+            source.series_bytes_max = if is_inline { INLINE_SERIES_BYTES_MAX } else { usize::MAX };
             source.deadline.at = until;
             let (expression, options) = (&work.query.expression, QueryOptions { deadline: Some(until), ..options.clone() });
             Ok(match times {
@@ -381,11 +384,12 @@ impl Runner {
 }
 
 /// Whether evaluation stops soon after its deadline. Deadlines are checked between series, but one series of a subquery can have millions
-/// of steps, and one match of `label_replace` or a sort by long labels can take seconds.
+/// of steps, and one match of `label_replace` or a sort by long labels can take seconds. `count_values` writes histograms as text.
 fn stops_at_deadline(expression: &Expr) -> bool {
     let mut stops = true;
     expression.walk(&mut |part| match part {
         Expr::Subquery(_) => stops = false,
+        Expr::Aggregate(aggregate) => stops &= aggregate.op != AggregateOp::CountValues,
         Expr::Call(call) => stops &= !matches!(call.function, Function::LabelReplace | Function::SortByLabel | Function::SortByLabelDesc),
         _ => {}
     });

@@ -149,7 +149,7 @@ fn the_end_of_aggregations() {
         ends_early(|budget| {
             let mut notes = Notes::new(&grid());
             let (mut all, other) = (groups(&mut notes), groups(&mut notes));
-            all.merge(other, &mut budget.ticker(), &mut notes)
+            all.merge(other, &mut budget.charge(), &mut notes)
         });
     }
 }

@@ -1,6 +1,10 @@
 //! The memory of a query is bounded wherever it goes: into series, groups, lists of values, pairs, results.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use model::histogram::{CounterResetHint, FloatHistogram, Span};
 use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
 use promql::memory_source::MemorySource;
 use promql::{ParserOptions, parse};
@@ -61,6 +65,44 @@ fn what_has_an_entry_for_each_step_is_refused() {
     ] {
         let error = run(90_000_000, query).expect_err(query);
         assert_eq!(error.to_string(), "query processing would take too much memory in query execution", "{query}");
+    }
+}
+
+/// A histogram of 100 buckets that shares none with those of other numbers.
+fn disjoint(number: usize) -> SampleValue {
+    let (positive_spans, positive_buckets) = (vec![Span { offset: 100 * number as i32, length: 100 }], vec![1.0; 100]);
+    let counter_reset_hint = CounterResetHint::Unknown;
+    let histogram = FloatHistogram { schema: 8, count: 100.0, counter_reset_hint, positive_spans, positive_buckets, ..Default::default() };
+    SampleValue::Histogram(histogram.into())
+}
+
+#[test]
+fn a_sum_of_histograms_is_charged_for_the_buckets_of_all() {
+    for (partitions, query) in [(1, "sum(h)"), (1, "avg(h)"), (50, "sum(h)"), (50, "avg(h)")] {
+        let mut source = MemorySource::new().with_partitions(partitions);
+        for number in 0..50 {
+            source.push_sample(&Labels::from_pairs([("__name__", "h".to_owned()), ("n", number.to_string())]), 0, 0, disjoint(number));
+        }
+        // The totals of 100 steps take 8 MB; the result, which must fit, half of that.
+        let run = |memory_bytes_max| {
+            let engine = Engine::new(EngineOptions { memory_bytes_max, ..EngineOptions::default() });
+            engine.range(&source, &parse(query, ParserOptions::default()).unwrap(), 0, 99_000, 1000, &QueryOptions::default()).map(drop)
+        };
+        assert!(matches!(run(6_000_000), Err(QueryError::TooMuchMemory(_))), "{query} in {partitions} parts");
+        run(30_000_000).expect(query);
+    }
+}
+
+#[test]
+fn a_window_of_histograms_checks_the_deadline_as_its_sum_grows() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let mut source = MemorySource::new();
+    (0..200).for_each(|number| source.push_sample(&Labels::from_pairs([("__name__", "h")]), 1000 * number as i64, 0, disjoint(number)));
+    let checkpoint: fn(std::time::Instant) = |_| CHECKS.store(CHECKS.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    for query in ["sum_over_time(h[5m])", "avg_over_time(h[5m])", "increase(h[5m])"] {
+        Engine::default().instant(&source, &parse(query, ParserOptions::default()).unwrap(), 200_000, &options).expect(query);
+        assert!(CHECKS.swap(0, Ordering::Relaxed) >= 190, "{query}");
     }
 }
 

@@ -158,20 +158,25 @@ impl Accumulator {
         }
         self.histograms.resize(column.steps(), None);
         for (step, histogram) in present {
-            // The buckets and their Kahan compensation.
-            self.histogram_bytes = self.histogram_bytes.max(2 * SAMPLE_BYTES * histogram.size_in_samples());
             match &mut self.histograms[step] {
                 Some(total) => total.add(histogram, column.labels.metric_name(), site.position, notes),
                 empty if site.op == AggregateOp::Sum => *empty = Some(Box::new(HistogramTotal::Sum(HistogramSum::new(histogram)))),
                 empty => *empty = Some(Box::new(HistogramTotal::Mean(HistogramMean::new(histogram)))),
             }
         }
+        self.measure_histograms();
+    }
+
+    /// Call after the totals have changed. A total has the buckets of all its histograms, so it can be far larger than any of them.
+    pub(super) fn measure_histograms(&mut self) {
+        let largest = self.histograms.iter().flatten().map(|total| total.size_in_samples()).max().unwrap_or(0);
+        // The buckets and their Kahan compensation.
+        self.histogram_bytes = self.histogram_bytes.max(2 * SAMPLE_BYTES * largest);
     }
 
     /// Merges the state of other series of the same group.
     pub fn merge(&mut self, other: Accumulator, site: AggregationSite, notes: &mut Notes) {
         self.drop_name |= other.drop_name;
-        self.histogram_bytes = self.histogram_bytes.max(other.histogram_bytes);
         self.values_held += other.values_held;
         match (&mut self.floats, other.floats) {
             (Floats::Sum(sums, compensations), Floats::Sum(other_sums, other_compensations)) => {
@@ -201,6 +206,7 @@ impl Accumulator {
             (own, other) => unreachable!("accumulators of one aggregation differ: {own:?}, {other:?}"),
         }
         self.merge_histograms(other.histograms, site, notes);
+        self.measure_histograms();
     }
 
     fn merge_histograms(&mut self, others: Vec<Option<Box<HistogramTotal>>>, site: AggregationSite, notes: &mut Notes) {
@@ -244,6 +250,7 @@ impl Accumulator {
         let mut column = Column { labels, drop_name: self.drop_name, floats, histograms: Vec::new() };
         for (step, total) in self.histograms.into_iter().enumerate() {
             let Some(total) = total else { continue };
+            ticker.tick(total.size_in_samples())?;
             if !is_absent(column.floats[step]) {
                 notes.push(AnnotationKind::MixedFloatsHistogramsInAggregation, site.position);
                 column.set(step, None);

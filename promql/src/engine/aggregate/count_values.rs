@@ -14,6 +14,9 @@ use super::super::plan::Text;
 use super::grouping::{GroupIndex, GroupLabels};
 use crate::ast::Grouping;
 
+/// Writing a histogram as text takes about this many times as long as adding it.
+const TEXT_WORK: usize = 100;
+
 /// One series of counts for each group and value.
 #[derive(Clone, Debug)]
 pub struct ValueCounts {
@@ -47,7 +50,7 @@ impl ValueCounts {
             let group = match last {
                 Some((last_bits, group)) if Some(last_bits) == bits => group,
                 _ => {
-                    ticker.tick(work)?;
+                    ticker.tick(work + column.histogram(step).map_or(0, |histogram| TEXT_WORK * histogram.size_in_samples()))?;
                     self.group_of(&with_value(&column.labels, &self.label, &value), charge)?
                 }
             };

@@ -2,8 +2,8 @@
 
 use model::labels::Labels;
 
-use super::super::budget::Ticker;
-use super::super::column::{Column, series_bytes};
+use super::super::budget::{Charge, Ticker};
+use super::super::column::{Column, SAMPLE_BYTES, series_bytes};
 use super::super::error::QueryError;
 use super::super::notes::Notes;
 pub use super::accumulator::{Accumulator, AggregationSite};
@@ -26,11 +26,17 @@ impl Groups {
 
     /// Adds one series, and returns by how many bytes the state grew.
     pub fn add(&mut self, column: &Column, notes: &mut Notes) -> usize {
+        let site = self.site;
+        self.change(&column.labels, |accumulator| accumulator.add(column, site, notes))
+    }
+
+    /// Changes the group of these labels, and returns by how many bytes the state grew.
+    fn change(&mut self, labels: &Labels, change: impl FnOnce(&mut Accumulator)) -> usize {
         let known = self.accumulators.len();
-        let group = self.group_of(&column.labels);
+        let group = self.group_of(labels);
         let before = if group == known { 0 } else { self.accumulators[group].bytes() };
         let labels = if group == known { series_bytes(&self.index.groups()[group]) } else { 0 };
-        self.accumulators[group].add(column, self.site, notes);
+        change(&mut self.accumulators[group]);
         labels + self.accumulators[group].bytes().saturating_sub(before)
     }
 
@@ -52,17 +58,18 @@ impl Groups {
         self.index.groups().iter().zip(&self.accumulators)
     }
 
-    /// Merges the partial state of a group from another node.
-    pub fn absorb(&mut self, labels: &Labels, state: Accumulator, notes: &mut Notes) {
-        let group = self.group_of(labels);
-        self.accumulators[group].merge(state, self.site, notes);
+    /// Merges the partial state of a group from another node, and returns by how many bytes the state grew.
+    pub fn absorb(&mut self, labels: &Labels, state: Accumulator, notes: &mut Notes) -> usize {
+        let site = self.site;
+        self.change(labels, |accumulator| accumulator.merge(state, site, notes))
     }
 
-    /// Merges the groups of another thread.
-    pub fn merge(&mut self, other: Groups, ticker: &mut Ticker, notes: &mut Notes) -> Result<(), QueryError> {
+    /// Merges the groups of another thread, and charges the growth.
+    pub fn merge(&mut self, other: Groups, charge: &mut Charge, notes: &mut Notes) -> Result<(), QueryError> {
+        let mut ticker = charge.ticker();
         for (labels, accumulator) in other.index.groups().iter().zip(other.accumulators) {
-            ticker.tick(accumulator.values())?;
-            self.absorb(labels, accumulator, notes);
+            ticker.tick(accumulator.bytes() / SAMPLE_BYTES + accumulator.values())?;
+            charge.add_bytes(self.absorb(labels, accumulator, notes))?;
         }
         Ok(())
     }

@@ -47,6 +47,15 @@ impl HistogramTotal {
         }
     }
 
+    /// Without the compensation.
+    pub fn size_in_samples(&self) -> usize {
+        match self {
+            HistogramTotal::Sum(sum) => sum.size_in_samples(),
+            HistogramTotal::Mean(mean) => mean.size_in_samples(),
+            HistogramTotal::Incompatible => 0,
+        }
+    }
+
     pub fn is_incompatible(&self) -> bool {
         matches!(self, HistogramTotal::Incompatible)
     }

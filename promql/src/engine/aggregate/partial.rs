@@ -87,6 +87,7 @@ impl Accumulator {
             accumulator.histograms.resize(steps, None);
             accumulator.histograms[step as usize] = Some(Box::new(total));
         }
+        accumulator.measure_histograms();
         Ok(accumulator)
     }
 }

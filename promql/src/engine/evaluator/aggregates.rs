@@ -8,7 +8,7 @@ use super::super::aggregate::count_values::ValueCounts;
 use super::super::aggregate::groups::{AggregationSite, Groups};
 use super::super::aggregate::partial::is_mergeable;
 use super::super::aggregate::selection;
-use super::super::column::{Column, series_bytes};
+use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::frame::Frame;
 use super::super::grid::Grid;
@@ -78,8 +78,7 @@ impl<'a> Evaluator<'a> {
             let Frame::Groups(states) = frame else { return Err(Malformed("groups were expected").into()) };
             charge.add(states.len() * grid.steps)?;
             for (labels, state) in states {
-                charge.add_bytes(state.bytes() + series_bytes(&labels))?;
-                groups.absorb(&labels, state, notes);
+                charge.add_bytes(groups.absorb(&labels, state, notes))?;
             }
             Ok(())
         };
@@ -93,10 +92,11 @@ impl<'a> Evaluator<'a> {
         let labels = labels_of_groups(&aggregate.grouping);
         let sink = Sink { parts: PartOptions { new: &new, offer: offer.as_ref(), labels: labels.as_ref() }, push: &push };
         let mut parts = self.fold(&aggregate.child, grid, &sink, notes)?.into_iter();
-        let (mut groups, charge) = parts.next().unwrap_or_else(new);
-        let mut ticker = self.budget.ticker();
-        for (part, _charge) in parts {
-            groups.merge(part, &mut ticker, notes)?;
+        let (mut groups, mut charge) = parts.next().unwrap_or_else(new);
+        for (part, held) in parts {
+            // Its groups are freed one by one.
+            drop(held);
+            groups.merge(part, &mut charge, notes)?;
         }
         Ok((groups, charge))
     }

@@ -142,12 +142,14 @@ impl Evaluator<'_> {
                     column.reset(grid.steps);
                     column.labels = scratch.buffer.labels.clone();
                     if smoothed {
-                        let subject = Subject { labels: &scratch.buffer.labels.clone(), position: selector.position };
+                        let subject = Subject { labels: &scratch.buffer.labels.clone(), position: selector.position, budget: self.budget };
                         scratch.split.fill(&mut scratch.buffer, StartTimes::Ignore);
                         if !scratch.split.buckets.is_empty() && scratch.split.histograms.times.is_empty() {
                             scratch.split = add_ends(&scratch.split);
                         }
                         smoothed_values(selector, &scratch.split, grid, self.lookback_ms, column, subject, notes);
+                        // See `Subject::has_time`.
+                        self.budget.check_time()?;
                     } else {
                         values_at_steps(selector, &scratch.buffer, grid, self.lookback_ms, column, notes);
                     }
@@ -243,7 +245,7 @@ impl Evaluator<'_> {
                             scrapes.add_zeros(&mut scratch.buffer, self.budget)?;
                         }
                         scratch.split.fill(&mut scratch.buffer, start_times);
-                        let subject = Subject { labels: &scratch.buffer.labels, position: call.position };
+                        let subject = Subject { labels: &scratch.buffer.labels, position: call.position, budget: self.budget };
                         function.evaluate(&scratch.split, &mut scratch.windows, column, subject, notes)?;
                         name(column, false, notes);
                         Ok(())
@@ -256,7 +258,7 @@ impl Evaluator<'_> {
                 self.for_each_subquery_series(subquery, grid, notes, |buffer, split, input_drops_name, notes| {
                     let mut column = Column::empty(buffer.labels.clone(), grid.steps);
                     split.fill(buffer, start_times);
-                    let subject = Subject { labels: &buffer.labels, position: call.position };
+                    let subject = Subject { labels: &buffer.labels, position: call.position, budget: self.budget };
                     function.evaluate(split, &mut windows, &mut column, subject, notes)?;
                     name(&mut column, input_drops_name, notes);
                     if column.is_empty() { Ok(()) } else { (sink.push)(&mut state, &mut column, notes) }

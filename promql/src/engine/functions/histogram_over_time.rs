@@ -64,6 +64,10 @@ impl HistogramSum {
         Ok(())
     }
 
+    pub fn size_in_samples(&self) -> usize {
+        self.sum.size_in_samples()
+    }
+
     /// Merges the sum of other histograms.
     pub fn merge(&mut self, other: HistogramSum) -> Result<(), IncompatibleSchemas> {
         self.seen.merge(other.seen);
@@ -122,6 +126,10 @@ impl HistogramMean {
         let addition = self.sum_or_mean.add_compensated(&part, &mut self.compensation)?;
         self.seen.bounds_reconciled |= addition.bounds_reconciled;
         Ok(())
+    }
+
+    pub fn size_in_samples(&self) -> usize {
+        self.sum_or_mean.size_in_samples()
     }
 
     fn make_incremental(&mut self, count: f64) {
@@ -221,7 +229,7 @@ impl Wire for Seen {
 /// `sum_over_time`. `histograms` has at least one.
 pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut sum = HistogramSum::new(&histograms[0]);
-    let added = histograms[1..].iter().try_for_each(|histogram| sum.add(histogram));
+    let added = histograms[1..].iter().take_while(|_| subject.has_time()).try_for_each(|histogram| sum.add(histogram));
     let seen = sum.seen;
     finish(added.and_then(|()| sum.value()), seen, subject, notes)
 }
@@ -229,7 +237,7 @@ pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Not
 /// `avg_over_time`. `histograms` has at least one.
 pub fn average(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut mean = HistogramMean::new(&histograms[0]);
-    let added = histograms[1..].iter().try_for_each(|histogram| mean.add(histogram));
+    let added = histograms[1..].iter().take_while(|_| subject.has_time()).try_for_each(|histogram| mean.add(histogram));
     let seen = mean.seen;
     finish(added.and_then(|()| mean.value()), seen, subject, notes)
 }

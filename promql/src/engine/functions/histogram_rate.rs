@@ -115,8 +115,9 @@ fn add_lost_in_resets(
     Some(())
 }
 
-/// Adds, and records any annotations. `None` if the two are incompatible.
+/// Adds, and records any annotations. `None` if the two are incompatible, or the query is over.
 pub fn add(result: &mut FloatHistogram, other: &FloatHistogram, subject: Subject, notes: &mut Notes) -> Option<()> {
+    subject.has_time().then_some(())?;
     note(result.add(other), HistogramOperation::Addition, subject, notes)
 }
 

@@ -100,6 +100,18 @@ impl<'a> RangeFunction<'a> {
             return Ok(());
         }
         let (mut ticker, mut made) = (self.budget.ticker(), self.budget.charge());
+        let mut evaluate = |window: &Window, step: usize, notes: &mut Notes| {
+            let value = self.evaluate_window(window, step, subject, notes)?;
+            if !window.histograms.is_empty() {
+                // See `Subject::has_time`.
+                self.budget.check_time()?;
+            }
+            // The sum of histograms with different buckets is larger than any of them.
+            if let Some(SampleValue::Histogram(histogram)) = &value {
+                made.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
+            }
+            Ok::<_, QueryError>(value)
+        };
         let (mut floats, mut histograms) = (Bounds::default(), Bounds::default());
         for step in 0..self.grid.steps {
             let time_ms = self.grid.time_ms(step);
@@ -112,10 +124,9 @@ impl<'a> RangeFunction<'a> {
                 if around.len() > 0 {
                     window.extension = Extension::Smoothed;
                     window.histograms = series.histograms_view(around);
-                    ticker.tick(around.len())?;
+                    ticker.tick(series.histogram_size(around))?;
                     notes.count(step, series.histogram_size(around));
-                    let value = self.evaluate_window(&window, step, subject, notes)?;
-                    column.set(step, value);
+                    column.set(step, evaluate(&window, step, notes)?);
                     continue;
                 }
             }
@@ -130,12 +141,7 @@ impl<'a> RangeFunction<'a> {
             ticker.tick(floats.len() + series.histogram_size(histograms))?;
             window.floats = series.floats_view(floats);
             window.histograms = series.histograms_view(histograms);
-            let value = self.evaluate_window(&window, step, subject, notes)?;
-            // The sum of histograms with different buckets is larger than any of them.
-            if let Some(SampleValue::Histogram(histogram)) = &value {
-                made.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
-            }
-            column.set(step, value);
+            column.set(step, evaluate(&window, step, notes)?);
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use crate::ast::Extension;
 use crate::position::PositionRange;
 use crate::source::SeriesBuffer;
 
+use super::super::budget::Budget;
 use super::super::notes::Notes;
 
 /// The samples of a series without staleness markers, with floats and histograms separated. Reused from series to series.
@@ -279,14 +280,21 @@ impl Window<'static> {
     }
 }
 
-/// The series and query position that annotations refer to.
+/// The series and query position that annotations refer to, and the limits of the query.
 #[derive(Clone, Copy)]
 pub struct Subject<'a> {
     pub labels: &'a Labels,
     pub position: PositionRange,
+    pub budget: &'a Budget,
 }
 
 impl Subject<'_> {
+    /// Ask before each addition of histograms: the sum may grow with each, so one window can take hours. Once this is false, any value may
+    /// be returned, because the caller checks the deadline before it uses the value.
+    pub fn has_time(&self) -> bool {
+        self.budget.check_time().is_ok()
+    }
+
     pub fn metric(&self) -> String {
         self.labels.metric_name().to_owned()
     }
