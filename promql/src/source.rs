@@ -143,6 +143,8 @@ pub struct SeriesBuffer {
     pub buckets: Vec<RollupBucket>,
     /// The ranges in which histograms were downsampled, in time order.
     pub thinned: Vec<Thinned>,
+    /// Set by the reader: the source should fail with [`SourceError::TooLarge`] before a series takes more memory.
+    pub bytes_max: Option<usize>,
 }
 
 impl SeriesBuffer {
@@ -175,6 +177,9 @@ pub enum SourceError {
     /// The query was canceled.
     #[error("{0}")]
     Canceled(String),
+    /// One series takes more memory than it may.
+    #[error("{0}")]
+    TooLarge(String),
     /// Any other error; a retry will not help.
     #[error("{0}")]
     Failed(String),

@@ -41,6 +41,7 @@ impl From<SourceError> for QueryFailure {
             SourceError::Unavailable(text) => QueryFailure::Unavailable(text),
             SourceError::Timeout(text) => QueryFailure::Timeout(text),
             SourceError::Canceled(text) => QueryFailure::Canceled(text),
+            SourceError::TooLarge(text) => QueryFailure::Execution(text),
             SourceError::Failed(text) => QueryFailure::Internal(text),
         }
     }
@@ -55,7 +56,7 @@ impl From<QueryError> for QueryFailure {
             QueryError::Invalid(_) => QueryFailure::BadQuery(text),
             QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) => QueryFailure::Execution(text),
             // Prometheus reports every storage error as "execution"; only retryable errors get another type here.
-            QueryError::Source(SourceError::Failed(_)) => QueryFailure::Execution(text),
+            QueryError::Source(SourceError::Failed(_) | SourceError::TooLarge(_)) => QueryFailure::Execution(text),
             QueryError::Source(source) => source.into(),
         }
     }

@@ -404,7 +404,7 @@ fn status(error: SourceError) -> Status {
         SourceError::Unavailable(text) => Status::unavailable(text),
         SourceError::Timeout(text) => Status::deadline_exceeded(text),
         SourceError::Canceled(text) => Status::cancelled(text),
-        SourceError::Failed(text) => Status::internal(text),
+        SourceError::Failed(text) | SourceError::TooLarge(text) => Status::internal(text),
     }
 }
 

@@ -40,7 +40,8 @@ pub async fn tsdb(State(app): State<Arc<App>>, read: Read, params: Params) -> Re
     let is_focused = focus.is_some();
     let scope = Scope { selectors, start_ms, end_ms, consistency: Consistency::Eventual };
     let top = app.queries.top_series(scope, &read.admitted, limit, focus).await?;
-    let head = HeadTotals::collect(&app.node);
+    // These are about the series of all tenants.
+    let head = if enforced_matchers::is_restricted(&params) { HeadTotals::default() } else { HeadTotals::collect(&app.node) };
     let (oldest_ms, newest_ms) = head.range_ms.unwrap_or((i64::MAX, i64::MIN));
     let head_stats = json!({
         "numSeries": top.series,

@@ -166,6 +166,7 @@ impl Drop for LocalCursor {
 
 impl SeriesCursor for LocalCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
+        self.reader.set_bytes_max(buffer.bytes_max.unwrap_or(usize::MAX).min(self.options.bytes_max));
         while let Some(id) = self.left.next().map(|at| self.selected[at]) {
             buffer.clear();
             self.read(id, buffer).map_err(read_failed)?;
@@ -227,5 +228,6 @@ fn selection_stopped(deadline: &QueryDeadline) -> SourceError {
 }
 
 pub fn read_failed(error: StorageError) -> SourceError {
-    SourceError::Failed(format!("read samples: {error}"))
+    let text = format!("read samples: {error}");
+    if matches!(error, StorageError::SeriesTooLarge(_)) { SourceError::TooLarge(text) } else { SourceError::Failed(text) }
 }

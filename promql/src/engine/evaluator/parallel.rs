@@ -11,7 +11,7 @@ use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::notes::Notes;
 use super::Evaluator;
-use super::reading::{Each, Reading, Scratch};
+use super::reading::{Each, Reading, Scratch, consume};
 use super::sink::Push;
 use crate::source::{Part, SeriesCursor};
 
@@ -228,7 +228,7 @@ fn hand_over<'o, S>(
         }
     }
     if let Some(state) = &mut outcome.state {
-        columns.iter_mut().try_for_each(|column| take(state, column, notes))?;
+        columns.iter_mut().try_for_each(|column| consume(take, state, column, notes))?;
     }
     Ok(outcome)
 }

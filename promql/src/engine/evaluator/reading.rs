@@ -16,6 +16,9 @@ use super::sink::{PartOptions, Push, Pushdown};
 use super::{Charge, Evaluator};
 use crate::source::{Part, PartAnswer, PartFrame, SeriesBuffer, SeriesCursor};
 
+/// Each of many threads may read a series of a million samples.
+const SERIES_BYTES_MIN: usize = 16 << 20;
+
 /// What is reused from series to series of one selection, by one thread.
 #[derive(Default)]
 pub struct Scratch {
@@ -39,10 +42,20 @@ pub(super) struct Reading<'r, S> {
     pub parts: PartOptions<'r, S>,
     pub each: &'r Each<'r, S>,
     pub without_buckets: bool,
+    /// How many threads read. They share the memory that is used before it can be charged.
+    pub threads: usize,
     /// The first error of any part, which makes the others useless.
     pub failure: OnceLock<QueryError>,
     /// How many samples the largest series counts as.
     pub largest: AtomicUsize,
+}
+
+/// Passes a column to `take`, and frees its histograms: `take` may have copied one for every step, and nothing is charged for a column that
+/// waits to be reused.
+pub(super) fn consume<S>(take: Push<S>, state: &mut S, column: &mut Column, notes: &mut Notes) -> Result<(), QueryError> {
+    let taken = take(state, column, notes);
+    column.histograms.clear();
+    taken
 }
 
 impl Evaluator<'_> {
@@ -107,7 +120,7 @@ impl Evaluator<'_> {
                 Each::Column { make, take } => {
                     make(scratch, notes)?;
                     if !scratch.column.is_empty() {
-                        take(&mut state, &mut scratch.column, notes)?;
+                        consume(*take, &mut state, &mut scratch.column, notes)?;
                     }
                 }
             }
@@ -123,6 +136,7 @@ impl Evaluator<'_> {
         how: &Reading<S>,
         charge: &mut Charge,
     ) -> Result<bool, QueryError> {
+        scratch.buffer.bytes_max = (how.threads > 1).then(|| (self.options.memory_bytes_max / how.threads).max(SERIES_BYTES_MIN));
         while cursor.next(&mut scratch.buffer)? {
             self.budget.check_time()?;
             if let Some(error) = how.failure.get() {
@@ -141,7 +155,8 @@ impl Evaluator<'_> {
             if how.without_buckets {
                 drop_buckets(&mut scratch.buffer);
             }
-            self.budget.check_histograms(scratch.buffer.histograms.iter().map(|(_, histogram)| histogram), how.grid.steps)?;
+            let histograms = scratch.buffer.histograms.iter().map(|(_, histogram)| histogram);
+            self.budget.check_histograms(histograms, how.grid.steps.saturating_mul(how.threads))?;
             return Ok(true);
         }
         Ok(false)

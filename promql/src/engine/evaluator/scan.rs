@@ -11,7 +11,7 @@ use super::reading::{Each, Reading, Scratch};
 use super::sink::PartOptions;
 use super::{Evaluator, parallel};
 use crate::ast::Extension;
-use crate::source::{Part, SelectHints, SelectRequest};
+use crate::source::{Part, SelectHints, SelectRequest, SourceError};
 
 /// The fixed cost of reading a series, expressed in values.
 const SERIES_VALUES: usize = 16;
@@ -48,7 +48,7 @@ impl Evaluator<'_> {
             None => Ok(self.source.select(&request)?.into_iter().map(Part::Series).collect()),
         };
         let mut selected: Vec<Part> = select()?;
-        let reading = || Reading { grid, parts, each, without_buckets, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
+        let reading = |threads| Reading { grid, parts, each, without_buckets, threads, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
         let span_ms = end_ms.abs_diff(start_ms);
         let slice_series_min = if span_ms >= LONG_MS { LONG_SLICE_SERIES_MIN } else { SLICE_SERIES_MIN };
         let series_values = (grid.steps + SERIES_VALUES).saturating_add((span_ms / VALUE_MS) as usize);
@@ -56,13 +56,13 @@ impl Evaluator<'_> {
         if threads > 1
             && let Ok(_held) = self.budget.hold_steps(grid.steps, threads - 1)
         {
-            let how = reading();
+            let how = reading(threads);
             let read = parallel::read(self, selected, threads, slice_series_min, &how);
             // A single thread reads the largest series while it holds others. Several may have held less.
             let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
             match read {
                 // Each thread holds some series. Neither whether a query fits nor which error it reports may depend on the number of cores.
-                Err(QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) | QueryError::Invalid(_)) => {
+                Err(QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) | QueryError::Invalid(_) | QueryError::Source(SourceError::TooLarge(_))) => {
                     selected = select()?
                 }
                 done => {
@@ -74,7 +74,7 @@ impl Evaluator<'_> {
                 }
             }
         }
-        let (how, mut scratch) = (reading(), Scratch::default());
+        let (how, mut scratch) = (reading(1), Scratch::default());
         selected.into_iter().map(|part| self.read(part, &how, (parts.new)(), &mut scratch, notes)).collect()
     }
 

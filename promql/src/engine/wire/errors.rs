@@ -15,7 +15,7 @@ impl Wire for QueryError {
             QueryError::Source(SourceError::Unavailable(text)) => (5, text.as_str()),
             QueryError::Source(SourceError::Timeout(text)) => (6, text.as_str()),
             QueryError::Source(SourceError::Canceled(text)) => (7, text.as_str()),
-            QueryError::Source(SourceError::Failed(text)) => (8, text.as_str()),
+            QueryError::Source(SourceError::Failed(text) | SourceError::TooLarge(text)) => (8, text.as_str()),
             QueryError::TooMuchMemory(phase) => (9, *phase),
         };
         out.byte(number);
