@@ -25,7 +25,7 @@ type Behaviour = fn(u64, &str) -> Option<String>;
 /// A small HTTP server.
 pub struct Target {
     pub address: String,
-    requests: Arc<AtomicU64>,
+    pub requests: Arc<AtomicU64>,
     serving: tokio::task::JoinHandle<()>,
 }
 
@@ -76,7 +76,7 @@ pub fn text(body: &str) -> Option<String> {
 }
 
 /// Counts its scrapes; every third one lacks a series.
-fn good(number: u64, _: &str) -> Option<String> {
+pub fn good(number: u64, _: &str) -> Option<String> {
     let sometimes = if number % 3 == 2 { "" } else { "sometimes 1\n" };
     text(&format!("# TYPE scrapes counter\nscrapes{{path=\"C:\\dir\"}} {number}\n{sometimes}up 7\n"))
 }
@@ -125,7 +125,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         // Replaced at once: nobody must read half of it.
         let new = self.folder.path().join("new");
         std::fs::write(&new, text)?;
@@ -137,7 +137,7 @@ impl Configuration {
     }
 }
 
-async fn cluster(size: u64, configuration: &Path) -> anyhow::Result<Cluster> {
+pub async fn cluster(size: u64, configuration: &Path) -> anyhow::Result<Cluster> {
     let path = configuration.to_str().context("a path as text")?;
     Cluster::start_with(TERN, size, &["--prometheus-config", path, "--web-lifecycle", "true"]).await
 }
@@ -155,7 +155,7 @@ pub async fn expect_now(client: &Client, query: &str, expected: Option<f64>) -> 
     Ok(())
 }
 
-async fn active_targets(client: &Client) -> anyhow::Result<Vec<Value>> {
+pub async fn active_targets(client: &Client) -> anyhow::Result<Vec<Value>> {
     let data = client.get("/api/v1/targets", &[]).await?.data()?;
     Ok(data["activeTargets"].as_array().context("a list of targets")?.clone())
 }
@@ -260,33 +260,6 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_without_a_majority_names_the_scrapes_that_it_loses() -> TestResult {
-    let target = Target::start(good).await?;
-    // So many that node 1 has some.
-    let groups: Vec<String> = (0..48).map(|number| format!("{{targets: ['{}'], labels: {{id: '{number}'}}}}", target.address)).collect();
-    let text = format!("scrape_configs: [{{job_name: many, scrape_interval: 1s, static_configs: [{}]}}]", groups.join(", "));
-    let configuration = Configuration::new(&text)?;
-    let mut cluster = cluster(3, &configuration.path()).await?;
-    wait::until("node 1 to scrape", BEGIN_LIMIT, || async {
-        let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
-        if active.iter().any(|target| target["scraper"] == 1) { Ok(()) } else { Err(format!("{} targets", active.len())) }
-    })
-    .await?;
-    cluster.kill(2)?;
-    cluster.kill(3)?;
-    let before = target.requests.load(Ordering::Relaxed);
-    wait::until("scrapes that cannot be written", BEGIN_LIMIT, || async {
-        let requests = target.requests.load(Ordering::Relaxed);
-        if requests > before + 48 { Ok(()) } else { Err(format!("{requests} requests")) }
-    })
-    .await?;
-    cluster.terminate(1).await?;
-    ensure!(!cluster.log_lines("the node stopped before these samples")?.is_empty(), "the loss is not recorded");
-    cluster.finish()?;
-    Ok(())
-}
-
-#[tokio::test]
 async fn series_end_when_prometheus_ends_them() -> TestResult {
     let (steady, failing, leaving) = (Target::start(good).await?, Target::start(failing).await?, Target::start(good).await?);
     let text = format!(
@@ -315,38 +288,6 @@ async fn series_end_when_prometheus_ends_them() -> TestResult {
     configuration.write("targets.json", "[]")?;
     expect_now(&client, "up{job=\"files\"}", None).await?;
     expect_now(&client, "count(scrapes{job=\"files\"})", None).await?;
-    cluster.finish()?;
-    Ok(())
-}
-
-async fn expect_instances(client: &Client, expected: [&str; 2]) -> TestResult {
-    wait::until(&format!("the targets {expected:?}"), BEGIN_LIMIT, || async {
-        let active = active_targets(client).await.map_err(|error| error.to_string())?;
-        let found: BTreeSet<&str> = active.iter().filter_map(|target| target["labels"]["instance"].as_str()).collect();
-        if found == BTreeSet::from(expected) { Ok(()) } else { Err(format!("{found:?}")) }
-    })
-    .await?;
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_leader_that_has_just_started_keeps_the_targets_of_a_broken_file() -> TestResult {
-    let configuration = Configuration::new("scrape_configs: [{job_name: files, file_sd_configs: [{files: [targets*.json]}]}]")?;
-    configuration.write("targets1.json", r#"[{"targets": ["127.0.0.1:1"]}]"#)?;
-    configuration.write("targets2.json", r#"[{"targets": ["127.0.0.1:2"]}]"#)?;
-    let mut cluster = cluster(3, &configuration.path()).await?;
-    expect_instances(&cluster.client(3), ["127.0.0.1:1", "127.0.0.1:2"]).await?;
-    configuration.write("targets1.json", "not a list")?;
-    // From here on only node 3 knows the first target.
-    cluster.kill(1)?;
-    cluster.kill(2)?;
-    cluster.start_node(1)?;
-    cluster.start_node(2)?;
-    cluster.wait_ready().await?;
-    configuration.write("targets2.json", r#"[{"targets": ["127.0.0.1:3"]}]"#)?;
-    for (_, client) in cluster.clients() {
-        expect_instances(&client, ["127.0.0.1:1", "127.0.0.1:3"]).await?;
-    }
     cluster.finish()?;
     Ok(())
 }

@@ -16,4 +16,5 @@ mod prometheus;
 mod format_versions;
 mod history;
 pub mod divergence;
+mod scraping;
 mod chaos;

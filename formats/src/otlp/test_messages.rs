@@ -1,5 +1,7 @@
 //! The messages as prost types, to test against an independent encoder.
 
+pub const SECOND: u64 = 1_000_000_000;
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
     #[prost(message, repeated, tag = "1")]
@@ -105,4 +107,25 @@ pub struct Buckets {
     pub offset: i32,
     #[prost(uint64, repeated, tag = "2")]
     pub counts: Vec<u64>,
+}
+
+pub fn pair(key: &str, text: &str) -> KeyValue {
+    KeyValue { key: key.to_string(), value: Some(AnyValue { text: Some(text.to_string()) }) }
+}
+
+/// A gauge and two histograms of one resource.
+pub fn example() -> Request {
+    let number = |time: u64, double, int| NumberPoint { time: time * SECOND, double, int, attributes: vec![pair("k", "v")] };
+    let gauge = Gauge { points: vec![number(1, Some(0.5), None), number(2, None, Some(-7))] };
+    let classic = HistogramPoint { time: SECOND, count: 3, sum: Some(2.0), counts: vec![1, 2], bounds: vec![5.0] };
+    let exponential =
+        ExponentialPoint { time: SECOND, count: 301, scale: -2, positive: Some(Buckets { offset: -3, counts: vec![1, 300] }) };
+    let metric = |name: &str| Metric { name: name.to_string(), ..Metric::default() };
+    let metrics = vec![
+        Metric { gauge: Some(gauge), ..metric("g") },
+        Metric { histogram: Some(Histogram { points: vec![classic], temporality: 2 }), ..metric("h") },
+        Metric { exponential: Some(Exponential { points: vec![exponential], temporality: 2 }), ..metric("e") },
+    ];
+    let resource = Resource { attributes: vec![pair("service.name", "s"), pair("host", "h")] };
+    Request { resources: vec![ResourceMetrics { resource: Some(resource), scopes: vec![ScopeMetrics { metrics }] }] }
 }

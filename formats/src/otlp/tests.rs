@@ -13,11 +13,10 @@ use crate::columns::SampleColumns;
 use crate::otlp::json::to_protobuf;
 use crate::otlp::replicas::StartTimes;
 use crate::otlp::settings::{OtlpSettings, PromotedAttributes, TranslationStrategy};
-use crate::otlp::test_messages as wire;
+use crate::otlp::test_messages::{SECOND, example, pair};
 use crate::otlp::translate::decode;
 
 const LOOKBACK: Duration = Duration::from_secs(300);
-const SECOND: u64 = 1_000_000_000;
 
 pub fn settings() -> OtlpSettings {
     OtlpSettings::default()
@@ -393,26 +392,6 @@ fn what_is_spelled_out_is_bounded() {
     let error = decode(&wire, &all, LOOKBACK, 0..=i64::MAX, &StartTimes::default(), &mut columns).unwrap_err();
     assert!(error.to_string().contains("spelled out"), "{error}");
     assert!(columns.capacity_bytes() < 128 << 20, "{} bytes", columns.capacity_bytes());
-}
-
-fn pair(key: &str, text: &str) -> wire::KeyValue {
-    wire::KeyValue { key: key.to_string(), value: Some(wire::AnyValue { text: Some(text.to_string()) }) }
-}
-
-fn example() -> wire::Request {
-    let number = |time: u64, double, int| wire::NumberPoint { time: time * SECOND, double, int, attributes: vec![pair("k", "v")] };
-    let gauge = wire::Gauge { points: vec![number(1, Some(0.5), None), number(2, None, Some(-7))] };
-    let classic = wire::HistogramPoint { time: SECOND, count: 3, sum: Some(2.0), counts: vec![1, 2], bounds: vec![5.0] };
-    let exponential =
-        wire::ExponentialPoint { time: SECOND, count: 301, scale: -2, positive: Some(wire::Buckets { offset: -3, counts: vec![1, 300] }) };
-    let metric = |name: &str| wire::Metric { name: name.to_string(), ..wire::Metric::default() };
-    let metrics = vec![
-        wire::Metric { gauge: Some(gauge), ..metric("g") },
-        wire::Metric { histogram: Some(wire::Histogram { points: vec![classic], temporality: 2 }), ..metric("h") },
-        wire::Metric { exponential: Some(wire::Exponential { points: vec![exponential], temporality: 2 }), ..metric("e") },
-    ];
-    let resource = wire::Resource { attributes: vec![pair("service.name", "s"), pair("host", "h")] };
-    wire::Request { resources: vec![wire::ResourceMetrics { resource: Some(resource), scopes: vec![wire::ScopeMetrics { metrics }] }] }
 }
 
 #[test]

@@ -186,12 +186,14 @@ fn errors_and_formatting_are_linear_in_the_query() {
 fn columns_that_waited_for_their_turn_keep_no_copies_of_histograms() {
     let mut source = MemorySource::new();
     let positive_spans = vec![Span { offset: 0, length: 1000 }];
-    let wide = Arc::new(FloatHistogram { schema: 8, count: 1000.0, positive_spans, positive_buckets: vec![1.0; 1000], ..Default::default() });
+    let wide =
+        Arc::new(FloatHistogram { schema: 8, count: 1000.0, positive_spans, positive_buckets: vec![1.0; 1000], ..Default::default() });
     for number in 0..1024 {
         let labels = Labels::from_pairs([("__name__", "wide"), ("x", &number.to_string())]);
         source.push_sample(&labels, 0, 0, SampleValue::Histogram(Arc::clone(&wide)));
     }
-    let options = EngineOptions { memory_bytes_max: 2 * BUDGET_BYTES, threads_max: 2, thread_values: 1, slice_series: 64, ..Default::default() };
+    let options =
+        EngineOptions { memory_bytes_max: 2 * BUDGET_BYTES, threads_max: 2, thread_values: 1, slice_series: 64, ..Default::default() };
     let (engine, query) = (Engine::new(options), parse("count(-wide)", ParserOptions::default()).expect("valid"));
     let peak = peak_of(|| engine.range(&source, &query, 0, 49_000, 1000, &QueryOptions::default()).expect("fits"));
     assert!(peak <= PEAK_BYTES_MAX, "{peak} bytes");

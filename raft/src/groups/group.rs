@@ -400,7 +400,12 @@ fn watch_recovery(raft: Raft, opened_at: Option<u64>) -> Arc<AtomicBool> {
 }
 
 /// Copies Raft's metrics into a value that can be read without blocking Raft, and reports when Raft stops.
-fn watch_view(group: GroupId, raft: Raft, is_closed: Arc<AtomicBool>, stopped: mpsc::UnboundedSender<Stopped>) -> watch::Receiver<(View, Instant)> {
+fn watch_view(
+    group: GroupId,
+    raft: Raft,
+    is_closed: Arc<AtomicBool>,
+    stopped: mpsc::UnboundedSender<Stopped>,
+) -> watch::Receiver<(View, Instant)> {
     let mut metrics = raft.server_metrics();
     let read = |metrics: &openraft::metrics::RaftServerMetrics<TypeConfig>| View {
         leader: metrics.current_leader,

@@ -48,7 +48,8 @@ impl Evaluator<'_> {
             None => Ok(self.source.select(&request)?.into_iter().map(Part::Series).collect()),
         };
         let mut selected: Vec<Part> = select()?;
-        let reading = |threads| Reading { grid, parts, each, without_buckets, threads, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
+        let reading =
+            |threads| Reading { grid, parts, each, without_buckets, threads, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
         let span_ms = end_ms.abs_diff(start_ms);
         let slice_series_min = if span_ms >= LONG_MS { LONG_SLICE_SERIES_MIN } else { SLICE_SERIES_MIN };
         let series_values = (grid.steps + SERIES_VALUES).saturating_add((span_ms / VALUE_MS) as usize);
@@ -62,9 +63,13 @@ impl Evaluator<'_> {
             let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
             match read {
                 // Each thread holds some series. Neither whether a query fits nor which error it reports may depend on the number of cores.
-                Err(QueryError::TooManySamples(_) | QueryError::TooMuchMemory(_) | QueryError::Execution(_) | QueryError::Invalid(_) | QueryError::Source(SourceError::TooLarge(_))) => {
-                    selected = select()?
-                }
+                Err(
+                    QueryError::TooManySamples(_)
+                    | QueryError::TooMuchMemory(_)
+                    | QueryError::Execution(_)
+                    | QueryError::Invalid(_)
+                    | QueryError::Source(SourceError::TooLarge(_)),
+                ) => selected = select()?,
                 done => {
                     let merge = |(state, part_notes)| {
                         notes.merge(part_notes);
