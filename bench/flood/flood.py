@@ -3,6 +3,7 @@
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
+As root it also counts stalls of the machine itself. They explain slow answers, but do not excuse them.
 """
 import argparse
 import asyncio
@@ -92,6 +93,21 @@ class Node:
     def memory_mib(self):
         lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
         return next((int(line.split()[1]) >> 10 for line in lines if line.startswith("VmRSS")), 0)
+
+
+def watch_core(core, stop, stalls):
+    """In a process of its own: counts the times that a core ran nothing for 50 ms, as when the host of a virtual machine throttles it."""
+    os.sched_setaffinity(0, {core})
+    try:
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+    except PermissionError:
+        return
+    while not stop.is_set():
+        began = time.monotonic()
+        time.sleep(0.01)
+        if time.monotonic() - began > 0.06:
+            with stalls.get_lock():
+                stalls.value += 1
 
 
 def watch(node, address, stop, results):
@@ -228,10 +244,13 @@ def flood(node, arguments):
     bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
     memory_max, failures = node.memory_mib() + GROWTH_MAX_MIB, []
     print(f"{len(operations)} operations; {node.memory_mib()} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
-    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6}  statuses that were read")
+    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'stalls':>6}  statuses that were read")
     for way, role in itertools.product(arguments.ways, arguments.roles):
         stop, results = multiprocessing.Event(), multiprocessing.Queue()
         multiprocessing.Process(target=watch, args=(node, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
+        stalls = multiprocessing.Value("i")
+        for core in os.sched_getaffinity(0):
+            multiprocessing.Process(target=watch_core, args=(core, stop, stalls), daemon=True).start()
         attack = Attack(node, role, bodies)
         asyncio.run(attack.run(way, operations, arguments.seconds))
         stop.set()
@@ -239,7 +258,8 @@ def flood(node, arguments):
             return [f"{way}, {role}: the node has ended: {node.log.read_text()[-2000:]}"]
         slowest, refused, peak = results.get(timeout=120)
         read = " ".join(f"{status}:{count}" for status, count in sorted(attack.statuses.items()) if status != "-")
-        print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5} ", *(f"{time * 1000:6.0f}" for time in slowest.values()), "", read, flush=True)
+        times = " ".join(f"{time * 1000:6.0f}" for time in slowest.values())
+        print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5}  {times} {stalls.value:6}  {read}", flush=True)
         found = refused + sorted(set(attack.failures)) + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
         failures += [f"{way}, {role}: {failure}" for failure in found + [f"{peak} MiB"] * (peak > memory_max)]
     return failures + [line for line in node.log.read_text().splitlines() if "panicked" in line][:5]
