@@ -22,6 +22,8 @@ const OPERATION_BYTES: usize = TRANSACTION_BYTES / (OPERATIONS_MAX - 8);
 
 /// Half of the store is reserved for keys with these prefixes, so that documents, pushes and rules cannot stop notifications or failover.
 const RESERVED: [&str; 4] = ["tern/alertmanager/", "tern/members", "tern/remote_write/", "tern/short-retention"];
+/// The states of rules may use this much of that half.
+const RULE_STATES_RESERVE: usize = 16 << 20;
 
 /// Why a read or a transaction failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -68,14 +70,24 @@ pub fn set(key: String, value: Option<Vec<u8>>) -> KvChange {
 
 /// Commits one transaction and returns the new version of the keys that it put.
 pub async fn write(node: &Node, conditions: Vec<KvCondition>, changes: Vec<KvChange>, deadline: Instant) -> Result<u64, StoreError> {
-    check_room(&node.meta().kv, &changes, TOTAL_BYTES_MAX / 2)?;
-    let answer = node.meta_write(&MetaCommand::Write { conditions, changes }, deadline).await;
-    match answer.map_err(|error| StoreError::Unavailable(error.to_string()))? {
+    match propose(node, conditions, changes, deadline).await? {
         MetaAnswer::Written { version } => Ok(version),
         MetaAnswer::Conflict { key, .. } => Err(StoreError::Conflict(key)),
         MetaAnswer::Refused { reason } => Err(StoreError::Refused(reason)),
         other => Err(StoreError::Refused(format!("the meta group answered {other:?}"))),
     }
+}
+
+/// [`write`] for a caller that needs the whole answer.
+pub async fn propose(
+    node: &Node,
+    conditions: Vec<KvCondition>,
+    changes: Vec<KvChange>,
+    deadline: Instant,
+) -> Result<MetaAnswer, StoreError> {
+    let is_rule_state = changes.iter().any(|change| matches!(change, KvChange::Put { key, .. } if key.starts_with("tern/eval/")));
+    check_room(&node.meta().kv, &changes, TOTAL_BYTES_MAX / 2 + if is_rule_state { RULE_STATES_RESERVE } else { 0 })?;
+    node.meta_write(&MetaCommand::Write { conditions, changes }, deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))
 }
 
 /// Refuses to let the keys outside [`RESERVED`] grow beyond `bytes_max`. Transactions in flight may exceed that a little.

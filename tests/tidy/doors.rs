@@ -10,13 +10,18 @@ struct Door {
     mend: &'static str,
 }
 
-const DOORS: [Door; 9] = [
+const DOORS: [Door; 10] = [
     Door { signs: &["rocksdb::"], allowed: &["storage/src/rocks/"], mend: "Give storage/src/rocks the operation, and call that." },
     Door { signs: &["croaring::"], allowed: &["storage/src/series_set.rs"], mend: "Use SeriesSet; only its own file knows the library." },
     Door {
         signs: &["unsafe_libyaml", "serde_yaml_ng::from_"],
         allowed: &["formats/yaml/src/"],
         mend: "Read YAML with the crate yaml, so that every file is read alike and within the same limits.",
+    },
+    Door {
+        signs: &[".meta_write("],
+        allowed: &["raft/", "src/coordination/store.rs", "tests/"],
+        mend: "Write through coordination::store, which keeps the reserve for notifications.",
     },
     Door { signs: &["openraft::"], allowed: &["raft/src/"], mend: "Only the raft crate speaks to openraft; ask it through its own types." },
     Door {
@@ -44,11 +49,7 @@ const DOORS: [Door; 9] = [
 
 /// Within `src/http`: nothing reaches a handler, or leaves one, without being counted.
 const HTTP_DOORS: [Door; 2] = [
-    Door {
-        signs: &["with_state("],
-        allowed: &["src/http/gate.rs"],
-        mend: "Add the route to the Gate in routes.rs, with a role and a lane.",
-    },
+    Door { signs: &["with_state("], allowed: &["src/http/gate.rs"], mend: "Add the route to the Gate in routes.rs, with a Policy." },
     Door {
         signs: &["Body::from_stream", "Body::new", "into_data_stream", "into_body", "http_body_util", "body::to_bytes", "response::sse"],
         allowed: &["src/http/transport/"],

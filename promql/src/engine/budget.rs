@@ -222,6 +222,11 @@ impl<'b> Charge<'b> {
         self.add_bytes(samples * SAMPLE_BYTES)
     }
 
+    /// Gives back the bytes, and keeps the samples.
+    pub fn release_bytes(&mut self) {
+        self.budget.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+    }
+
     fn release(&mut self) {
         self.budget.samples.fetch_sub(self.samples, Ordering::Relaxed);
         self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use raft::MetaAnswer;
 use raft::meta::kv::{Expect, KEY_BYTES_MAX, KvChange, KvCondition, VALUE_BYTES_MAX};
-use raft::{MetaAnswer, MetaCommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::coordination::store::{self, StoreError};
 use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
@@ -78,9 +79,11 @@ pub async fn catch_up(app: &App) -> Result<(), Failure> {
 }
 
 pub async fn change(app: &App, key: &str, conditions: Vec<KvCondition>, change: KvChange) -> Result<Response, Failure> {
-    let command = MetaCommand::Write { conditions, changes: vec![change] };
     let deadline = Instant::now() + app.settings.ingest.timeout;
-    let answer = app.node.meta_write(&command, deadline).await.map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
+    let answer = store::propose(&app.node, conditions, vec![change], deadline).await.map_err(|error| match error {
+        StoreError::Unavailable(text) => Failure::new(Kind::Unavailable, text),
+        refused => Failure::bad_data(refused.to_string()),
+    })?;
     match answer {
         MetaAnswer::Written { version } => Ok(tagged(version, &json!({"key": key, "version": version}))),
         MetaAnswer::Conflict { version, .. } => Ok(conflict(key, version)),

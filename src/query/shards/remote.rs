@@ -73,6 +73,9 @@ impl RemoteCursor {
             ChunkView::parse(chunk, self.base_ms)
                 .and_then(|view| view.decode_into(&mut buffer.timestamps, &mut buffer.values))
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's chunk: {error}", self.shard)))?;
+            if buffer.bytes_max.is_some_and(|bytes_max| buffer.timestamps.len() * size_of::<(i64, f64)>() > bytes_max) {
+                return Err(SourceError::TooLarge(format!("shard {}: a series takes too much memory", self.shard)));
+            }
         }
         for record in &series.rollups {
             storage::rollup::decode(record, self.base_ms, &mut buffer.buckets)

@@ -48,11 +48,13 @@ impl<'a> Evaluator<'a> {
                     None => Vec::new(),
                 };
                 let _held = self.budget.hold_numbers(parameter.len(), 1)?;
-                let (groups, _charge) = self.groups(aggregate, self.subplan(node, grid), grid, notes)?;
+                let (groups, mut charge) = self.groups(aggregate, self.subplan(node, grid), grid, notes)?;
                 if aggregate.op == AggregateOp::Quantile {
                     note_quantiles(aggregate, &parameter, notes);
                 }
-                self.charged(groups.finish(&parameter, &mut self.budget.ticker(), notes)?)
+                let columns = groups.finish(&parameter, &mut self.budget.ticker(), notes)?;
+                charge.release_bytes();
+                self.charged(columns)
             }
         }
     }
@@ -68,6 +70,7 @@ impl<'a> Evaluator<'a> {
         let site = AggregationSite { op: aggregate.op, position: aggregate.child_position };
         let new = || (Groups::new(site, &aggregate.grouping, grid.steps), self.budget.charge());
         let push = |(groups, charge): &mut (Groups, Charge), column: &mut Column, notes: &mut Notes| {
+            self.budget.check_column(column)?;
             self.budget.check_work(aggregate.grouping.labels.len() * column.labels.len())?;
             let before = groups.len();
             let bytes = groups.add(column, notes);
