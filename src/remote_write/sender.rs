@@ -248,11 +248,11 @@ impl Sender {
         let (metrics, relabeling) = (Arc::clone(&self.metrics), self.relabeling.clone());
         let ((sender, requests), samples_max) = (channel(1), self.endpoint.request_samples());
         let reading = spawn_blocking(move || {
-            // Without matchers the deadline has no effect.
-            let deadline = QueryDeadline::at(std::time::Instant::now());
             for span_ms in (start_ms..=replica.newest_ms().unwrap_or(i64::MIN)).step_by(SPAN_MS as usize) {
                 ensure!(!sender.is_closed(), "the sender has stopped");
                 let range = (span_ms, span_ms.saturating_add(SPAN_MS - 1));
+                // It only bounds the selection of the series.
+                let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(3600));
                 let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics))?;
                 let mut samples = Vec::new();
                 while let Some(series) = cursor.next()? {
