@@ -159,6 +159,7 @@ impl Manager {
         if reason == Reason::FirstNotification {
             entry.memory.clear();
         }
+        entry.note_firing(&firing);
         entry.intent = Some(Intent {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
             reason,

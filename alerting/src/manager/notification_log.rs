@@ -208,10 +208,17 @@ impl NotificationLogEntry {
     pub fn give_up(&mut self, may_have_arrived: bool) {
         if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
             self.owed.0.extend(intent.firing.0);
-            let ended = intent.resolved.0.into_iter().filter(|fingerprint| self.note_unconfirmed_end(*fingerprint)).count();
-            // Otherwise firing again could repeat the key of the first firing.
-            self.count += u64::from(ended > 0);
+            for fingerprint in intent.resolved.0 {
+                self.note_unconfirmed_end(fingerprint);
+            }
         }
+    }
+
+    /// Call before these alerts are notified. One that fires again, and whose earlier firing was never confirmed, needs a new key.
+    pub fn note_firing(&mut self, firing: &Fingerprints) {
+        let before = self.ended.0.len();
+        self.ended.0.retain(|fingerprint| !firing.0.contains(fingerprint) || self.firing.0.contains(fingerprint));
+        self.count += u64::from(self.ended.0.len() < before);
     }
 
     /// All sets of alerts: four, and two more while there is an intent.
@@ -292,7 +299,14 @@ mod tests {
         let mut closed = NotificationLogEntry { at_ms: Some(0), firing: set(&[1]), intent: Some(resolution), ..Default::default() };
         closed.give_up(true);
         assert_eq!(decide(&closed, &[1], &[], 0), Some(Reason::NewAlerts), "the receiver may have closed the incident");
-        assert_eq!((decide(&closed, &[], &[1], 0), closed.count), (Some(Reason::AllResolved), 1));
+        assert_eq!((decide(&closed, &[], &[1], 0), closed.count), (Some(Reason::AllResolved), 0), "it is sent again under its key");
+        entry.intent = Some(Intent { firing: set(&[]), resolved: set(&[1]), ..intent.clone() });
+        entry.give_up(true);
+        assert_eq!(entry.count, 0);
+        for _ in 0..2 {
+            entry.note_firing(&set(&[1]));
+            assert_eq!(entry.count, 1, "firing again gets one new key");
+        }
         let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
