@@ -258,7 +258,8 @@ query:
   # Samples one query may hold in memory.
   samples_max: 50000000
   # Memory one query may use on a node: series being read, groups, matrices, label sets. A range query that needs more is evaluated a few
-  # steps at a time, if its steps are independent.
+  # steps at a time, if its steps are independent. These sizes are estimates; a query also ends when the allocator reports that it holds
+  # twice this setting and 32 MiB.
   memory_bytes: 256MiB
   # Memory for incoming requests (except sample writes) and unsent responses. One client may use three quarters of it. Beyond that, the
   # response whose client has read nothing for longest (at least two seconds) is aborted; if there is none, new requests get 503.

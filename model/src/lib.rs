@@ -3,6 +3,7 @@
 //! Modules are listed bottom-up: each imports only those above it.
 
 pub mod simd;
+pub mod heap;
 pub mod quote;
 pub mod number;
 pub mod kahan;

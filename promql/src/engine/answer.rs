@@ -22,8 +22,10 @@ pub fn matrix(columns: Vec<Column>, grid: &Grid) -> Vec<Series> {
 
 /// The values of one series with their times.
 pub fn series_of_column(column: Column, grid: &Grid) -> Series {
-    let floats = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
-    let floats = floats.map(|(step, value)| (grid.time_ms(step), *value)).collect();
+    let present = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
+    // Counted first: a list that grows by doubling may take twice the memory.
+    let mut floats = Vec::with_capacity(present.clone().count());
+    floats.extend(present.map(|(step, value)| (grid.time_ms(step), *value)));
     let histograms = column.histograms.into_iter().enumerate();
     let histograms = histograms.filter_map(|(step, histogram)| Some((grid.time_ms(step), histogram?))).collect();
     Series { labels: column.labels, floats, histograms }

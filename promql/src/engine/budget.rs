@@ -1,9 +1,14 @@
 //! What a query may use: samples, memory and time. Checked by all threads of the query.
+//!
+//! Memory is limited twice. Operators reserve what they are about to hold, by an estimate, which fails early and in the same way on every
+//! node. And at every check, what the query's threads have really allocated is measured, which covers whatever an operator has left out.
 
+use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use model::heap;
 use model::histogram::FloatHistogram;
 
 use super::column::{Column, SAMPLE_BYTES};
@@ -13,6 +18,18 @@ use super::options::{EngineOptions, QueryOptions};
 /// In which part of the engine a limit is hit.
 const EVALUATION: &str = QueryError::EVALUATION;
 const EXECUTION: &str = QueryError::EXECUTION;
+
+/// A query may allocate this many times its budget, because lists grow by doubling and a result stands beside its input for a moment.
+const ALLOCATED_FACTOR: usize = 2;
+/// And this much more, for what does not depend on the budget: automata of regular expressions, buffers of the source.
+const ALLOCATED_EXTRA_BYTES: usize = 32 << 20;
+/// A thread reports no smaller changes, so that threads do not contend for the counter.
+const REPORT_BYTES_MIN: usize = 64 << 10;
+
+thread_local! {
+    /// [`heap::held_by_thread`] when this thread last reported to its query, or began to work for it.
+    static REPORTED: Cell<isize> = const { Cell::new(0) };
+}
 
 /// The limits of one query and how much of them is used.
 #[derive(Debug)]
@@ -25,6 +42,8 @@ pub struct Budget {
     samples: AtomicUsize,
     samples_peak: AtomicUsize,
     bytes: AtomicUsize,
+    /// Measured bytes, of all threads.
+    allocated: AtomicIsize,
 }
 
 /// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
@@ -50,7 +69,7 @@ impl Ticker<'_> {
             return Ok(());
         }
         self.samples = 0;
-        self.budget.check_time()
+        self.budget.check()
     }
 }
 
@@ -63,8 +82,9 @@ pub struct Charge<'b> {
 }
 
 impl Budget {
-    /// The engine's limits, without a deadline.
+    /// The engine's limits, without a deadline. What this thread allocates from now on counts against them.
     pub fn new(engine: &EngineOptions) -> Budget {
+        REPORTED.set(heap::held_by_thread());
         Budget {
             samples_max: engine.samples_max,
             bytes_max: engine.memory_bytes_max,
@@ -74,6 +94,7 @@ impl Budget {
             samples: AtomicUsize::new(0),
             samples_peak: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
+            allocated: AtomicIsize::new(0),
         }
     }
 
@@ -88,7 +109,39 @@ impl Budget {
         self.samples_max
     }
 
-    /// Fails if the query was canceled or has timed out. Called at least once per series.
+    /// Runs `work` for this query on a thread other than the one that made the budget.
+    pub fn on_other_thread(&self, work: impl FnOnce()) {
+        REPORTED.set(heap::held_by_thread());
+        work();
+        self.report_allocated(0);
+    }
+
+    /// Adds what this thread has allocated or freed since its last report, if that is at least `bytes_min`. Returns the total.
+    fn report_allocated(&self, bytes_min: usize) -> isize {
+        let held = heap::held_by_thread();
+        let change = held.wrapping_sub(REPORTED.get());
+        if change.unsigned_abs() < bytes_min {
+            return self.allocated.load(Ordering::Relaxed);
+        }
+        REPORTED.set(held);
+        self.allocated.fetch_add(change, Ordering::Relaxed) + change
+    }
+
+    fn check_allocated(&self) -> Result<(), QueryError> {
+        let allocated_max = self.bytes_max.saturating_mul(ALLOCATED_FACTOR).saturating_add(ALLOCATED_EXTRA_BYTES);
+        match usize::try_from(self.report_allocated(REPORT_BYTES_MIN)) {
+            Ok(allocated) if allocated > allocated_max => Err(QueryError::TooMuchMemory(EXECUTION)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the query was canceled, has timed out, or has allocated too much. Called at least once per series.
+    pub fn check(&self) -> Result<(), QueryError> {
+        self.check_time()?;
+        self.check_allocated()
+    }
+
+    /// Fails if the query was canceled or has timed out. Unlike [`Self::check`], it then fails every time.
     pub fn check_time(&self) -> Result<(), QueryError> {
         self.check_time_in(EVALUATION)
     }
@@ -111,22 +164,22 @@ impl Budget {
         Ok(())
     }
 
-    /// Like [`Self::check_time`], before work that may take `time` and cannot be interrupted.
+    /// Like [`Self::check`], before work that may take `time` and cannot be interrupted.
     pub fn check_time_for(&self, time: Duration) -> Result<(), QueryError> {
         match self.deadline.is_some_and(|deadline| Instant::now() + time >= deadline) {
             true => Err(QueryError::Timeout(EVALUATION)),
-            false => self.check_time(),
+            false => self.check(),
         }
     }
 
     /// Checks the deadline before processing `samples` samples, if they are many.
     pub fn check_work(&self, samples: usize) -> Result<(), QueryError> {
-        if samples < SAMPLES_BETWEEN_CHECKS { Ok(()) } else { self.check_time() }
+        if samples < SAMPLES_BETWEEN_CHECKS { Ok(()) } else { self.check() }
     }
 
     /// [`Self::check_work`] for all values of a series. One histogram can be as much work as thousands of floats.
     pub fn check_column(&self, column: &Column) -> Result<(), QueryError> {
-        if column.histograms.is_empty() { self.check_work(column.floats.len()) } else { self.check_time() }
+        if column.histograms.is_empty() { self.check_work(column.floats.len()) } else { self.check() }
     }
 
     /// Reserves the per-step memory of `threads` threads. Fails if there are so many steps that a single series would exceed the limit.
@@ -206,7 +259,7 @@ impl<'b> Charge<'b> {
     pub fn add_bytes(&mut self, bytes: usize) -> Result<(), QueryError> {
         let total = self.budget.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         self.bytes += bytes;
-        if total > self.budget.bytes_max { Err(QueryError::TooMuchMemory(EXECUTION)) } else { Ok(()) }
+        if total > self.budget.bytes_max { Err(QueryError::TooMuchMemory(EXECUTION)) } else { self.budget.check_allocated() }
     }
 
     /// Reserves one more series.
@@ -277,8 +330,8 @@ mod tests {
     fn a_canceled_query_ends() {
         let cancel = Arc::new(AtomicBool::new(false));
         let budget = Budget { cancel: Some(Arc::clone(&cancel)), ..Budget::new(&EngineOptions::default()) };
-        assert_eq!(budget.check_time(), Ok(()));
+        assert_eq!(budget.check(), Ok(()));
         cancel.store(true, Ordering::Relaxed);
-        assert_eq!(budget.check_time().unwrap_err().to_string(), "query was canceled in expression evaluation");
+        assert_eq!(budget.check().unwrap_err().to_string(), "query was canceled in expression evaluation");
     }
 }

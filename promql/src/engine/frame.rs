@@ -2,6 +2,7 @@
 //!
 //! A frame is its version, its kind, and entries up to its end. See `wire` for how entries look.
 
+use model::heap;
 use model::labels::Labels;
 
 use super::aggregate::groups::Accumulator;
@@ -112,7 +113,9 @@ impl<'s> FrameWriter<'s> {
         if self.out.bytes.len() < bytes {
             return Ok(());
         }
-        (self.send)(std::mem::take(&mut self.out).bytes)
+        let bytes = std::mem::take(&mut self.out).bytes;
+        heap::give_away(bytes.capacity() as isize);
+        (self.send)(bytes)
     }
 }
 

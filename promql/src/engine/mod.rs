@@ -173,6 +173,7 @@ impl Engine {
         let evaluator = Evaluator { source, options: &self.options, lookback_ms, budget: &budget, plan, times, text, count_first_value };
         let mut notes = Notes::new(grid);
         let (value, sort) = evaluate(&evaluator, &mut notes)?;
+        // The result has a time beside each value, so it may be larger than the columns that it was made of.
         budget.check_time()?;
         let evaluate = start.elapsed().saturating_sub(prepare + sort);
         let is_wanted = options.stats == StatsDetail::PerStep;

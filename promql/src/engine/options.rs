@@ -11,8 +11,8 @@ use crate::subplan::QueryText;
 pub struct EngineOptions {
     /// How many samples a query may hold in memory at a time.
     pub samples_max: usize,
-    /// How many bytes a query may hold at a time: what it reads at the moment, groups, matrices and label sets. What the
-    /// allocator adds is not counted.
+    /// How many bytes a query may hold at a time: what it reads at the moment, groups, matrices and label sets. These are estimates.
+    /// A query also ends when it has really allocated twice as much and 32 MiB, if [`model::heap`] measures that.
     pub memory_bytes_max: usize,
     /// How long a query may run.
     pub timeout: Duration,

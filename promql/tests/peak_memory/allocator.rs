@@ -40,9 +40,14 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
+/// The bytes that this thread has allocated and not freed.
+pub fn used() -> isize {
+    USED.get()
+}
+
 /// The most bytes that `work` holds at a time on this thread, its result included.
 pub fn peak_of<T>(work: impl FnOnce() -> T) -> usize {
-    let before = USED.get();
+    let before = used();
     PEAK.set(before);
     drop(work());
     (PEAK.get() - before) as usize

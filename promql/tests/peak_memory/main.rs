@@ -4,6 +4,7 @@
 //! that expand to much memory: long literals, nesting, many steps, large histograms, a long label that many series share.
 
 mod allocator;
+mod measured;
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use model::heap;
 use model::rollup::RollupBucket;
 
 use crate::fault::Result;
@@ -42,7 +43,10 @@ impl<K: Eq + Hash, V: Cached> Cache<K, V> {
 
     /// Does not wait for another thread that makes the same value: that thread may have a lower priority.
     pub fn get_or_make(&self, key: K, make: impl FnOnce() -> Result<V>) -> Result<Arc<V>> {
-        self.0.get(&key).map_or_else(|| make().map(Arc::new).inspect(|value| self.0.insert(key, Arc::clone(value))), Ok)
+        match self.0.get(&key) {
+            Some(value) => Ok(value),
+            None => heap::uncounted(|| make().map(Arc::new).inspect(|value| self.0.insert(key, Arc::clone(value)))),
+        }
     }
 }
 

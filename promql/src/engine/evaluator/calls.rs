@@ -77,7 +77,7 @@ impl<'a> Evaluator<'a> {
         let mut vector = self.vector(node, grid, notes)?;
         let mut texts = self.budget.charge();
         for column in &mut vector.columns {
-            self.budget.check_time()?;
+            self.budget.check()?;
             change(column, &mut texts)?;
         }
         let columns = same_labels::merge(vector.columns)?;

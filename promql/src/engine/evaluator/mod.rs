@@ -56,7 +56,7 @@ pub struct Vector<'b> {
 impl<'a> Evaluator<'a> {
     /// Evaluates a vector expression to all its series.
     pub fn vector(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
-        self.budget.check_time()?;
+        self.budget.check()?;
         if grid.steps == 0 {
             return self.charged(Vec::new());
         }

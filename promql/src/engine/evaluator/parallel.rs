@@ -121,7 +121,8 @@ pub(super) fn read<S: Send>(
     };
     std::thread::scope(|scope| {
         // If no thread can be spawned, this one does all the work.
-        let others: Vec<_> = (1..threads).map_while(|_| std::thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
+        let spawn = |_| std::thread::Builder::new().spawn_scoped(scope, || evaluator.budget.on_other_thread(work)).ok();
+        let others: Vec<_> = (1..threads).map_while(spawn).collect();
         work();
         for other in others {
             if let Err(panic) = other.join() {
@@ -223,7 +224,7 @@ fn hand_over<'o, S>(
         if outcome.turn != number {
             // The check may sleep.
             drop(outcome);
-            evaluator.budget.check_time()?;
+            evaluator.budget.check()?;
             outcome = lock(&place.outcome);
         }
     }

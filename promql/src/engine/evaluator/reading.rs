@@ -85,7 +85,7 @@ impl Evaluator<'_> {
     ) -> Result<S, QueryError> {
         let mut is_first = true;
         loop {
-            self.budget.check_time()?;
+            self.budget.check()?;
             let bytes = match answer.next()? {
                 PartFrame::Bytes(bytes) => bytes,
                 PartFrame::NotUnderstood if is_first => {
@@ -138,7 +138,7 @@ impl Evaluator<'_> {
     ) -> Result<bool, QueryError> {
         scratch.buffer.bytes_max = (how.threads > 1).then(|| (self.options.memory_bytes_max / how.threads).max(SERIES_BYTES_MIN));
         while cursor.next(&mut scratch.buffer)? {
-            self.budget.check_time()?;
+            self.budget.check()?;
             if let Some(error) = how.failure.get() {
                 return Err(error.clone());
             }

@@ -35,7 +35,7 @@ impl Evaluator<'_> {
         each: &Each<'_, S>,
         notes: &mut Notes,
     ) -> Result<Vec<S>, QueryError> {
-        self.budget.check_time()?;
+        self.budget.check()?;
         let without_buckets = selector.detail == HistogramDetail::WithoutBuckets;
         // A sample right at the open end of the range says whether the next one comes after a reset.
         let start_ms = if without_buckets { start_ms - 1 } else { start_ms };

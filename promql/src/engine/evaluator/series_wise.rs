@@ -149,7 +149,7 @@ impl Evaluator<'_> {
                         }
                         smoothed_values(selector, &scratch.split, grid, self.lookback_ms, column, subject, notes);
                         // See `Subject::has_time`.
-                        self.budget.check_time()?;
+                        self.budget.check()?;
                     } else {
                         values_at_steps(selector, &scratch.buffer, grid, self.lookback_ms, column, notes);
                     }

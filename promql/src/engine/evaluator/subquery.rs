@@ -38,7 +38,7 @@ impl<'a> Evaluator<'a> {
         let was_computed = std::mem::replace(&mut notes.windows_are_computed, true);
         let (mut buffer, mut split) = (SeriesBuffer::default(), SplitSeries::default());
         for column in vector.columns {
-            self.budget.check_time()?;
+            self.budget.check()?;
             self.budget.check_histograms(column.histograms.iter().flatten(), grid.steps.max(inner.steps))?;
             buffer.clear();
             buffer.labels = column.labels.clone();

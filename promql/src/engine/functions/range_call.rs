@@ -104,7 +104,7 @@ impl<'a> RangeFunction<'a> {
             let value = self.evaluate_window(window, step, subject, notes)?;
             if !window.histograms.is_empty() {
                 // See `Subject::has_time`.
-                self.budget.check_time()?;
+                self.budget.check()?;
             }
             // The sum of histograms with different buckets is larger than any of them.
             if let Some(SampleValue::Histogram(histogram)) = &value {

@@ -1,0 +1,35 @@
+//! Measures how much a thread has allocated, so that a limit on memory also holds for code that does not announce what it takes.
+//!
+//! The program says how its allocator is read. Until then every thread seems to allocate nothing.
+
+use std::cell::Cell;
+use std::sync::OnceLock;
+
+static READ: OnceLock<fn() -> isize> = OnceLock::new();
+
+thread_local! {
+    static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
+}
+
+/// `read` returns the bytes that the calling thread has allocated, less those that it has freed. Only the first call has an effect.
+pub fn measure_with(read: fn() -> isize) {
+    let _ = READ.set(read);
+}
+
+/// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.
+pub fn held_by_thread() -> isize {
+    READ.get().map_or(0, |read| read()).wrapping_sub(GIVEN_AWAY.get())
+}
+
+/// Stops counting `bytes` that this thread has allocated for another owner.
+pub fn give_away(bytes: isize) {
+    GIVEN_AWAY.set(GIVEN_AWAY.get().wrapping_add(bytes));
+}
+
+/// Does not count what `work` allocates and frees. For filling a cache, which has a limit of its own.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let before = held_by_thread();
+    let result = work();
+    give_away(held_by_thread().wrapping_sub(before));
+    result
+}
