@@ -110,6 +110,7 @@ pub struct IngestMetrics {
     pub samples_out_of_bounds: Counter,
     pub samples_over_limit: Counter,
     pub samples_invalid: Counter,
+    pub samples_aborted: Counter,
     pub samples_downsampled: Counter,
     pub series_created: Counter,
     pub requests_unavailable: Counter,
@@ -288,6 +289,7 @@ impl IngestMetrics {
             ("out_of_bounds", &self.samples_out_of_bounds),
             ("over_limit", &self.samples_over_limit),
             ("invalid", &self.samples_invalid),
+            ("aborted", &self.samples_aborted),
         ];
         for (outcome, counter) in outcomes {
             page.sample(name, &format!("outcome=\"{outcome}\""), counter.get() as f64);

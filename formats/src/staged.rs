@@ -74,6 +74,8 @@ pub enum RefusalCause {
     Downsampled,
     /// An exemplar that breaks the rules; its sample is stored.
     InvalidExemplar,
+    /// The node stopped, or had an internal error, before it could write them.
+    Aborted,
     /// No sample is rejected, but the sender is warned: a string field that is not a sample, or series that are mixed up.
     Warning,
 }

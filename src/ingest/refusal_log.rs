@@ -35,7 +35,7 @@ const LOG_LINES_MAX: u32 = 30;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each cause with its name in metrics and responses, and how to fix it.
-const CAUSES: [(RefusalCause, &str, &str); 15] = [
+const CAUSES: [(RefusalCause, &str, &str); 16] = [
     (RefusalCause::Malformed, "malformed", "Correct what the example quotes."),
     (RefusalCause::InvalidLabels, "invalid_labels", "Rename or drop the label at the sender."),
     (RefusalCause::InvalidValue, "invalid_value", "Correct the value at the sender, or stop sending this metric."),
@@ -50,6 +50,7 @@ const CAUSES: [(RefusalCause, &str, &str); 15] = [
     (RefusalCause::Expired, "expired", "Keep these series longer (storage.retention_by_selector), or stop sending their past."),
     (RefusalCause::Downsampled, "already_downsampled", "To replace the aggregates, delete the time range first."),
     (RefusalCause::InvalidExemplar, "invalid_exemplar", "Correct the exemplars at the sender; their samples are stored."),
+    (RefusalCause::Aborted, "aborted", "Stop a node only while its shards have a majority. Report an internal error with the node's log."),
     (RefusalCause::Warning, "warning", "No sample is refused; the example says what to change."),
 ];
 
@@ -108,6 +109,7 @@ impl RefusalLog {
             RefusalCause::TooOld | RefusalCause::TooFarInFuture | RefusalCause::Expired => ingest.samples_out_of_bounds.add(samples),
             RefusalCause::SeriesLimit | RefusalCause::TooLarge => ingest.samples_over_limit.add(samples),
             RefusalCause::Downsampled => ingest.samples_downsampled.add(samples),
+            RefusalCause::Aborted => ingest.samples_aborted.add(samples),
             // Replaced samples were counted as accepted.
             RefusalCause::InvalidExemplar | RefusalCause::Replaced => {}
             _ => ingest.samples_invalid.add(samples),
@@ -196,7 +198,11 @@ impl RefusalLog {
             page.sample(name, &format!("protocol=\"{}\",cause=\"{}\"", protocol.name(), name_and_advice(*cause).0), *samples as f64);
         }
         let name = "tern_ingest_refused_requests_total";
-        page.family(name, "counter", "Requests and scrapes of which nothing was stored, because they were denied, malformed or too large.");
+        page.family(
+            name,
+            "counter",
+            "Requests and scrapes of which nothing was stored, because they were denied, malformed, too large or aborted.",
+        );
         for protocol in Protocol::ALL {
             let requests: u64 = totals.iter().filter(|((own, _), _)| *own == protocol).map(|(_, (_, requests))| requests).sum();
             page.sample(name, &format!("protocol=\"{}\"", protocol.name()), requests as f64);

@@ -32,7 +32,8 @@ async fn a_node_that_stops_without_a_majority_names_the_scrapes_that_it_loses() 
     })
     .await?;
     cluster.terminate(1).await?;
-    ensure!(!cluster.log_lines("the node stopped before these samples")?.is_empty(), "the loss is not recorded");
+    let lines = cluster.log_lines("the node stopped before these samples")?;
+    ensure!(!lines.is_empty() && lines.iter().all(|line| line.contains("aborted")), "the loss is not recorded as aborted: {lines:?}");
     cluster.finish()?;
     Ok(())
 }

@@ -153,7 +153,7 @@ impl Outbox {
                 let cause = if wrong.ahead_ms > 0 { RefusalCause::TooFarInFuture } else { RefusalCause::TooOld };
                 self.refusals().record_samples(&pending.origin, cause, samples as u64, &wrong.to_string());
             }
-            None => self.lose(&pending.origin, samples, STOPPED),
+            None => self.lose(&pending.origin, RefusalCause::Aborted, samples, STOPPED),
         }
         false
     }
@@ -161,13 +161,13 @@ impl Outbox {
     /// Also reserves memory for the labels: if the target's series change while this scrape waits, only it keeps the old ones.
     fn hold_with_labels(&self, pending: &mut PendingScrape) {
         if let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0)) {
-            self.lose(&pending.origin, samples, &reason);
+            self.lose(&pending.origin, RefusalCause::TooLarge, samples, &reason);
         }
     }
 
     fn enqueue(self: &Arc<Self>, mut pending: PendingScrape, pause: Duration) {
         if let Err((samples, reason)) = pending.hold(0) {
-            self.lose(&pending.origin, samples, &reason);
+            self.lose(&pending.origin, RefusalCause::TooLarge, samples, &reason);
         }
         let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
         if own_weight >= WRITE_WEIGHT || pending.has_timestamps {
@@ -277,7 +277,9 @@ impl Outbox {
             match (self.write(one, rules).await, &one[0]) {
                 // The writer has recorded it.
                 (Err(WriteFailure::Decode(_)), _) => self.metrics.scrapes_lost.add(1),
-                (Err(error), (columns, Some(origin))) => self.lose(origin, columns.sample_count(), &error.to_string()),
+                (Err(error), (columns, Some(origin))) => {
+                    self.lose(origin, RefusalCause::Aborted, columns.sample_count(), &error.to_string())
+                }
                 (written, _) => reports.extend(written),
             }
         }
@@ -325,11 +327,11 @@ impl Outbox {
     }
 
     /// Records a scrape that was dropped or could not be written. `samples` is 0 if they were not counted.
-    pub fn lose(&self, origin: &Origin, samples: usize, reason: &str) {
+    pub fn lose(&self, origin: &Origin, cause: RefusalCause, samples: usize, reason: &str) {
         self.metrics.scrapes_lost.add(1);
         match samples {
-            0 => self.refusals().record_request(origin, RefusalCause::TooLarge, reason),
-            _ => self.refusals().record_samples(origin, RefusalCause::TooLarge, samples as u64, reason),
+            0 => self.refusals().record_request(origin, cause, reason),
+            _ => self.refusals().record_samples(origin, cause, samples as u64, reason),
         }
     }
 }

@@ -176,7 +176,7 @@ impl TargetLoop {
     fn recover(&self, assignment: &Assignment, cause: &str) {
         *self.cache.lock() = ScrapeCache::new(assignment);
         let failure = format!("an internal error has ended the scrape, please report it with the node's log: {cause}");
-        self.context.outbox.lose(&self.origin, 0, &failure);
+        self.context.outbox.lose(&self.origin, RefusalCause::Aborted, 0, &failure);
         *self.outcome.lock() = Some(Outcome { failure: Some(failure), warning: None, began_ms: clock::now_ms(), duration: Duration::ZERO });
     }
 
@@ -451,7 +451,7 @@ impl TargetLoop {
                 let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
                 self.context.outbox.send(PendingScrape { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
             }
-            Err(error) => self.context.outbox.lose(&self.origin, 0, &error.to_string()),
+            Err(error) => self.context.outbox.lose(&self.origin, error.cause(), 0, &error.to_string()),
         }
         true
     }
