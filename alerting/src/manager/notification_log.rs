@@ -214,11 +214,15 @@ impl NotificationLogEntry {
         }
     }
 
-    /// Call before these alerts are notified. One that fires again, and whose earlier firing was never confirmed, needs a new key.
+    /// Call before these alerts are notified. One that fires again after an unconfirmed resolution needs new keys, also for its next
+    /// resolution. Its new firing is not confirmed yet, so it is only owed.
     pub fn note_firing(&mut self, firing: &Fingerprints) {
-        let before = self.ended.0.len();
-        self.ended.0.retain(|fingerprint| !firing.0.contains(fingerprint) || self.firing.0.contains(fingerprint));
-        self.count += u64::from(self.ended.0.len() < before);
+        let again: Vec<u64> = self.ended.0.intersection(&firing.0).copied().collect();
+        self.count += u64::from(!again.is_empty());
+        for fingerprint in again {
+            self.forget(fingerprint);
+            self.owed.0.insert(fingerprint);
+        }
     }
 
     /// All sets of alerts: four, and two more while there is an intent.
@@ -310,6 +314,20 @@ mod tests {
         let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
+    }
+
+    #[test]
+    fn an_alert_that_flaps_without_responses_repeats_no_key() {
+        let mut entry = entry(&[1], &[]);
+        for count in 1..4 {
+            entry.note_unconfirmed_end(1);
+            for _ in 0..2 {
+                assert!(decide(&entry, &[1], &[], 1100).is_some(), "the firing is sent until it is confirmed");
+                entry.note_firing(&set(&[1]));
+                assert_eq!(entry.count, count);
+            }
+            assert_eq!(decide(&entry, &[], &[1], 1100), Some(Reason::AllResolved));
+        }
     }
 
     #[test]
