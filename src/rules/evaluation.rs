@@ -145,10 +145,8 @@ impl Evaluator {
             return outcome;
         }
         let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
-        match self.write(ended.clone(), None).await {
-            Ok(()) => {}
-            Err(EvalError::Unavailable(_)) => state.keep_stale_markers(&ended),
-            Err(EvalError::Rule(error)) => tracing::warn!(group = group.id.name, error, "failed to write stale markers"),
+        if !self.write_stale_markers(&group.id.name, ended.clone()).await {
+            state.keep_stale_markers(&ended);
         }
         outcome
     }
@@ -297,16 +295,20 @@ impl Evaluator {
     }
 
     /// Recomputes which series the recording rules wrote in the last evaluated slot, because the stored state omits them. If that fails,
-    /// series that have disappeared get no stale markers and end after the lookback delta.
-    pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) {
-        let Some(done_ms) = state.done_ms else { return };
+    /// series that have disappeared get no stale markers and end after the lookback delta. Returns false if the cluster is unavailable.
+    pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) -> bool {
+        let Some(done_ms) = state.done_ms else { return true };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
         let external_labels = self.external_labels();
         for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
-            if !rule.has_forgotten_series(state) {
+            if !rule.has_forgotten_series(state, done_ms) {
                 continue;
             }
             let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
+            if matches!(result, Err(EvalError::Unavailable(_))) {
+                // The remaining rules would time out too, and meanwhile the group's alerts would expire.
+                return false;
+            }
             let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
@@ -319,6 +321,7 @@ impl Evaluator {
                 memory.keep(index, allowance);
             }
         }
+        true
     }
 
     async fn query_text(&self, text: &str, time_ms: i64) -> Result<Value, String> {
@@ -393,9 +396,13 @@ impl Evaluator {
         }
     }
 
-    /// Writes stale markers.
-    pub async fn write_stale_markers(&self, samples: Vec<Sample>) -> Result<(), String> {
-        self.write(samples, None).await.map_err(EvalError::text)
+    /// Writes the stale markers of a group. Returns false if the cluster is unavailable; rejected markers are only logged.
+    pub async fn write_stale_markers(&self, group: &str, markers: Vec<Sample>) -> bool {
+        let written = self.write(markers, None).await;
+        if let Err(EvalError::Rule(error)) = &written {
+            tracing::warn!(group, %error, "failed to write stale markers");
+        }
+        !matches!(written, Err(EvalError::Unavailable(_)))
     }
 }
 

@@ -340,26 +340,26 @@ fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
 }
 
 /// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
-/// name still exists (a renamed group, a moved rule). Then its state is deleted.
+/// name still exists (a renamed group, a moved rule). Its state is deleted only then, so another node can take over.
 pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_slot: LastSlot) {
     let deleted_ms = clock::now_ms();
     let (mut stored, epoch) = read(&evaluator, &id, &last_slot).await;
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
-            let mut memory = GroupMemory::new(&evaluator.memory);
-            evaluator.restore_series(&group, &mut stored.state, &mut memory).await;
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
             let now_ms = clock::now_ms();
             let alive = names_of_all(&evaluator, &catalog).await;
-            let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
-            let ended = stored.state.all_series(&group).into_iter().filter(|series| !is_alive(series, &alive));
-            let markers = ended.map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) });
-            if let Err(error) = evaluator.write_stale_markers(markers.collect()).await {
-                tracing::warn!(group = id.name, error, "failed to write stale markers for a deleted rule group");
-            }
             let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);
             if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
+            }
+            let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
+            let mut memory = GroupMemory::new(&evaluator.memory);
+            // An attempt fails only after seconds of retries.
+            while !(evaluator.restore_series(&group, &mut stored.state, &mut memory).await
+                && end_series(&evaluator, &catalog, (&id, &group), &stored.state, end_ms).await)
+            {
+                tracing::warn!(group = id.name, "the stale markers of a deleted rule group wait for a shard; retrying");
             }
         }
         Err(error) => tracing::warn!(group = id.name, error, "failed to parse a deleted rule group; its series get no stale markers"),
@@ -367,6 +367,22 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
     if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
         tracing::debug!(group = id.name, %error, "failed to delete the state of a deleted rule group");
     }
+}
+
+/// Writes stale markers for the series that no current rule has. Returns false if the cluster is unavailable.
+async fn end_series(
+    evaluator: &Evaluator,
+    catalog: &Arc<Catalog>,
+    (id, group): (&RuleGroupId, &Group),
+    state: &GroupState,
+    end_ms: i64,
+) -> bool {
+    let alive = names_of_all(evaluator, catalog).await;
+    let mut ended = state.all_series(group);
+    ended.extend_from_slice(&state.ended_series);
+    ended.retain(|series| !is_alive(series, &alive));
+    let markers = ended.into_iter().map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) }).collect();
+    evaluator.write_stale_markers(&id.name, markers).await
 }
 
 /// The names of all current rules.

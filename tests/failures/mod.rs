@@ -17,4 +17,5 @@ mod format_versions;
 mod history;
 pub mod divergence;
 mod scraping;
+mod rules;
 mod chaos;

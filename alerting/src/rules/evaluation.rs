@@ -41,9 +41,11 @@ impl Rule {
         alerting::outgoing(self, &mut state.alerts, slot)
     }
 
-    /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not in the log.
-    pub fn has_forgotten_series(&self, state: &RuleState) -> bool {
-        !self.definition.is_alert() && state.series.is_none() && state.evaluated_ms.is_some() && state.error.is_none()
+    /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not in the log. An error
+    /// after `done_ms`, the last completed slot, is that of an outage and says nothing about the series of that slot.
+    pub fn has_forgotten_series(&self, state: &RuleState, done_ms: i64) -> bool {
+        let has_written = state.evaluated_ms.is_some_and(|evaluated_ms| state.error.is_none() || evaluated_ms > done_ms);
+        !self.definition.is_alert() && state.series.is_none() && has_written
     }
 
     /// Recovers the series, so that the next evaluation can mark vanished ones stale. `slot` is the last completed slot, and `result` is

@@ -61,7 +61,7 @@ fn pass_on(world: &mut World) {
     let Some(done_ms) = state.done_ms else { return };
     let slot = Slot::of(group, done_ms, &world.external_labels, "");
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
-        if rule.has_forgotten_series(state) {
+        if rule.has_forgotten_series(state, done_ms) {
             rule.restore_series(state, world.database.query(&rule.expr, slot.query_time_ms()), &slot);
         }
     }

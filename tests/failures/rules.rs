@@ -1,0 +1,45 @@
+//! Rules while a shard is unavailable.
+
+use serde_json::Value;
+use tern_jepsen::client::Client;
+use tern_jepsen::cluster::Cluster;
+use tern_jepsen::wait;
+
+use crate::scraping::BEGIN_LIMIT;
+use crate::support::*;
+
+async fn expect_number(client: &Client, query: &str, expected: Option<f64>) -> TestResult {
+    wait::until(query, BEGIN_LIMIT, || async {
+        let found = client.number(query, now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?;
+        if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -> TestResult {
+    let mut cluster = Cluster::start_with(TERN, 3, &["--cluster-replication-factor", "1"]).await?;
+    let client = cluster.client(1);
+    // So many that each shard has some.
+    let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms(), 1)).collect();
+    expect_status(&client.ingest(&Value::Array(sources)).await?, 204);
+    let group = "{name: g, interval: 1s, rules: [{record: ended, expr: source}]}".to_owned();
+    expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+    expect_number(&client, "count(count_over_time(ended[1h]) > 2)", Some(40.0)).await?;
+    cluster.kill(3)?;
+    wait::until("the rule to fail", BEGIN_LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
+        if rules.contains(r#""health":"err""#) { Ok(()) } else { Err(rules) }
+    })
+    .await?;
+    expect_status(&client.send("DELETE", "/config/v1/rules/n/g", &[], "").await?, 202);
+    wait::until("a failed attempt to end the series", BEGIN_LIMIT, || {
+        let has_failed = cluster.log_lines("of a deleted rule group wait for a shard").is_ok_and(|lines| !lines.is_empty());
+        std::future::ready(if has_failed { Ok(()) } else { Err("no such line in the logs".to_owned()) })
+    })
+    .await?;
+    cluster.start_node(3)?;
+    expect_number(&client, "count(ended)", None).await?;
+    cluster.finish()
+}
