@@ -12,9 +12,6 @@ pub enum BrokenBlock {
     Magic(&'static str),
     #[error("{what} has format version {version}, and only {known} can be read")]
     Version { what: &'static str, version: u8, known: u8 },
-    #[error(
-        "a chunk has the encoding {0}; only 1 (XOR), 2 and 3 (histograms) can be read, not 4 (XOR2). Convert floats with `promtool tsdb \
-         dump-openmetrics` and `promtool tsdb create-blocks-from openmetrics`, and import those blocks"
-    )]
+    #[error("a chunk has the encoding {0}, and only 1 to 6, those of Prometheus 3.14, can be read: use a newer Tern")]
     Encoding(u8),
 }

@@ -1,4 +1,5 @@
 //! Decodes Prometheus' chunks to samples: the inverse of [`super::xor_chunk`] and [`super::histogram_chunk`], which describe the formats.
+//! Prometheus may also write them with start timestamps, floats then as XOR2. Tern only reads those, and stores no start timestamps.
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
 use model::sample::STALE_MARKER_BITS;
@@ -26,17 +27,41 @@ pub fn unframe(bytes: &[u8]) -> Result<(u8, &[u8]), BrokenBlock> {
 /// Limit on the numbers in all histograms of a chunk, including their layouts. Prometheus writes chunks of a few kilobytes.
 const NUMBERS_MAX: usize = 1 << 22;
 
-/// Appends the samples of a chunk without its length, encoding and checksum. `encoding`: 1 floats, 2 histograms of integers, 3 of floats.
+/// Appends the samples of a chunk without its length, encoding and checksum. `encoding`: 1 floats, 2 histograms of integers, 3 of floats;
+/// 4 to 6 are the same three with start timestamps.
 pub fn decode(encoding: u8, chunk: &[u8], series: &mut StoredSeries) -> Result<(), BrokenBlock> {
     const CUT: BrokenBlock = BrokenBlock::Cut("a chunk");
-    let (count, rest) = chunk.split_first_chunk().ok_or(CUT)?;
-    let count = usize::from(u16::from_be_bytes(*count));
-    match encoding {
-        1 => floats(count, &mut BitReader::new(rest), series),
-        2 | 3 => histograms(encoding == 3, count, rest, series),
-        other => return Err(BrokenBlock::Encoding(other)),
+    let (head, rest) = chunk.split_first_chunk::<2>().ok_or(CUT)?;
+    let count = usize::from(u16::from_be_bytes(*head));
+    match (encoding, rest) {
+        (1, _) => floats(count, &mut BitReader::new(rest), series),
+        (2 | 3, [flags, rest @ ..]) => histograms(encoding == 3, count, *flags, StartTimestamps::NONE, rest, series),
+        (4, [starts, rest @ ..]) => xor2_floats(count, StartTimestamps(*starts), &mut BitReader::new(rest), series),
+        // Here the flags are the two highest bits of the count.
+        (5 | 6, [starts, rest @ ..]) => histograms(encoding == 6, count & 0x3fff, head[0], StartTimestamps(*starts), rest, series),
+        (2..=6, []) => None,
+        _ => return Err(BrokenBlock::Encoding(encoding)),
     }
     .ok_or(CUT)
+}
+
+/// Which samples of a chunk are followed by a start timestamp. The highest bit is for the first sample. The other bits are the position
+/// from which on all have one, or 0.
+#[derive(Clone, Copy)]
+struct StartTimestamps(u8);
+
+impl StartTimestamps {
+    const NONE: StartTimestamps = StartTimestamps(0);
+
+    fn skip(self, position: usize, bits: &mut BitReader) -> Option<()> {
+        let all_from = usize::from(self.0 & 0x7f);
+        if position == 0 && self.0 & 0x80 != 0 {
+            bits.take_varint()?;
+        } else if all_from != 0 && position >= all_from {
+            bits.take_varbit()?;
+        }
+        Some(())
+    }
 }
 
 fn floats(count: usize, bits: &mut BitReader, series: &mut StoredSeries) -> Option<()> {
@@ -62,6 +87,44 @@ fn floats(count: usize, bits: &mut BitReader, series: &mut StoredSeries) -> Opti
     Some(())
 }
 
+/// From the third sample on, one prefix of ones tells how the step changes and, if it stays, what the value does.
+fn xor2_floats(count: usize, starts: StartTimestamps, bits: &mut BitReader, series: &mut StoredSeries) -> Option<()> {
+    // It holds the last value that was no stale marker.
+    let mut column = XorColumn::default();
+    let (mut time, mut step) = (0i64, 0i64);
+    for position in 0..count {
+        let value = match position {
+            0 => {
+                time = bits.take_signed_varint()?;
+                let first = bits.take(64)?;
+                column.value = if first == STALE_MARKER_BITS { 0 } else { first };
+                first
+            }
+            1 => {
+                step = bits.take_varint()? as i64;
+                column.next_xor2(bits)?
+            }
+            _ => match bits.take_ones(5)? {
+                0 => column.value,
+                1 => column.change(bits.take(1)? == 1, bits)?,
+                5 => STALE_MARKER_BITS,
+                ones => {
+                    // Two's complement, unlike the signed numbers of the other encodings.
+                    let width: u32 = [13, 20, 64][ones as usize - 2];
+                    let change = (bits.take(width)? << (64 - width)) as i64;
+                    step = step.wrapping_add(change >> (64 - width));
+                    column.next_xor2(bits)?
+                }
+            },
+        };
+        starts.skip(position, bits)?;
+        time = time.wrapping_add(step);
+        series.timestamps.push(time);
+        series.values.push(f64::from_bits(value));
+    }
+    Some(())
+}
+
 /// A column of floats, each XOR-encoded against the previous one.
 #[derive(Clone, Default)]
 struct XorColumn {
@@ -78,21 +141,36 @@ impl XorColumn {
         if is_first {
             self.value = bits.take(64)?;
         } else if bits.take(1)? == 1 {
-            if bits.take(1)? == 1 {
-                self.leading = bits.take(5)? as u32;
-                self.length = bits.take(6)? as u32;
-            }
-            let length = if self.length == 0 { 64 } else { self.length };
-            let trailing = 64u32.checked_sub(self.leading + length)?;
-            self.value ^= bits.take(length)? << trailing;
+            self.change(bits.take(1)? == 1, bits)?;
         }
         Some(f64::from_bits(self.value))
     }
+
+    /// The bits of the next value in XOR2, where a stale marker has a prefix of its own.
+    fn next_xor2(&mut self, bits: &mut BitReader) -> Option<u64> {
+        match bits.take_ones(3)? {
+            0 => Some(self.value),
+            3 => Some(STALE_MARKER_BITS),
+            ones => self.change(ones == 2, bits),
+        }
+    }
+
+    /// Reads which bits differ from the previous value, and returns those of the new one.
+    #[inline]
+    fn change(&mut self, has_new_window: bool, bits: &mut BitReader) -> Option<u64> {
+        if has_new_window {
+            self.leading = bits.take(5)? as u32;
+            self.length = bits.take(6)? as u32;
+        }
+        let length = if self.length == 0 { 64 } else { self.length };
+        let trailing = 64u32.checked_sub(self.leading + length)?;
+        self.value ^= bits.take(length)? << trailing;
+        Some(self.value)
+    }
 }
 
-fn histograms(are_floats: bool, count: usize, chunk: &[u8], series: &mut StoredSeries) -> Option<()> {
-    let (&flags, rest) = chunk.split_first()?;
-    let mut bits = BitReader::new(rest);
+fn histograms(are_floats: bool, count: usize, flags: u8, starts: StartTimestamps, chunk: &[u8], series: &mut StoredSeries) -> Option<()> {
+    let mut bits = BitReader::new(chunk);
     let layout = layout(&mut bits)?;
     let mut columns =
         if are_floats { Columns::Floats(Vec::new()) } else { Columns::Integers { steps: Vec::new(), sum: XorColumn::default() } };
@@ -104,6 +182,7 @@ fn histograms(are_floats: bool, count: usize, chunk: &[u8], series: &mut StoredS
     let mut row = Row { time: 0, step: 0, integers: vec![0; width], floats: vec![0.0; width] };
     for position in 0..count {
         columns.next(position == 0, &mut row, &mut bits)?;
+        starts.skip(position, &mut bits)?;
         let mut histogram =
             if row.floats[SUM].to_bits() == STALE_MARKER_BITS { Histogram::stale() } else { row.histogram(are_floats, &layout) };
         histogram.reset_hint = match flags & FLAG_GAUGE {
@@ -261,6 +340,10 @@ mod tests {
         decode(encoding, chunk, &mut series).map(|()| series)
     }
 
+    fn from_hex(text: &str) -> Vec<u8> {
+        (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("a byte")).collect()
+    }
+
     #[test]
     fn a_value_may_reuse_the_initial_window() {
         let bits = (0b10_u128 << 126 | u128::from(2.5f64.to_bits()) << 62).to_be_bytes();
@@ -284,7 +367,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_chunks_are_refused_or_read_but_never_more(encoding in 1u8..4, chunk in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn damaged_chunks_are_refused_or_read_but_never_more(encoding in 1u8..7, chunk in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(series) = read(encoding, &chunk) {
                 prop_assert!(series.timestamps.len() + series.histograms.len() <= usize::from(u16::MAX));
             }
@@ -320,14 +403,77 @@ mod tests {
 
     #[test]
     fn a_chunk_may_end_with_a_stale_histogram() {
-        let digit = |at: usize| u8::from_str_radix(&ENDED[at..at + 2], 16).expect("a byte");
-        let chunk: Vec<u8> = (0..ENDED.len()).step_by(2).map(digit).collect();
-        let histograms = read(2, &chunk).expect("sound").histograms;
+        let histograms = read(2, &from_hex(ENDED)).expect("sound").histograms;
         let (_, last) = histograms.last().expect("histograms");
         assert_eq!((histograms.len(), histograms.iter().filter(|(_, histogram)| histogram.is_stale()).count()), (21, 1));
         assert!(last.is_stale() && histograms.is_sorted_by_key(|(time, _)| *time));
         let Counts::Integer { positive, .. } = &histograms[19].1.counts else { panic!("integers") };
         assert_eq!(positive, &[58, 43, 26, 95, 38, 361, 3, 23, 9, 8, 7, 19]);
+    }
+
+    /// As Prometheus 3.14 wrote the same samples: without start timestamps, with one for all, with one each, and with one from the sixth on.
+    const XOR2: [&str; 4] = [
+        "000d00d00f7ff00000000000029875c22bff5099fff0007ed00067ffe683e7fffffd0000185f7ff8000000000003e000000021866a197c0030106666\
+         66666666fdfffffffbcf32bcd76024cccccccccccd00",
+        "000d80d00f7ff0000000000002e8079875c22bff5099fff0007ed00067ffe683e7fffffd0000185f7ff8000000000003e000000021866a197c003010\
+         666666666666fdfffffffbcf32bcd76024cccccccccccd00",
+        "000d81d00f7ff0000000000002f80a9875c22bfffbc824284cfff40017c68003e040033fff341fdf800f3ffffffdf80001e80000c2fbffc000000000\
+         001fc080000f000000010c3350cbe0018083333333333337fdfffffbcf32bcd3efffffffde7995e6bb012666666666666bf8000008619a8654",
+        "000d05d00f7ff00000000000029875c22bff5099fff0007ff7b9b0f83a98d0007c1d4c67ffe683f82a98e7ffffff0752fd0000185f7ff80000000000\
+         03f810752de000000021866a197c003010666666666666fe0ea5bdfffffffbcf32bcd76024cccccccccccd7f0000010c336e1680",
+    ];
+
+    #[test]
+    fn xor2_is_read_with_and_without_start_timestamps() {
+        // The step changes by the least that 13 bits hold, by the most, by the most and the least of 20 bits, and by more.
+        let times: [i64; 13] =
+            [1000, 16_000, 31_000, 46_000, 61_000, 76_000, 91_000, 101_904, 116_903, 656_189, 671_187, 9_000_000_000, 9_000_015_000];
+        let (stale, nan) = (f64::from_bits(STALE_MARKER_BITS), f64::from_bits(0x7ff8_0000_0000_0001));
+        let values: [f64; 13] = [stale, 1.0, 1.0, 3.0, 2.0, stale, 2.0, 2.0, 2.5, stale, nan, -0.1, f64::INFINITY];
+        for chunk in XOR2.map(from_hex) {
+            let series = read(4, &chunk).expect("sound");
+            assert_eq!(series.timestamps, times);
+            assert_eq!(series.values.into_iter().map(f64::to_bits).collect::<Vec<u64>>(), values.map(f64::to_bits));
+            assert_eq!(read(4, &chunk[..chunk.len() - 2]).err(), Some(BrokenBlock::Cut("a chunk")));
+        }
+    }
+
+    #[test]
+    fn a_long_xor2_chunk_has_start_timestamps_though_the_series_has_none() {
+        let chunk = from_hex("00827f000000000000000000e80700000000000000000000000000000001f3d860f1f45115fff8fa00");
+        let series = read(4, &chunk).expect("sound");
+        assert_eq!(series.timestamps, (0..130).map(|at| at * 1000).collect::<Vec<i64>>());
+        assert_eq!(series.values[127..], [0.0, 0.0, 1.0]);
+    }
+
+    /// As Prometheus 3.14 wrote the same five histograms without and with start timestamps: integers after a reset, and floats of a gauge.
+    const TWINS: [(u8, &str, &str); 2] = [
+        (
+            2,
+            "000580ff3f50624dd2f1a9fc8c6578c65e3e8ac4ffe0000000000002318fc1d4c616384bfff18c58a96b12e5293152d417294862f7fde00000000000\
+             20",
+            "800582ff3f50624dd2f1a9fc8c6578c65e3e8ac4ffe0000000000002318f403fc1d4c616384bfff18c58a96b12e5297de4123152d4172948317bfef0\
+             000000000010",
+        ),
+        (
+            3,
+            "0005c0ff3f50624dd2f1a9fc8c6578c65e3e840140000000000003ff00000000000003ff80000000000003ff000000000000040000000000000003ff\
+             0000000000000f83a98d41784bfff84bfff84bfffac1e12fffb58bdd61dd625eb0eea1375875a43fa82f505ea0b93505b09f012709b009c5effbc000\
+             0000000040",
+            "c00582ff3f50624dd2f1a9fc8c6578c65e3e840140000000000003ff00000000000003ff80000000000003ff000000000000040000000000000003ff\
+             0000000000000e807f83a98d41784bfff84bfff84bfffac1e12fffb58bdd61dd625eb0eea1375877ef2091a43fa82f505ea0b93505984f809384d804\
+             e2f7fde0000000000020",
+        ),
+    ];
+
+    #[test]
+    fn start_timestamps_change_no_histogram() {
+        for (encoding, without, with) in TWINS {
+            let expected = read(encoding, &from_hex(without)).expect("sound").histograms;
+            let histograms = read(encoding + 3, &from_hex(with)).expect("sound").histograms;
+            assert_eq!((histograms.len(), &histograms[..4]), (5, &expected[..4]));
+            assert!(histograms[4].0 == 61_000 && histograms[4].1.is_stale());
+        }
     }
 
     #[test]
@@ -346,7 +492,6 @@ mod tests {
     #[test]
     fn an_unknown_encoding_is_named() {
         assert_eq!(read(9, &[0, 1, 2]).err(), Some(BrokenBlock::Encoding(9)));
-        assert!(read(4, &[0, 1, 2]).is_err_and(|error| error.to_string().contains("(XOR2). Convert floats with `promtool")));
         assert_eq!(read(1, &[0]).err(), Some(BrokenBlock::Cut("a chunk")));
     }
 }
