@@ -91,6 +91,7 @@ section! {
         workload_identity: BTreeMap<String, String> = BTreeMap::new(),
         oauth: BTreeMap<String, Secret> = BTreeMap::new(),
         sdk: BTreeMap<String, String> = BTreeMap::new(),
+        certificate: BTreeMap<String, Secret> = BTreeMap::new(),
         scope: String = String::new(),
     }
 }
@@ -160,6 +161,8 @@ section! {
         /// Unique.
         name: String = String::new(),
         remote_timeout: Duration = Duration::from_secs(60),
+        /// In bytes. 0: Prometheus' default.
+        chunked_read_limit: u64 = 0,
         headers: BTreeMap<String, String> = BTreeMap::new(),
         /// Only queries with these matchers are forwarded.
         required_matchers: BTreeMap<String, String> = BTreeMap::new(),
@@ -176,5 +179,18 @@ impl Check for RemoteRead {
             return Err(fields.error("url", "remote_read needs a url"));
         }
         check_headers(&self.headers, fields)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_of_prometheus_3_that_tern_does_not_use_are_known() {
+        let store = yaml::parse("{url: 'http://store/read', chunked_read_limit: 1000000}").expect("YAML");
+        assert_eq!(RemoteRead::read(&store, &Context::default()).expect("a section").chunked_read_limit, 1_000_000);
+        let azure = yaml::parse("certificate: {certificate_password: word, send_certificate_chain: true}").expect("YAML");
+        assert_eq!(AzureAd::read(&azure, &Context::default()).expect("a section").certificate.len(), 2);
     }
 }
