@@ -17,6 +17,7 @@
 mod kept;
 mod presumption;
 mod refusals;
+mod spans;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -360,7 +361,7 @@ impl SampleColumns {
     /// The same for a protocol that sends timestamps and values separately.
     pub fn push_histogram_value(&mut self, histogram: &Histogram) {
         let start = self.histogram_bytes.len();
-        histogram.encode(&mut self.histogram_bytes);
+        spans::without_surplus_spans(histogram).encode(&mut self.histogram_bytes);
         let marker = histogram::marker_of(&self.histogram_bytes[start..]);
         self.staged.push(StagedHistogram { sample: self.values.len() as u32, end: self.histogram_bytes.len() });
         self.values.push(f64::from_bits(marker));
