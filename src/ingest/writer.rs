@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
+use formats::compression;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -68,6 +69,8 @@ pub struct WriteRules {
 #[derive(Default)]
 pub struct RawBody {
     pub bytes: Bytes,
+    /// The `Content-Encoding` of a body that the writer has to decompress and to check against `ingest.decompressed_bytes`.
+    pub encoding: Option<String>,
     /// The uncompressed size, if the body declares it.
     pub claimed_bytes: Option<usize>,
     /// What the request holds of the budget already. The writer enlarges it, because only a single reservation may exceed a share.
@@ -121,7 +124,7 @@ impl Writer {
     pub fn new(node: Arc<Node>, router: Router, settings: &IngestSettings, refusals: Arc<RefusalLog>, parser_runtime: Handle) -> Writer {
         let metrics = Arc::clone(refusals.metrics());
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        // A gzip or zstd body counts against the budget only once it is decoded.
+        // Columns count against the budget only once they are filled.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
@@ -152,8 +155,8 @@ impl Writer {
         &self.refusals
     }
 
-    /// Writes one request and records its rejected samples. `parse` decodes the raw body into columns and returns the uncompressed body,
-    /// which the columns point into.
+    /// Writes one request and records its rejected samples. `parse` decodes the decompressed body into columns and returns the bytes
+    /// that they point into.
     pub async fn write<P>(
         self: &Arc<Self>,
         origins: Origins,
@@ -263,16 +266,16 @@ impl Writer {
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
         let (writer, topology, client, part_starts) = (Arc::clone(self), self.router.topology()?, origins.client(), origins.part_starts());
-        let RawBody { bytes: body, claimed_bytes, reservation } = body;
+        let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
         let is_inline = is_small && !self.pause.is_on(begun);
         let job = move || -> Result<_, WriteFailure> {
-            if !is_inline {
-                // Reserve the decompressed size in advance, if the body declares it.
+            if !is_inline && encoding.is_none() {
                 reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
             }
-            let routed = writer.router.route(writer.decode(body, parse)?, topology, part_starts, rules.has_pairs, &mut reservation)?;
+            let decoded = writer.decode(body, encoding.as_deref(), &mut reservation, parse)?;
+            let routed = writer.router.route(decoded, topology, part_starts, rules.has_pairs, &mut reservation)?;
             Ok((routed, reservation))
         };
         if is_inline {
@@ -283,12 +286,22 @@ impl Writer {
         self.aside(if is_small { &self.small_parsers } else { &self.parsers }, client, job).await?
     }
 
-    /// Returns the columns, and the uncompressed body that they point into.
-    fn decode<P>(&self, body: Bytes, parse: P) -> Result<(SampleColumns, Bytes), DecodeError>
+    /// Returns the columns, and the uncompressed body that they point into. Decompression stops when `memory` cannot grow.
+    fn decode<P>(
+        &self,
+        mut body: Bytes,
+        encoding: Option<&str>,
+        memory: &mut Reservation,
+        parse: P,
+    ) -> Result<(SampleColumns, Bytes), WriteFailure>
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError>,
     {
         let start = Instant::now();
+        if let Some(encoding) = encoding {
+            let reserve = |bytes: usize| memory.grow(bytes).map_err(WriteFailure::from);
+            body = compression::decompress_counted(encoding, body, self.decompressed_bytes_max, reserve)?;
+        }
         let mut columns = self.columns.lock().pop().unwrap_or_default();
         match parse(body, &mut columns) {
             Ok(body) => {
@@ -297,7 +310,7 @@ impl Writer {
             }
             Err(error) => {
                 self.keep(columns);
-                Err(error)
+                Err(error.into())
             }
         }
     }

@@ -115,6 +115,25 @@ async fn a_write_that_is_alone_may_exceed_the_budget() -> TestResult {
     cluster.finish()
 }
 
+/// The body is damaged at its end, so 400 means that all of it was decompressed.
+#[tokio::test]
+async fn a_body_is_not_decompressed_beyond_the_budget() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-bytes-in-flight-max", "1MiB", "--web-body-timeout", "1h"]).await?;
+    let unfinished = format!("POST /ingest/metrics HTTP/1.1\r\nhost: x\r\ncontent-length: 99999\r\n\r\n{}", " ".repeat(20_000));
+    let held = hold(&cluster, 1, &unfinished)?;
+    let mut body = zstd::encode_all(&vec![b' '; 3 << 20][..], 3)?;
+    body.extend_from_slice(b"no frame");
+    let (client, body) = (&cluster.client(1), &body);
+    wait::until("the unfinished body to count", LIMIT, move || async move {
+        let answer = client.post("/ingest/metrics", &[("content-encoding", "zstd")], body.clone()).await;
+        let status = answer.map_err(|error| error.to_string())?.status;
+        if status == 503 { Ok(()) } else { Err(format!("status {status}")) }
+    })
+    .await?;
+    drop(held);
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn wrong_passwords_keep_nobody_else_out() -> TestResult {
     let mut directory = RunDirectory::create()?;

@@ -16,8 +16,8 @@ use crate::config::BulkReadSettings;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::request;
 use crate::http::transport::answer;
@@ -51,9 +51,11 @@ pub async fn read(
     params: Params,
     body: Received,
 ) -> Result<Response, PlainFailure> {
-    let body = compression::decompress("snappy", body.bytes().clone(), REQUEST_BYTES_MAX).map_err(Failure::from)?;
+    let mut held = read.delivery.budget.held(&read.delivery.client);
+    let reserve = |bytes: usize| held.grow(bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()));
+    let body = compression::decompress_counted("snappy", body.bytes().clone(), REQUEST_BYTES_MAX, reserve)?;
     let request = decode(&body).map_err(PlainFailure::bad_request)?;
-    drop(body);
+    drop((body, held));
     let consistency = request::consistency(&app, &params, &headers)?;
     let conditions = enforced_matchers::enforced(&app, &params)?;
     let selections = Selections { queries: request.queries, conditions, settings: app.bulk_read_settings() };

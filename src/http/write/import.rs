@@ -139,7 +139,8 @@ async fn write_block(app: &App, origin: &Arc<Origin>, block: Block, format: &For
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
-    match app.writer.write(origin.into(), RawBody { bytes: bytes.into(), claimed_bytes, reservation: None }, LAST_WINS, parse).await {
+    let body = RawBody { bytes: bytes.into(), claimed_bytes, ..RawBody::default() };
+    match app.writer.write(origin.into(), body, LAST_WINS, parse).await {
         Ok(report) => Ok(report),
         Err(failure) => {
             let mut failure = Failure::from(failure);

@@ -40,14 +40,13 @@ where
     app.writer.confirm_time(reading).await?;
     let (encoding, body) = decompress_small(encoding, body);
     let claimed_bytes = compression::claimed_bytes(&encoding, &body);
-    let decompressed_max = settings.decompressed_bytes;
     let parse = move |body: Bytes, columns: &mut SampleColumns| {
-        let body = decode(compression::decompress(&encoding, body, decompressed_max)?, columns)?;
+        let body = decode(body, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
     let origins = (&upload.origin).into();
-    let body = RawBody { bytes: body, claimed_bytes, reservation: Some(upload.into_reservation()) };
+    let body = RawBody { bytes: body, encoding: Some(encoding), claimed_bytes, reservation: Some(upload.into_reservation()) };
     Ok(app.writer.write(origins, body, rules, parse).await?)
 }
 
