@@ -91,10 +91,15 @@ pub struct Work {
 
 /// A compiled expression costs as much time as this many steps, and a byte of it as a few more.
 const EXPRESSION_STEPS: usize = 500;
-/// Of a compiled expression, and of a text that is searched.
+/// Of a compiled expression, and of [`SearchRegex::search_cost`].
 const BYTES_PER_STEP: usize = 16;
-/// A search may follow every state of the expression for every byte, so it is charged again for each so many bytes of expression.
-const USUAL_EXPRESSION_BYTES: usize = 4 << 10;
+/// Of a text that is copied or compared.
+const COPIED_BYTES_PER_STEP: usize = 64;
+/// Of a text that is converted or parsed character by character.
+const SCANNED_BYTES_PER_STEP: usize = 4;
+/// The cost of printing a time, and a number of usual magnitude.
+const TIME_STEPS: usize = 8;
+const NUMBER_STEPS: usize = 6;
 /// How many compiled expressions are kept.
 const EXPRESSIONS_MAX: usize = 100;
 
@@ -118,39 +123,55 @@ impl Work {
 
     /// Charges for reading or copying so many bytes.
     pub fn spend_bytes(&self, bytes: usize) -> Result<(), String> {
-        self.spend(bytes / 64)
+        self.spend(bytes / COPIED_BYTES_PER_STEP)
     }
 
-    /// Charges for reading all of a value. A part that it holds several times counts each time.
+    /// Charges for reading or printing all of a value. A part that it holds several times counts each time.
     pub fn read(&self, value: &Value) -> Result<(), String> {
+        self.visit(value, COPIED_BYTES_PER_STEP)
+    }
+
+    /// Like [`Self::read`], for work that looks at every character.
+    pub fn scan(&self, value: &Value) -> Result<(), String> {
+        self.visit(value, SCANNED_BYTES_PER_STEP)
+    }
+
+    fn visit(&self, value: &Value, bytes_per_step: usize) -> Result<(), String> {
         let pair_bytes = |pairs: &[Pair]| pairs.iter().map(|pair| size_of::<Pair>() + pair.name.len() + pair.value.len()).sum::<usize>();
-        let part = |bytes: usize, part: &Value| self.spend(1 + bytes / 64).and_then(|()| self.read(part));
+        let text = |bytes: usize| self.spend(bytes / bytes_per_step);
+        let part = |bytes: usize, part: &Value| self.spend(1 + bytes / bytes_per_step).and_then(|()| self.visit(part, bytes_per_step));
         match value {
             Value::List(list) => list.elements().iter().try_for_each(|element| part(0, element)),
             Value::Map(map) => map.entries().iter().try_for_each(|(key, element)| part(key.len(), element)),
             Value::Record(record) => record.values().try_for_each(|member| part(0, member)),
             Value::Alerts(alerts) => alerts.iter().try_for_each(|alert| part(0, &Value::Alert(alert.clone()))),
             Value::Alert(alert) => {
-                self.spend_bytes(pair_bytes(alert.labels.pairs()) + pair_bytes(alert.annotations.pairs()) + alert.generator_url.len())
+                self.spend(2 * TIME_STEPS)?;
+                text(pair_bytes(alert.labels.pairs()) + pair_bytes(alert.annotations.pairs()) + alert.generator_url.len())
             }
             Value::Sample(sample) => part(pair_bytes(sample.labels.pairs()), &sample.value),
-            Value::TextMap(set) | Value::LabelSet(set) => self.spend_bytes(pair_bytes(set.pairs())),
-            Value::Pairs(pairs) => self.spend_bytes(pair_bytes(pairs)),
-            Value::Pair(pair) => self.spend_bytes(pair.name.len() + pair.value.len()),
-            _ => self.spend_bytes(value.own_bytes()),
+            Value::TextMap(set) | Value::LabelSet(set) => text(pair_bytes(set.pairs())),
+            Value::Pairs(pairs) => text(pair_bytes(pairs)),
+            Value::Pair(pair) => text(pair.name.len() + pair.value.len()),
+            Value::Time(_) => self.spend(TIME_STEPS),
+            // A number has about as many exact digits as its binary exponent says, and `printf` can ask for all of them.
+            Value::Number(number) if number.is_finite() && *number != 0.0 => {
+                self.spend(NUMBER_STEPS + number.abs().log2().abs() as usize / 4)
+            }
+            _ => text(value.own_bytes()),
         }
     }
 
     /// The compiled regular expression of a pattern. It charges for one search in `text`.
     pub fn expression(&self, pattern: &str, text: &str) -> Result<SearchRegex, String> {
         let expression = self.compiled(pattern)?;
-        self.spend(text.len() / BYTES_PER_STEP * (1 + expression.cost_bytes() / USUAL_EXPRESSION_BYTES))?;
+        self.spend(expression.search_cost(text.len()) / BYTES_PER_STEP)?;
         Ok(expression)
     }
 
-    /// Charges for one replacement that reads `read` bytes and makes the text `length` bytes long.
-    pub fn replace(&self, length: usize, read: usize) -> Result<(), String> {
-        if length > self.limits.output_bytes_max { Err(self.too_long()) } else { self.spend(read / BYTES_PER_STEP) }
+    /// Charges for one replacement that has this `cost` and makes the text `length` bytes long.
+    pub fn replace(&self, length: usize, cost: usize) -> Result<(), String> {
+        if length > self.limits.output_bytes_max { Err(self.too_long()) } else { self.spend(cost / BYTES_PER_STEP) }
     }
 
     fn compiled(&self, pattern: &str) -> Result<SearchRegex, String> {

@@ -19,6 +19,26 @@ const VALUE_DEPTH_MAX: u32 = 50;
 /// Functions that pass on lists and maps, or one part of them, without reading the rest. All others are charged for their whole arguments.
 const SHALLOW_FUNCTIONS: [&str; 12] =
     ["append", "args", "dict", "first", "index", "label", "len", "list", "not", "slice", "strvalue", "value"];
+/// Functions that only copy or compare their arguments, or charge for the rest themselves. Any other pays for every character.
+const COPYING_FUNCTIONS: [&str; 17] = [
+    "eq",
+    "ge",
+    "gt",
+    "join",
+    "le",
+    "lt",
+    "match",
+    "ne",
+    "print",
+    "printf",
+    "println",
+    "reReplaceAll",
+    "safeHtml",
+    "safeUrl",
+    "sortByLabel",
+    "stringSlice",
+    "toJson",
+];
 
 /// Renders one text.
 pub struct Evaluator<'a> {
@@ -307,8 +327,12 @@ impl<'a> Evaluator<'a> {
 
     fn call(&self, name: &str, arguments: &[Value]) -> Result<Value, String> {
         let function = self.templates.functions.get(name).ok_or_else(|| format!("function \"{name}\" not defined"))?;
-        let is_read = |argument: &&Value| argument.as_text().is_some() || !SHALLOW_FUNCTIONS.contains(&name);
-        arguments.iter().filter(is_read).try_for_each(|argument| self.work.read(argument))?;
+        let is_shallow = SHALLOW_FUNCTIONS.contains(&name);
+        let charge = if is_shallow || COPYING_FUNCTIONS.contains(&name) { Work::read } else { Work::scan };
+        arguments
+            .iter()
+            .filter(|argument| argument.as_text().is_some() || !is_shallow)
+            .try_for_each(|argument| charge(self.work, argument))?;
         let expand = |text: &str| self.expand(text);
         let call = Call { name, arguments, context: self.context, data: self.data, work: self.work, expand: &expand };
         self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
@@ -317,7 +341,7 @@ impl<'a> Evaluator<'a> {
     /// A field shares its value; a method with arguments, and these without, make a new one.
     fn field(&self, owner: &Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
         self.work.spend_bytes(name.len())?;
-        arguments.iter().try_for_each(|argument| self.work.read(argument))?;
+        arguments.iter().try_for_each(|argument| self.work.scan(argument))?;
         let value = field(owner, name, arguments, self.work)?;
         let is_new = !arguments.is_empty() || matches!(name, "String" | "Firing" | "Resolved" | "SortedPairs" | "Names" | "Values");
         if is_new { self.work.spend_bytes(owner.own_bytes()).and_then(|()| self.counted(value)) } else { Ok(value) }

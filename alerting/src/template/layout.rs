@@ -121,7 +121,8 @@ pub fn pieces(layout: &str) -> Vec<Piece<'_>> {
 }
 
 fn piece_at(rest: &str) -> Option<(usize, Piece<'static>)> {
-    let (text, piece) = PIECES.iter().find(|(text, _)| rest.starts_with(text))?;
+    let first = *rest.as_bytes().first()?;
+    let (text, piece) = PIECES.iter().find(|(text, _)| text.as_bytes()[0] == first && rest.starts_with(text))?;
     let behind = &rest[text.len()..];
     match *piece {
         Piece::Literal(literal) => Some((literal.len(), *piece)),

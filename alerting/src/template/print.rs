@@ -9,6 +9,8 @@ use super::value::{Pair, Value};
 
 /// The greatest width and precision of `printf`.
 const WIDTH_MAX: usize = 10_000;
+/// No float has more significant digits. `%g` would write further zeros only to remove them.
+const DIGITS_MAX: usize = 767;
 
 /// A string that fails when it grows beyond a limit.
 pub struct Bounded {
@@ -334,7 +336,7 @@ fn float(verb: char, directive: Directive, number: f64) -> String {
             let exponent: i32 = exponent.parse().unwrap_or(0);
             format!("{digits}e{}{:02}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
         }
-        (_, Some(precision)) => general_with_precision(size, precision),
+        (_, Some(precision)) => general_with_precision(size, precision.min(DIGITS_MAX)),
         (_, None) => general(size),
     };
     let digits = if verb.is_uppercase() { digits.to_uppercase() } else { digits };

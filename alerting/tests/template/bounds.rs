@@ -11,7 +11,7 @@ fn what_would_not_end_is_ended() {
         ("{{ define \"t\" }}{{ template \"t\" }}{{ end }}{{ template \"t\" }}", "does \"t\" call itself?"),
         ("{{ range 100000 }}{{ range 100000 }}{{ end }}{{ end }}", "steps"),
         ("{{ $x := \"aaaaaaaaaa\" }}{{ range 100 }}{{ $x = print $x $x }}{{ end }}", "is longer than"),
-        ("{{ $x := \"x\" }}{{ range 30 }}{{ $x = (toTime 0).AppendFormat $x $x }}{{ end }}", "is longer than"),
+        ("{{ $x := \"x\" }}{{ range 30 }}{{ $x = (toTime 0).AppendFormat $x $x }}{{ end }}", "steps"),
         ("{{ $f := \"%.0[1]s\" }}{{ range 10 }}{{ $f = print $f $f }}{{ end }}{{ printf $f \"a\" }}", "is longer than"),
         ("{{ $x := args 1 }}{{ range 100000 }}{{ $x = args $x $x }}{{ end }}", "inside each other"),
         ("{{ $x := args 1 }}{{ range 40 }}{{ $x = args $x $x }}{{ end }}{{ $x }}", "is longer than"),
@@ -43,6 +43,32 @@ fn what_is_read_is_charged_though_little_is_written() {
     ];
     for text in cases {
         assert!(expand_rule(&format!("{megabyte}{text}")).is_err_and(|error| error.contains("steps")), "{text:.60}");
+    }
+}
+
+#[test]
+fn slow_work_is_charged_more_than_copying() {
+    let run = |action: &str, rounds: usize| {
+        let variables = "{{ $x := `TEXT` }}{{ $t := toTime 0 }}".replace("TEXT", &"a".repeat(40_000));
+        expand_rule(&format!("{variables}{{{{ range {rounds} }}}}{{{{ $y := {action} }}}}{{{{ end }}}}"))
+    };
+    let cases = [
+        ("$t.Format $x", 300),
+        ("title $x", 300),
+        ("urlquery (args $x)", 300),
+        ("printf $x", 300),
+        ("printf `%.9999g` 1e-300", 10_000),
+        ("printf `%.0s%.0s%.0s%.0s` $t $t $t $t", 70_000),
+        ("match `a[ab]{40}[cd]` $x", 100),
+        ("reReplaceAll `a*b|a` `` $x", 1),
+        ("reReplaceAll `[ab]*a[ab]{20}c|a` `` (slice $x 0 4000)", 1),
+        ("reReplaceAll `a` `` $x", 60),
+    ];
+    for (action, rounds) in cases {
+        assert!(run(action, rounds).is_err_and(|error| error.contains("steps")), "{action}");
+    }
+    for action in ["printf `%s.` $x", "reReplaceAll `a` `b` $x", r"reReplaceAll `([^:]+):\d+` `$1` $x", "title $x"] {
+        assert_eq!(run(action, 10).as_deref(), Ok(""), "{action}");
     }
 }
 

@@ -4,14 +4,24 @@ use std::sync::Arc;
 
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::{RegexError, compile, search_bytes, syntax, template};
+
+/// Up to this [`width`], all states of the lazy DFA fit into its cache, so a search takes nanoseconds for a byte.
+const NARROW_WIDTH: usize = 12;
+/// The cost of a match, apart from the bytes that it reads.
+const MATCH_COST: usize = 16;
 
 /// A regular expression that matches parts of a text; the dot matches no newline unless the pattern says so, as in Go.
 #[derive(Clone)]
 pub struct SearchRegex {
     compiled: meta::Regex,
     parse_steps: usize,
+    /// See [`width`]. With capture groups, each state also carries their positions.
+    width: usize,
+    /// The length of the longest match.
+    match_bytes_max: usize,
     names: Arc<[(String, usize)]>,
 }
 
@@ -21,6 +31,8 @@ impl SearchRegex {
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
             parse_steps: parsed.steps,
+            width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
+            match_bytes_max: parsed.hir.properties().maximum_len().unwrap_or(usize::MAX),
             names: parsed.names.into(),
         })
     }
@@ -35,6 +47,17 @@ impl SearchRegex {
         search_bytes(&self.compiled)
     }
 
+    /// The worst cost of one search in so many bytes. The unit is a byte searched with a simple pattern, some tens of nanoseconds.
+    pub fn search_cost(&self, bytes: usize) -> usize {
+        bytes.saturating_mul(self.width.div_ceil(2))
+    }
+
+    /// The cost of what a search may have read beyond its match: `a*b|a` reads to the end before it settles for `a`.
+    fn overrun_cost(&self, bytes_left: usize) -> usize {
+        let bytes = bytes_left.min(self.match_bytes_max);
+        if self.width <= NARROW_WIDTH { bytes / 16 } else { self.search_cost(bytes) }
+    }
+
     /// Whether a part of `text` matches.
     pub fn is_match(&self, text: &str) -> bool {
         self.compiled.is_match(text)
@@ -42,15 +65,15 @@ impl SearchRegex {
 
     /// `text` with every match replaced by `template`, in which `$1` and `${name}` stand for groups as in
     /// [`AnchoredRegex::replace`](super::AnchoredRegex::replace). At each match and at the end, `charge` gets the length that
-    /// the result is about to have, and the bytes that the next step may read; its error ends the work.
+    /// the result is about to have, and the cost of the match (see [`Self::search_cost`]); its error ends the work.
     pub fn replace_all<E>(&self, text: &str, template: &str, charge: impl Fn(usize, usize) -> Result<(), E>) -> Result<String, E> {
         let mut replaced = String::new();
         let mut end = 0;
         for groups in self.compiled.captures_iter(text) {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
-            // A search may read to the end of the text before it settles for a short match; few do.
-            let work = template.len() * (1 + self.names.len() / 16) + (text.len() - found.end()) / 256;
+            let work = MATCH_COST + self.width + template.len() * (1 + self.names.len() / 16);
+            let work = work.saturating_add(self.overrun_cost(text.len() - found.end()));
             let expanded =
                 template::expand(template, text, &groups, &self.names, |bytes| charge(bytes.saturating_add(replaced.len()), work))?;
             replaced.push_str(&expanded);
@@ -58,6 +81,23 @@ impl SearchRegex {
         }
         replaced.push_str(text.get(end..).unwrap_or_default());
         charge(replaced.len(), 0).map(|()| replaced)
+    }
+}
+
+/// How many states of the automaton can be active at once. At worst a search follows each of them for every byte.
+fn width(tree: &Hir) -> usize {
+    let parts = tree.kind().subs().iter().map(width).fold(0, usize::saturating_add);
+    match tree.kind() {
+        // Every attempt to match a literal begins at an occurrence of its first byte.
+        HirKind::Literal(literal) => literal.0.iter().filter(|byte| literal.0.first() == Some(*byte)).count(),
+        HirKind::Class(Class::Unicode(class)) => 1 + class.ranges().len() / 32,
+        HirKind::Repetition(repetition) => {
+            let rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+            let choices = repetition.max.map_or(1, |max| max.saturating_sub(repetition.min)) as usize;
+            parts.saturating_mul(rounds).saturating_add(choices)
+        }
+        HirKind::Concat(_) => parts,
+        _ => parts.saturating_add(1),
     }
 }
 

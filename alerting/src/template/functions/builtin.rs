@@ -39,6 +39,7 @@ fn println(call: &Call<'_>) -> Result<Value, String> {
 
 fn printf(call: &Call<'_>) -> Result<Value, String> {
     let ([format], arguments) = call.at_least::<1>()?;
+    call.work.scan(format)?;
     let format = super::call::text(format)?;
     // A verb with an index reads an argument again.
     for _ in format.matches('[').take(INDEXED_MAX) {

@@ -57,7 +57,7 @@ pub fn replace_all(call: &Call<'_>) -> Result<Value, String> {
     Ok(call
         .work
         .expression(text(pattern)?, value)?
-        .replace_all(value, text(template)?, |length, read| call.work.replace(length, read))?
+        .replace_all(value, text(template)?, |length, cost| call.work.replace(length, cost))?
         .into())
 }
 
