@@ -103,6 +103,11 @@ impl Admitted {
         Ok(found)
     }
 
+    /// The same slot, with a deadline that is at most `time` from now.
+    pub fn for_at_most(&self, time: Duration) -> Admitted {
+        Admitted { timeout: self.timeout.min(self.began.elapsed().saturating_add(time)), ..self.clone() }
+    }
+
     /// The deadline, shortened to the client's timeout if that is lower.
     pub fn deadline_within(&self, asked: Option<Duration>) -> Instant {
         self.began + asked.map_or(self.timeout, |asked| asked.min(self.timeout))
