@@ -7,6 +7,7 @@ use formats::stored_series::StoredSeries;
 use model::rollup::Thinned;
 use promql::source::{PartFrame, SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use proto::query as wire;
+use storage::StorageError;
 use storage::chunk::ChunkView;
 use storage::histogram::chunk::HistogramSample;
 use storage::labels::ShardId;
@@ -17,6 +18,7 @@ use tonic::{Code, Response, Status, Streaming};
 use crate::peers::Peers;
 use crate::query::shards::convert::labels_from_canonical;
 use crate::query::shards::histograms;
+use crate::query::shards::local::SERIES_BYTES_MAX;
 
 /// Frames of about 256 KiB each that wait for the engine.
 const FRAMES_WAITING: usize = 4;
@@ -32,6 +34,8 @@ pub struct RemoteCursor {
     thinned: Vec<Thinned>,
     /// Whether the last frame has arrived. A stream also ends when its sender dies, and is then incomplete.
     is_complete: bool,
+    /// The memory that one series may take.
+    bytes_max: usize,
 }
 
 impl RemoteCursor {
@@ -54,7 +58,21 @@ impl RemoteCursor {
     }
 
     fn over(shard: ShardId, base_ms: i64, frames: mpsc::Receiver<Frame>) -> RemoteCursor {
-        RemoteCursor { shard, base_ms, frames, series: Vec::new().into_iter(), thinned: Vec::new(), is_complete: false }
+        RemoteCursor {
+            shard,
+            base_ms,
+            frames,
+            series: Vec::new().into_iter(),
+            thinned: Vec::new(),
+            is_complete: false,
+            bytes_max: SERIES_BYTES_MAX,
+        }
+    }
+
+    /// Lowers [`SERIES_BYTES_MAX`].
+    pub fn at_most(mut self, bytes: usize) -> RemoteCursor {
+        self.bytes_max = self.bytes_max.min(bytes);
+        self
     }
 
     /// The next series as it is stored.
@@ -66,27 +84,29 @@ impl RemoteCursor {
         Ok(Some(StoredSeries { labels, timestamps, values, histograms }))
     }
 
-    /// Fills in the floats, and returns the histograms.
+    /// Fills in the floats, and returns the histograms. A series has the same memory limit as a local one.
     fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<HistogramSample>, SourceError> {
+        let bytes_max = buffer.bytes_max.unwrap_or(usize::MAX).min(self.bytes_max);
+        let too_large = || SourceError::TooLarge(format!("shard {}: {}", self.shard, StorageError::SeriesTooLarge(bytes_max)));
+        let room = |buffer: &SeriesBuffer| {
+            let taken = buffer.timestamps.len() * size_of::<(i64, f64)>() + size_of_val(&buffer.buckets[..]);
+            bytes_max.checked_sub(taken).ok_or_else(too_large)
+        };
         buffer.labels = labels_from_canonical(&series.labels);
         for chunk in &series.chunks {
             ChunkView::parse(chunk, self.base_ms)
                 .and_then(|view| view.decode_into(&mut buffer.timestamps, &mut buffer.values))
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's chunk: {error}", self.shard)))?;
-            if buffer.bytes_max.is_some_and(|bytes_max| buffer.timestamps.len() * size_of::<(i64, f64)>() > bytes_max) {
-                return Err(SourceError::TooLarge(format!("shard {}: a series takes too much memory", self.shard)));
-            }
+            room(buffer)?;
         }
         for record in &series.rollups {
             storage::rollup::decode(record, self.base_ms, &mut buffer.buckets)
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's rollups: {error}", self.shard)))?;
+            room(buffer)?;
         }
-        let mut samples = Vec::new();
-        if !series.histograms.is_empty() {
-            storage::histogram::chunk::decode(&series.histograms, self.base_ms, i64::MIN, i64::MAX, &mut samples)
-                .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's histograms: {error}", self.shard)))?;
-        }
-        Ok(samples)
+        storage::histogram::chunk::decode_within(&series.histograms, self.base_ms, room(buffer)?)
+            .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's histograms: {error}", self.shard)))?
+            .ok_or_else(too_large)
     }
 
     /// The next series of the frames; `None` at the end.
@@ -233,5 +253,20 @@ mod tests {
         assert_eq!(answer(vec![frame(0, true)]), Ok(0));
         assert!(matches!(answer(vec![frame(2, false)]), Err(SourceError::Unavailable(_))));
         assert!(matches!(answer(Vec::new()), Err(SourceError::Unavailable(_))), "not even one frame");
+    }
+
+    #[test]
+    fn a_peers_histograms_count_against_the_limit_of_a_series() {
+        let samples: Vec<HistogramSample> = (0..1000).map(|time_ms| (time_ms, storage::Histogram::stale())).collect();
+        let mut encoded = Vec::new();
+        storage::histogram::chunk::encode(&mut storage::chunk::Encoder::new(), 0, &samples, &mut encoded);
+        let series = wire::SeriesSamples { histograms: encoded.into(), ..Default::default() };
+        let decode = |of_cursor: usize, of_buffer: Option<usize>| {
+            let cursor = RemoteCursor::over(0, 0, mpsc::channel(1).1).at_most(of_cursor);
+            cursor.decode(&series, &mut SeriesBuffer { bytes_max: of_buffer, ..SeriesBuffer::default() }).map(|samples| samples.len())
+        };
+        assert_eq!(decode(usize::MAX, None), Ok(1000));
+        assert!(matches!(decode(50_000, None), Err(SourceError::TooLarge(_))));
+        assert!(matches!(decode(usize::MAX, Some(50_000)), Err(SourceError::TooLarge(_))));
     }
 }

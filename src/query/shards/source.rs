@@ -37,7 +37,7 @@ pub struct ClusterSource {
     /// Lets peers distinguish the queries of different clients.
     pub client: u64,
     pub progress: Arc<Progress>,
-    /// Lowers the memory limit for one local series; `usize::MAX` keeps the default.
+    /// Lowers the memory limit for one series; `usize::MAX` keeps the default.
     pub series_bytes_max: usize,
 }
 
@@ -86,7 +86,7 @@ impl ClusterSource {
     fn remote<'a>(&self, shard: ShardId, request: &SelectRequest, start_ms: i64) -> Cursor<'a> {
         let matchers = matchers_to_wire(&[&request.matchers[..], &self.conditions].concat());
         let selection = self.selection(shard, matchers, start_ms, request.end_ms);
-        Box::new(RemoteCursor::open(&self.peers, &self.runtime, selection, &request.hints))
+        Box::new(RemoteCursor::open(&self.peers, &self.runtime, selection, &request.hints).at_most(self.series_bytes_max))
     }
 
     /// The request to a peer about one shard.

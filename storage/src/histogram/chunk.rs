@@ -230,6 +230,23 @@ pub fn decode(bytes: &[u8], base_ms: i64, start_ms: i64, end_ms: i64, samples: &
     Ok(())
 }
 
+/// Like [`decode`] for all samples. `None` as soon as they take more than `bytes_max` of memory: a few bytes can hold many wide histograms.
+pub fn decode_within(bytes: &[u8], base_ms: i64, bytes_max: usize) -> Result<Option<Vec<HistogramSample>>> {
+    let (mut samples, mut taken) = (Vec::new(), 0);
+    for chunk in parts(bytes) {
+        let chunk = DecodedChunk::of(chunk?, base_ms)?;
+        for (row, time_ms) in chunk.times.iter().enumerate() {
+            let histogram = chunk.histogram(row);
+            taken += histogram.memory_bytes();
+            if taken > bytes_max {
+                return Ok(None);
+            }
+            samples.push((*time_ms, histogram));
+        }
+    }
+    Ok(Some(samples))
+}
+
 /// The single chunks of what [`encode`] wrote.
 pub(super) fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
     let mut cursor = Cursor::new(bytes, FORMAT);
