@@ -13,15 +13,18 @@ use alerting::manager::config::{Config, direct_name, is_address};
 use alerting::manager::documents::GROUP_UPDATES;
 use alerting::manager::notification::Notification;
 use alerting::manager::routing::NOTIFY_LABEL;
-use alerting::manager::{Batch, Manager, Outcome, Sender, Setup};
+use alerting::manager::{Batch, Manager, Outcome, STORED_BYTES_MAX, Sender, Setup};
 use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
 
 use super::configuration::{Configuration, Document};
-use super::history::{Attempt, AttemptResult, History};
+use super::history::{self, Attempt, AttemptResult, History};
 use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 use super::metrics::{Fallbacks, ManagerMetrics};
 use super::secret_files::SecretFiles;
-use crate::coordination::store;
+use crate::coordination::{room, store};
+
+// A commit that the store refuses would stop all notifications. The two values are the configuration and the direct receivers.
+const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MAX <= room::ALERTMANAGER_BYTES);
 
 /// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;

@@ -7,23 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raft::meta::kv::{Expect, Kv, KvChange, KvCondition, OPERATIONS_MAX, TOTAL_BYTES_MAX, VALUE_BYTES_MAX};
+use raft::meta::kv::{Expect, Kv, KvChange, KvCondition, OPERATIONS_MAX, VALUE_BYTES_MAX};
 use raft::{MetaAnswer, MetaCommand, Node};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::batcher::{Batcher, take_batch};
+use super::room;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Larger writes are split into several transactions.
 const TRANSACTION_BYTES: usize = 4 << 20;
 /// Added to the size of every operation, so that the size limit also enforces [`OPERATIONS_MAX`], with room for a few more conditions.
 const OPERATION_BYTES: usize = TRANSACTION_BYTES / (OPERATIONS_MAX - 8);
-
-/// Half of the store is reserved for keys with these prefixes, so that documents, pushes and rules cannot stop notifications or failover.
-const RESERVED: [&str; 4] = ["tern/alertmanager/", "tern/members", "tern/remote_write/", "tern/short-retention"];
-/// The states of rules may use this much of that half.
-const RULE_STATES_RESERVE: usize = 16 << 20;
 
 /// Why a read or a transaction failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -85,25 +81,8 @@ pub async fn propose(
     changes: Vec<KvChange>,
     deadline: Instant,
 ) -> Result<MetaAnswer, StoreError> {
-    let is_rule_state = changes.iter().any(|change| matches!(change, KvChange::Put { key, .. } if key.starts_with("tern/eval/")));
-    check_room(&node.meta().kv, &changes, TOTAL_BYTES_MAX / 2 + if is_rule_state { RULE_STATES_RESERVE } else { 0 })?;
+    room::check(&node.meta().kv, &changes).map_err(StoreError::Refused)?;
     node.meta_write(&MetaCommand::Write { conditions, changes }, deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))
-}
-
-/// Refuses to let the keys outside [`RESERVED`] grow beyond `bytes_max`. Transactions in flight may exceed that a little.
-fn check_room(kv: &Kv, changes: &[KvChange], bytes_max: usize) -> Result<(), StoreError> {
-    let growth = |change: &KvChange| match change {
-        KvChange::Put { key, value } if !RESERVED.iter().any(|prefix| key.starts_with(prefix)) => {
-            (key.len() + value.len()).saturating_sub(kv.get(key).map_or(0, |entry| key.len() + entry.value.len()))
-        }
-        _ => 0,
-    };
-    let growth: usize = changes.iter().map(growth).sum();
-    let reserved = || RESERVED.iter().flat_map(|prefix| kv.list(prefix)).map(|(key, entry)| key.len() + entry.value.len()).sum::<usize>();
-    if growth == 0 || kv.bytes() + growth <= bytes_max || kv.bytes() + growth <= bytes_max + reserved() {
-        return Ok(());
-    }
-    Err(StoreError::Refused(format!("rules, pushes and documents would exceed {bytes_max} bytes in the cluster's store; delete some")))
 }
 
 /// Splits changes into transactions, keeping their order.
@@ -170,20 +149,6 @@ async fn write_together(node: &Node, writes: &[Write]) -> Result<u64, StoreError
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_notifications_and_failover_use_the_reserve() {
-        let put = |key: &str, bytes: usize| KvChange::Put { key: key.to_owned(), value: vec![0; bytes] };
-        let mut state = raft::MetaState::default();
-        let members = vec![raft::meta::NewMember { id: 1, grpc: "a:1".to_owned(), http: "a:2".to_owned() }];
-        state.apply(MetaCommand::Bootstrap { cluster_id: "c".to_owned(), hash_key: [0; 16], members, shards: 1, replication_factor: 3 });
-        let changes = vec![put("tern/alertmanager/state/a", 5000), put("tern/saved/a", 900)];
-        state.apply(MetaCommand::Write { conditions: Vec::new(), changes });
-        let fits = |change: KvChange| check_room(&state.kv, &[change], 1000).is_ok();
-        assert!(fits(put("tern/saved/b", 50)) && fits(put("tern/saved/a", 950)));
-        assert!(!fits(put("tern/saved/b", 100)) && !fits(put("mine", 100)));
-        assert!(fits(put("tern/alertmanager/state/b", 5000)) && fits(put("tern/members", 5000)));
-    }
 
     #[test]
     fn an_oversized_value_is_refused_locally() {

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::coordination::ownership::Epoch;
+use crate::coordination::room;
 use crate::coordination::store::{self, StoreError};
 
-const PREFIX: &str = "tern/remote_write/";
+const PREFIX: &str = room::REMOTE_WRITE;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A position between two samples in a shard's log.

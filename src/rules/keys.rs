@@ -7,8 +7,10 @@
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
+use crate::coordination::room;
+
 pub const RULES: &str = "tern/rules/";
-pub const STATES: &str = "tern/eval/";
+pub const STATES: &str = room::RULE_STATES;
 
 /// Where a group comes from, which determines how it can be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

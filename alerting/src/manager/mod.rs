@@ -70,4 +70,4 @@ pub use flush::Outcome;
 pub use intake::Batch;
 pub use room::Sender;
 pub use snapshot::{AlertCounts, Setup, Snapshot};
-pub use state::{CounterIncrements, Manager};
+pub use state::{CounterIncrements, Manager, STORED_BYTES_MAX};

@@ -12,11 +12,13 @@ use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::room::Quota;
 use super::routing::RoutingTree;
-use super::silence::{SILENCES_BYTES_MAX, Slots};
+use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, Slots};
 use super::snapshot::{Setup, Snapshot};
 
-/// The room for all alerts, in bytes: about 130 000 typical ones. The store holds other data too.
+/// The room for all alerts, in bytes: about 130 000 typical ones.
 const ALERTS_BYTES_MAX: usize = 96 << 20;
+/// The size of all documents, which the driver's store must have room for.
+pub const STORED_BYTES_MAX: usize = ALERTS_BYTES_MAX + SILENCES_STORED_BYTES_MAX;
 /// How long a resolved alert is kept, in milliseconds. Prometheus resends a resolved alert for 15 minutes, which must not count as new.
 pub(super) const RESOLVED_KEPT_MS: i64 = 20 * 60_000;
 /// The interval of garbage collection and of updates to the `clock` document, in milliseconds.

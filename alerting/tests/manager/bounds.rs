@@ -93,6 +93,14 @@ fn a_flood_of_groups_stays_within_the_store() {
 }
 
 #[test]
+fn an_alert_is_charged_for_each_integration_that_records_it() {
+    let webhooks = vec!["{url: '${sink}/hook'}"; 200].join(", ");
+    let mut world = World::new(&format!("route: {{receiver: r}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));
+    let refusals = post(&mut world, Sender::client("a"), (0..12_000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
+    assert!(refusals[0].contains("no room"), "{refusals:?}");
+}
+
+#[test]
 fn groups_go_with_the_alerts_that_are_dropped() {
     let mut world = World::new("route: {receiver: r, group_by: [alertname]}\nreceivers: [{name: r}]");
     let large = |sender: &str, number: usize| alert(&[("alertname", &format!("{sender}{number}{}", "x".repeat(60_000)))], FAR_MS);

@@ -24,7 +24,7 @@ use self::event::{Destination, Event, NotifiedAlerts, documents, part_key, piece
 /// A piece is closed at this size.
 const PIECE_BYTES: usize = 32 << 10;
 /// The limit for all pieces. The oldest are deleted first.
-const BYTES_MAX: usize = 16 << 20;
+pub(super) const BYTES_MAX: usize = 16 << 20;
 /// The limit for the recorded alerts of one notification.
 const ALERTS_MAX: usize = 20_000;
 /// A longer group key is truncated.

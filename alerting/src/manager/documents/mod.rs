@@ -24,6 +24,8 @@ use super::silence::{Silence, Slots};
 pub const GROUP_UPDATES: &str = "group-update/";
 /// Approximate bytes that an alert adds to each of its groups, apart from the group's labels.
 const MEMBER_BYTES: usize = 128;
+/// The same for each integration after the first: the alert is in the log entry and the intent, and again in updates of both.
+const MEMBER_ENTRY_BYTES: usize = 48;
 /// The same for a group, and for each of its integrations.
 const GROUP_BYTES: usize = 320;
 
@@ -89,13 +91,12 @@ impl AlertRecord {
         self.roles = roles(&config.inhibit_rules, labels);
         let bytes_in = |node: &Node| {
             let id = group_id(&RouteName::of(node), &node.group_labels(labels));
-            if groups.get(&id).is_some_and(|group| !group.is_empty()) {
-                return MEMBER_BYTES + pairs_bytes(node.group_pairs(labels));
-            }
             // The entry of an integration with a fallback receiver may also store its error.
             let entries = |receiver: &Receiver| receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
             let integrations: usize = config.line(&node.receiver).map(entries).sum();
-            MEMBER_BYTES + pairs_bytes(node.group_pairs(labels)) + node.key.len() + GROUP_BYTES * (1 + integrations)
+            let member = MEMBER_BYTES + MEMBER_ENTRY_BYTES * integrations.saturating_sub(1) + pairs_bytes(node.group_pairs(labels));
+            let is_first = groups.get(&id).is_none_or(|group| group.is_empty());
+            if is_first { member + node.key.len() + GROUP_BYTES * (1 + integrations) } else { member }
         };
         self.group_bytes = self.routes.iter().map(|index| bytes_in(&tree.nodes()[*index])).sum();
     }

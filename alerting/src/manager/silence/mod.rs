@@ -18,13 +18,14 @@ const SILENCE_BYTES_MAX: usize = 256 << 10;
 const MATCHERS_MAX: usize = 100;
 /// Approximate overhead of a stored matcher.
 const MATCHER_BYTES: usize = 64;
+/// The same for a silence: its key, id, times and field names.
+const SILENCE_BYTES: usize = 288;
 
 /// The room for all silences, in bytes of memory. A silence is charged the same fraction of it as the largest fraction that it uses
 /// of this or any limit below.
 pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
-const SILENCES_MAX: usize = 100_000;
 /// Bytes in the store.
-const TEXT_BYTES_MAX: usize = 16 << 20;
+pub(super) const SILENCES_STORED_BYTES_MAX: usize = 16 << 20;
 /// Limit on unexpired silences. An alert keeps one bit for each.
 const UNEXPIRED_MAX: usize = 10_000;
 /// Limits on the steps that all unexpired silences take per alert, and per byte of its longest label.
@@ -100,7 +101,7 @@ impl Silence {
         let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
         let matchers = sum(|matcher| json_bytes(&matcher.name) + json_bytes(&matcher.value) + MATCHER_BYTES);
         let text = matchers + pairs_bytes(&self.annotations) + json_bytes(&self.comment) + json_bytes(&self.created_by);
-        let kept = sum(AlertMatcher::pattern_bytes).max(part(text, TEXT_BYTES_MAX)).max(part(1, SILENCES_MAX));
+        let kept = sum(AlertMatcher::pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
         if self.ends_ms <= now_ms {
             return kept;
         }
