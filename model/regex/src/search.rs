@@ -8,8 +8,9 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::{RegexError, compile, search_bytes, syntax, template};
 
-/// Up to this [`width`], all states of the lazy DFA fit into its cache, so a search takes nanoseconds for a byte.
-const NARROW_WIDTH: usize = 12;
+/// Up to this [`width`] and length of a pattern, the states of the lazy DFA fit into its cache, so a search takes nanoseconds for a byte.
+const SIMPLE_WIDTH: usize = 10;
+const SIMPLE_PATTERN_BYTES: usize = 48;
 /// The cost of a match, apart from the bytes that it reads.
 const MATCH_COST: usize = 16;
 
@@ -20,6 +21,7 @@ pub struct SearchRegex {
     parse_steps: usize,
     /// See [`width`]. With capture groups, each state also carries their positions.
     width: usize,
+    pattern_bytes: usize,
     /// The length of the longest match.
     match_bytes_max: usize,
     names: Arc<[(String, usize)]>,
@@ -32,6 +34,7 @@ impl SearchRegex {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
             parse_steps: parsed.steps,
             width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
+            pattern_bytes: pattern.len(),
             match_bytes_max: parsed.hir.properties().maximum_len().unwrap_or(usize::MAX),
             names: parsed.names.into(),
         })
@@ -55,7 +58,7 @@ impl SearchRegex {
     /// The cost of what a search may have read beyond its match: `a*b|a` reads to the end before it settles for `a`.
     fn overrun_cost(&self, bytes_left: usize) -> usize {
         let bytes = bytes_left.min(self.match_bytes_max);
-        if self.width <= NARROW_WIDTH { bytes / 16 } else { self.search_cost(bytes) }
+        if self.width <= SIMPLE_WIDTH && self.pattern_bytes <= SIMPLE_PATTERN_BYTES { bytes / 16 } else { self.search_cost(bytes) }
     }
 
     /// Whether a part of `text` matches.
