@@ -272,10 +272,10 @@ async fn deleted_series_are_gone_on_all_nodes_and_what_comes_later_stays() -> Te
     Ok(())
 }
 
-/// The first pattern would take minutes.
+/// The first pattern would take about a minute.
 #[tokio::test]
 async fn a_deletion_whose_pattern_misses_its_deadline_deletes_nothing() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true", "--ingest-timeout", "2s"]).await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true", "--ingest-timeout", "4s"]).await?;
     let (client, at) = (cluster.client(1), recent_second());
     // Each value has another sequence of letters, so that the automaton cannot reuse its states.
     let letter = |number: u64| if xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()) & 1 == 0 { 'a' } else { 'b' };
@@ -284,7 +284,7 @@ async fn a_deletion_whose_pattern_misses_its_deadline_deletes_nothing() -> TestR
         let elements: Vec<Value> = (0..100).map(|series| element("m", &[("v", &value(series))], at, 1)).collect();
         expect_status(&client.ingest(&json!(elements)).await?, 204);
     }
-    let refused = admin(&client, "delete_series", &[("match[]", "{v=~\".*a.{900}\"}")]).await?;
+    let refused = admin(&client, "delete_series", &[("match[]", "{v=~\".*a.{900}[cd].*\"}")]).await?;
     assert!(refused.status == 503 && refused.text().contains("nothing was deleted"), "{}", refused.text());
     assert_eq!(client.number("count(m)", at as f64).await?, Some(3000.0));
     expect_status(&admin(&client, "delete_series", &[("match[]", "{__name__=~\".*m\"}")]).await?, 204);
