@@ -142,12 +142,6 @@ impl Recording {
         times.sort_unstable();
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     }
-
-    /// Writes that the server definitely rejected although it was reached; a healthy run has none.
-    pub fn refused(&self) -> usize {
-        let refused = |operation: &&Operation| matches!(operation.action, Action::Write { outcome: Outcome::Fail, .. });
-        self.operations.iter().filter(refused).count()
-    }
 }
 
 fn series_name(client: usize, index: usize) -> String {

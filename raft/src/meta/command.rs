@@ -94,8 +94,4 @@ impl MetaCommand {
         let conditions = vec![KvCondition { key: key.clone(), expect }];
         Self::Write { conditions, changes: vec![KvChange::Put { key, value: value.into() }] }
     }
-
-    pub fn delete(key: impl Into<String>) -> Self {
-        Self::Write { conditions: Vec::new(), changes: vec![KvChange::Delete { key: key.into() }] }
-    }
 }

@@ -302,11 +302,6 @@ fn check_routes(root: &Route, receivers: &HashSet<&str>, intervals: &BTreeMap<St
 }
 
 impl Receiver {
-    /// The integration with a name such as `webhook[0]`.
-    pub fn integration(&self, name: &str) -> Option<&Integration> {
-        self.integrations.iter().find(|integration| integration.name() == name)
-    }
-
     fn read(node: &Node, global: &Global, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "receivers")?;
         let name = fields.take("name").map_or(Ok(""), Node::text)?.to_owned();
