@@ -2,6 +2,7 @@
 //! bits. Non-finite values are words: `Infinity`, `-Infinity`, `NaN` for the ordinary NaN, `StaleNaN` for the stale marker, and `NaN:` with
 //! sixteen hexadecimal digits for any other NaN.
 
+use model::hex;
 use model::sample::STALE_MARKER_BITS;
 use storage::Histogram;
 use storage::histogram::{NORMAL_NAN_BITS, ordinary};
@@ -66,19 +67,14 @@ const HISTOGRAM_PREFIX: &str = "histogram:";
 
 /// Appends a native histogram.
 pub fn push_histogram_text(out: &mut Vec<u8>, histogram: &Histogram) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
     out.extend_from_slice(HISTOGRAM_PREFIX.as_bytes());
-    for byte in histogram.encoded() {
-        out.extend([DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
-    }
+    out.extend_from_slice(hex::encode(&histogram.encoded()).as_bytes());
 }
 
 /// Parses the output of [`push_histogram_text`]. `None` if the text lacks the histogram prefix, otherwise the histogram or an error.
 pub fn parse_histogram_text(text: &str) -> Option<Result<Histogram, String>> {
     let digits = text.strip_prefix(HISTOGRAM_PREFIX)?;
-    let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
-    let byte = |pair: &[u8]| Some(value(pair[0])? << 4 | value(*pair.get(1)?)?);
-    let Some(bytes) = digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>() else {
+    let Some(bytes) = hex::decode(digits) else {
         return Some(Err("a histogram in other than pairs of hexadecimal digits".to_string()));
     };
     let histogram = Histogram::decode(&bytes).map_err(|error| error.to_string());

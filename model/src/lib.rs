@@ -4,6 +4,7 @@
 
 pub mod simd;
 pub mod heap;
+pub mod hex;
 pub mod quote;
 pub mod number;
 pub mod kahan;

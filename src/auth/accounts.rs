@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::hex;
 use ring::digest;
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
@@ -126,19 +127,12 @@ fn some_roles(roles: &[Role]) -> Result<Roles, String> {
 }
 
 fn parse_hash(text: &str) -> Option<[u8; SHA256_BYTES]> {
-    if text.len() != 2 * SHA256_BYTES || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut hash = [0; SHA256_BYTES];
-    for (byte, at) in hash.iter_mut().zip((0..).step_by(2)) {
-        *byte = u8::from_str_radix(text.get(at..at + 2)?, 16).ok()?;
-    }
-    Some(hash)
+    hex::decode(text)?.try_into().ok()
 }
 
 /// The hash of a token, as the file stores it.
 pub fn hash_token(token: &str) -> String {
-    digest::digest(&digest::SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest::digest(&digest::SHA256, token.as_bytes()).as_ref())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use super::alert::Alert;
 use super::documents::Key;
 use super::group::Group;
-use super::hash::{hex, sha256};
+use super::hash::{json_id, sha256};
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
 use super::notification_log::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
@@ -380,9 +380,7 @@ fn owe_missed_alerts<'a>(
 /// The same content for the same integration has the same key until it is delivered. `turn` is the group's start time and the number of
 /// notifications delivered since, so that a recurring incident is not mistaken for the old one.
 fn idempotency_key(name: (&str, &str), turn: (i64, u64), firing: &Fingerprints, resolved: &Fingerprints) -> String {
-    // Invariant: texts and numbers can always be written as JSON.
-    let content = serde_json::to_vec(&(name, turn, firing, resolved)).unwrap_or_default();
-    hex(&sha256(&content)[..16])
+    json_id(&(name, turn, firing, resolved))
 }
 
 /// The retry backoff: half a second, growing by a factor of 1.5 up to a minute, with ±50 % jitter. The jitter is derived from the key, so

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::hash::{hex, sha256};
+use super::hash::json_id;
 use super::labels::{LabelSet, label_set_text};
 use super::notification_log::NotificationLogEntry;
 use super::routing::Node;
@@ -158,9 +158,7 @@ impl Group {
 
 /// The id of the group of a route with these labels. It is a hash of the labels themselves, because two groups can have the same key.
 pub fn group_id(route: &RouteName, labels: &LabelSet) -> AlertGroupId {
-    // Invariant: texts and numbers can always be written as JSON.
-    let name = serde_json::to_vec(&(route, labels)).unwrap_or_default();
-    hex(&sha256(&name)[..16])
+    json_id(&(route, labels))
 }
 
 #[cfg(test)]

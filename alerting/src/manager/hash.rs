@@ -1,7 +1,9 @@
 //! Hashes. SHA-256 identifies groups and notifications and signs requests; only this file uses the library that computes it.
 
+use model::hex;
 use ring::digest::{SHA256, digest};
 use ring::hmac;
+use serde::Serialize;
 
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
@@ -9,14 +11,16 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     hash
 }
 
+/// The first half of the SHA-256 of a value's JSON, as hexadecimal digits.
+pub fn json_id(value: &impl Serialize) -> String {
+    // Invariant: texts and numbers can always be written as JSON.
+    let json = serde_json::to_vec(value).unwrap_or_default();
+    hex::encode(&sha256(&json)[..16])
+}
+
 /// HMAC with SHA-256 (RFC 2104).
 pub fn hmac_sha256(key: &[u8], text: &[u8]) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text).as_ref().to_vec()
-}
-
-/// Bytes as hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 /// FNV-1a (64 bit) over texts, each followed by the byte 0xFF.

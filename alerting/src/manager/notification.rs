@@ -8,7 +8,7 @@ use crate::template::{self, Context, Escaping, Record, RouteLabels, Templates, T
 use super::alert::Alert;
 use super::config::integration::Settings;
 use super::group::AlertGroupId;
-use super::hash::{hex, sha256};
+use super::hash::sha256;
 use super::labels::{LabelSet, notification_order, value};
 use super::notification_log::Reason;
 use super::routing::{NOTIFY_LABEL, shown};
@@ -127,7 +127,7 @@ impl Notification {
 
     /// The SHA-256 of the group's key, by which services recognise an incident.
     pub fn incident(&self) -> String {
-        hex(&sha256(self.group_key.as_bytes()))
+        model::hex::encode(&sha256(self.group_key.as_bytes()))
     }
 
     /// Labels that all alerts have with the same value.

@@ -5,8 +5,6 @@
 //!            bytes trace_id = 5; repeated KeyValue filtered_attributes = 7; }
 //! ```
 
-use std::fmt::Write;
-
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, tag};
 use storage::Exemplar;
 
@@ -107,12 +105,5 @@ fn hex(exemplar: &mut Cursor) -> Result<String, DecodeError> {
     if bytes.len() > ID_BYTES_MAX {
         return Err(DecodeError::protobuf(start, "trace or span id is longer than 16 bytes"));
     }
-    let mut digits = String::with_capacity(2 * bytes.len());
-    if bytes.iter().any(|&byte| byte != 0) {
-        for byte in bytes {
-            // Writing to a String cannot fail.
-            write!(digits, "{byte:02x}").unwrap_or_default();
-        }
-    }
-    Ok(digits)
+    Ok(if bytes.iter().any(|&byte| byte != 0) { model::hex::encode(bytes) } else { String::new() })
 }

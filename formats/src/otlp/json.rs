@@ -13,6 +13,7 @@ use std::fmt;
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use model::hex;
 use scraping::protobuf::{FIXED64, LENGTH, VARINT, tag};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use storage::varint;
@@ -357,7 +358,9 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         match self.field.kind {
             Kind::Text => self.bytes(text.as_bytes()),
             // Only exemplars have ids. Protobuf's own JSON printers write them in base64; an id in neither form is dropped.
-            Kind::Hex => self.bytes(&hex(text).or_else(|| base64(text).filter(|id| matches!(id.len(), 8 | 16))).unwrap_or_default()),
+            Kind::Hex => {
+                self.bytes(&hex::decode(text).or_else(|| base64(text).filter(|id| matches!(id.len(), 8 | 16))).unwrap_or_default())
+            }
             Kind::Base64 => match base64(text) {
                 Some(bytes) => self.bytes(&bytes),
                 None => Err(wrong(&self)),
@@ -439,12 +442,6 @@ fn double(text: &str) -> Option<f64> {
     }
 }
 
-fn hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
-    let digits = digits.filter(|digits| digits.len().is_multiple_of(2))?;
-    Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
-}
-
 /// Both alphabets, with or without padding.
 fn base64(text: &str) -> Option<Vec<u8>> {
     let engine =
@@ -508,8 +505,8 @@ mod tests {
     fn base64_and_hex_read_back() {
         assert_eq!(base64("aGVsbG8=").as_deref(), Some(&b"hello"[..]));
         assert_eq!(base64("-_8").as_deref(), Some(&[0xfb, 0xff][..]));
-        assert_eq!(hex("00fF").as_deref(), Some(&[0, 255][..]));
-        assert_eq!(hex("0"), None);
+        assert_eq!(hex::decode("00fF").as_deref(), Some(&[0, 255][..]));
+        assert_eq!(hex::decode("0"), None);
     }
 
     proptest! {

@@ -108,7 +108,7 @@ fn key(kind: &str, name: &str) -> Result<String, Failure> {
     if !KINDS.contains(&kind) {
         return Err(Failure::bad_data(format!("{kind:?} is none of {}", KINDS.join(", "))));
     }
-    let name: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let name = model::hex::encode(name.as_bytes());
     Ok(format!("{FOLDER}{kind}/{name}"))
 }
 

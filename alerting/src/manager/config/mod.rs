@@ -26,7 +26,7 @@ use self::integration::Integration;
 use self::route::{InhibitRule, Route, names, print_time_interval, read_time_intervals};
 use self::setting::{DurationMs, Setting};
 use self::url::Url;
-use super::hash::{hex, sha256};
+use super::hash::sha256;
 use super::labels::LabelSet;
 use super::time_interval::TimeInterval;
 use crate::fields::{Fields, UnknownFields, duration_ms};
@@ -172,7 +172,7 @@ pub fn is_address(text: &str) -> bool {
 /// rest is hashed, so that two webhooks on one host get different names.
 pub fn direct_name(address: &str) -> String {
     match Url::new(address) {
-        Ok(url) => format!("{}/…{}", url.origin(), &hex(&sha256(address.as_bytes()))[..8]),
+        Ok(url) => format!("{}/…{}", url.origin(), &model::hex::encode(&sha256(address.as_bytes()))[..8]),
         Err(_) => address.to_owned(),
     }
 }

@@ -77,7 +77,7 @@ impl Login {
 
     /// The response to the server's CRAM-MD5 challenge (RFC 2195). Neither is base64-encoded.
     pub fn cram_md5(&self, challenge: &[u8]) -> String {
-        let proof = hmac_md5(self.secret.as_bytes(), challenge).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let proof = model::hex::encode(&hmac_md5(self.secret.as_bytes(), challenge));
         format!("{} {proof}", self.user)
     }
 }

@@ -1,9 +1,10 @@
 //! Signs requests to AWS with "Signature Version 4" of the AWS General Reference.
 
 use jiff::Timestamp;
+use model::hex;
 
 use crate::manager::config::url::Url;
-use crate::manager::hash::{hex, hmac_sha256, sha256};
+use crate::manager::hash::{hmac_sha256, sha256};
 
 use super::exchange::Request;
 
@@ -33,14 +34,14 @@ pub fn sign(request: Request, service: &str, region: &str, credentials: &Credent
     let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
     let path = if url.path().is_empty() { "/" } else { url.path() };
     let query = request.url.split_once('?').map_or("", |(_, query)| query);
-    let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{}", request.method, hex(&sha256(&request.body)));
+    let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{}", request.method, hex::encode(&sha256(&request.body)));
 
     let day = &time[..8];
     let scope = format!("{day}/{region}/{service}/aws4_request");
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&sha256(canonical.as_bytes())));
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex::encode(&sha256(canonical.as_bytes())));
     let first = format!("AWS4{}", credentials.secret_key).into_bytes();
     let key = [day, region, service, "aws4_request"].iter().fold(first, |key, part| hmac_sha256(&key, part.as_bytes()));
-    let signature = hex(&hmac_sha256(&key, text.as_bytes()));
+    let signature = hex::encode(&hmac_sha256(&key, text.as_bytes()));
     let credential = format!("{}/{scope}", credentials.access_key);
     request.with_header("Authorization", format!("AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={names}, Signature={signature}"))
 }

@@ -173,7 +173,7 @@ impl Silence {
 pub fn uuid(mut random: [u8; 16]) -> String {
     random[6] = random[6] & 0x0f | 0x40;
     random[8] = random[8] & 0x3f | 0x80;
-    let digits: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = model::hex::encode(&random);
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
