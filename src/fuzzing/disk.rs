@@ -54,8 +54,7 @@ pub fn histogram(bytes: &[u8]) {
     let mut chunk = bytes.to_vec();
     chunk.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
     let mut run = Vec::new();
-    varint::put(&mut run, chunk.len() as u64);
-    run.extend_from_slice(&chunk);
+    varint::put_bytes(&mut run, &chunk);
     let _ = histogram_chunk::last_ms(&run, 0);
     let mut samples: Vec<HistogramSample> = Vec::new();
     if histogram_chunk::decode(&run, 0, i64::MIN, i64::MAX, &mut samples).is_ok() {

@@ -56,15 +56,10 @@ pub fn canonicalize(labels: &mut Vec<(&str, &str)>, out: &mut Vec<u8>) -> Result
     }
     check(labels)?;
     for (name, value) in labels.iter() {
-        put_string(out, name);
-        put_string(out, value);
+        varint::put_bytes(out, name.as_bytes());
+        varint::put_bytes(out, value.as_bytes());
     }
     Ok(())
-}
-
-fn put_string(out: &mut Vec<u8>, text: &str) {
-    varint::put(out, text.len() as u64);
-    out.extend_from_slice(text.as_bytes());
 }
 
 fn check(labels: &[(&str, &str)]) -> Result<(), LabelError> {

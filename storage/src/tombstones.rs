@@ -101,8 +101,7 @@ impl Tombstones {
             varint::put_signed(&mut out, tombstone.end_ms);
             varint::put(&mut out, tombstone.bound);
             let series = tombstone.series.to_bytes();
-            varint::put(&mut out, series.len() as u64);
-            out.extend_from_slice(&series);
+            varint::put_bytes(&mut out, &series);
         }
         let checksum = crc32c::crc32c(&out);
         out.extend_from_slice(&checksum.to_le_bytes());

@@ -101,8 +101,7 @@ struct Output {
 impl Output {
     fn put_problem(&mut self, text: &str) {
         varint::put(&mut self.bytes, u64::from(PROBLEM));
-        varint::put(&mut self.bytes, text.len() as u64);
-        self.bytes.extend_from_slice(text.as_bytes());
+        varint::put_bytes(&mut self.bytes, text.as_bytes());
     }
 }
 
@@ -427,8 +426,7 @@ impl FieldValue<'_> {
     fn bytes<E: Error>(self, bytes: &[u8]) -> Result<(), E> {
         self.check_place()?;
         varint::put(&mut self.out.bytes, u64::from(tag(self.field.number, LENGTH)));
-        varint::put(&mut self.out.bytes, bytes.len() as u64);
-        self.out.bytes.extend_from_slice(bytes);
+        varint::put_bytes(&mut self.out.bytes, bytes);
         Ok(())
     }
 }

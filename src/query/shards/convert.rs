@@ -107,8 +107,7 @@ pub fn subplan_from_wire(request: &wire::EvaluateRequest) -> Option<Subplan> {
 pub fn labels_to_canonical(labels: &Labels) -> Vec<u8> {
     let mut out = Vec::new();
     for text in labels.iter().flat_map(|label| [&label.name, &label.value]) {
-        storage::varint::put(&mut out, text.len() as u64);
-        out.extend_from_slice(text.as_bytes());
+        storage::varint::put_bytes(&mut out, text.as_bytes());
     }
     out
 }

@@ -123,13 +123,13 @@ impl BatchBuilder {
     /// Adds a histogram, in its encoded form, of a series whose number is known.
     pub fn push_histogram(&mut self, series: SeriesId, timestamp_ms: i64, encoded: &[u8]) {
         self.known.push(series, timestamp_ms, f64::from_bits(histogram::marker_of(encoded)));
-        put_payload(&mut self.known_histograms, encoded);
+        varint::put_bytes(&mut self.known_histograms, encoded);
     }
 
     /// Adds a histogram, in its encoded form, of a series defined in this batch.
     pub fn push_defined_histogram(&mut self, series: NewSeries, timestamp_ms: i64, encoded: &[u8]) {
         self.new.push(series.0, timestamp_ms, f64::from_bits(histogram::marker_of(encoded)));
-        put_payload(&mut self.new_histograms, encoded);
+        varint::put_bytes(&mut self.new_histograms, encoded);
     }
 
     /// Bytes of the histograms added.
@@ -140,8 +140,7 @@ impl BatchBuilder {
     /// Defines a new series by its canonical label bytes. Should two batches define the same series, it is
     /// created once; apply resolves definitions by label bytes.
     pub fn define(&mut self, canonical_labels: &[u8]) -> NewSeries {
-        varint::put(&mut self.definitions, canonical_labels.len() as u64);
-        self.definitions.extend_from_slice(canonical_labels);
+        varint::put_bytes(&mut self.definitions, canonical_labels);
         self.defined += 1;
         NewSeries(self.defined - 1)
     }
@@ -280,26 +279,18 @@ impl BatchBuilder {
     }
 }
 
-fn put_payload(payloads: &mut Vec<u8>, encoded: &[u8]) {
-    varint::put(payloads, encoded.len() as u64);
-    payloads.extend_from_slice(encoded);
-}
-
 fn put_section(out: &mut Vec<u8>, tag: u64, body: &[u8]) {
     varint::put(out, tag);
-    varint::put(out, body.len() as u64);
-    out.extend_from_slice(body);
+    varint::put_bytes(out, body);
 }
 
 fn put_columns(columns: &Columns, numbers: &mut numbers::Encoder, scratch: &mut Vec<u8>, out: &mut Vec<u8>) {
     varint::put(out, columns.len() as u64);
     scratch.clear();
     runs::encode(&columns.targets, TARGET_STEP, scratch);
-    varint::put(out, scratch.len() as u64);
-    out.extend_from_slice(scratch);
+    varint::put_bytes(out, scratch);
     scratch.clear();
     runs::encode(&columns.timestamps, TIMESTAMP_STEP, scratch);
-    varint::put(out, scratch.len() as u64);
-    out.extend_from_slice(scratch);
+    varint::put_bytes(out, scratch);
     numbers.encode(&columns.values, out);
 }

@@ -21,8 +21,7 @@ pub fn join(batches: &[Bytes]) -> Bytes {
     let mut out = Vec::with_capacity(total + varint::VARINT_BYTES_MAX);
     varint::put(&mut out, batches.len() as u64);
     for batch in batches {
-        varint::put(&mut out, batch.len() as u64);
-        out.extend_from_slice(batch);
+        varint::put_bytes(&mut out, batch);
     }
     out.into()
 }

@@ -48,8 +48,7 @@ impl Encoder {
         self.codes.resize(values.len() + 1, 0);
         self.mantissas.resize(self.mantissas.len().max(values.len() * 8 + 8), 0);
         let written = model::vectorized!(self.write_values(values));
-        varint::put(out, self.exponents.len() as u64);
-        out.extend_from_slice(&self.exponents);
+        varint::put_bytes(out, &self.exponents);
         out.extend(self.codes[..values.len().next_multiple_of(2)].chunks_exact(2).map(|pair| pair[0] | pair[1] << 4));
         out.extend_from_slice(&self.mantissas[..written]);
     }

@@ -200,16 +200,16 @@ pub(crate) fn put_exemplar_body(out: &mut Vec<u8>, exemplar: &Exemplar) {
     out.extend_from_slice(&exemplar.value.to_bits().to_le_bytes());
     varint::put(out, exemplar.labels.len() as u64);
     for text in exemplar.labels.iter().flat_map(|(name, value)| [name, value]) {
-        put_text(out, text);
+        varint::put_bytes(out, text.as_bytes());
     }
 }
 
 /// Appends one entry of metadata.
 pub(crate) fn put_metadata(out: &mut Vec<u8>, metadata: &Metadata) {
-    put_text(out, &metadata.metric);
+    varint::put_bytes(out, metadata.metric.as_bytes());
     varint::put(out, metadata.metric_type.number());
-    put_text(out, &metadata.help);
-    put_text(out, &metadata.unit);
+    varint::put_bytes(out, metadata.help.as_bytes());
+    varint::put_bytes(out, metadata.unit.as_bytes());
 }
 
 /// Appends one deletion.
@@ -222,16 +222,11 @@ pub(super) fn put_deletion(out: &mut Vec<u8>, deletion: &Deletion) {
             MatchOp::Regex => 2,
             MatchOp::NotRegex => 3,
         });
-        put_text(out, &matcher.name);
-        put_text(out, &matcher.value);
+        varint::put_bytes(out, matcher.name.as_bytes());
+        varint::put_bytes(out, matcher.value.as_bytes());
     }
     varint::put_signed(out, deletion.start_ms);
     varint::put_signed(out, deletion.end_ms);
-}
-
-fn put_text(out: &mut Vec<u8>, text: &str) {
-    varint::put(out, text.len() as u64);
-    out.extend_from_slice(text.as_bytes());
 }
 
 /// Reads all exemplars; each is valid, and its definition is one of `definitions`.

@@ -68,8 +68,7 @@ impl Exceptions {
         writer.finish();
         varint::put(out, self.gaps.len() as u64);
         out.push((gap_order | upper_order << UPPER_SHIFT) as u8 | if signed { SIGNED } else { 0 });
-        varint::put(out, self.stream.len() as u64);
-        out.extend_from_slice(&self.stream);
+        varint::put_bytes(out, &self.stream);
     }
 }
 

@@ -38,6 +38,13 @@ pub fn put_signed(out: &mut Vec<u8>, value: i64) {
     put(out, zigzag(value));
 }
 
+/// Appends the length of `bytes` as a varint, and then the bytes.
+#[inline]
+pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
 /// Bytes that [`put`] would take.
 #[inline]
 pub const fn len(value: u64) -> usize {

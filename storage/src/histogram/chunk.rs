@@ -42,8 +42,7 @@ pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSampl
         let (length, buckets) = stretch(samples);
         let (now, later) = samples.split_at(length);
         let chunk = encode_one(encoder, base_ms, now, &buckets);
-        varint::put(out, chunk.len() as u64);
-        out.extend_from_slice(&chunk);
+        varint::put_bytes(out, &chunk);
         samples = later;
     }
 }

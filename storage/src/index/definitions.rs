@@ -94,8 +94,7 @@ impl SegmentBuilder {
     pub fn finish(&mut self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.labels.len() + self.series_labels.len() * 2 + self.len() * 22 + 16);
         varint::put(&mut out, self.len() as u64);
-        varint::put(&mut out, self.labels.len() as u64);
-        out.extend_from_slice(&self.labels);
+        varint::put_bytes(&mut out, &self.labels);
         self.counts.iter().for_each(|count| out.extend_from_slice(&count.to_le_bytes()));
         self.series_labels.iter().for_each(|place| out.extend_from_slice(&place.to_le_bytes()));
         self.metrics.iter().for_each(|metric| out.extend_from_slice(&metric.to_le_bytes()));

@@ -223,8 +223,7 @@ impl Index {
         for &id in self.pair_list(series).unwrap_or_default() {
             let pair = self.pairs.pair(id);
             for text in [&self.pairs.name(pair.name).text, &pair.value] {
-                crate::encoding::varint::put(out, text.len() as u64);
-                out.extend_from_slice(text.as_bytes());
+                crate::encoding::varint::put_bytes(out, text.as_bytes());
             }
         }
     }

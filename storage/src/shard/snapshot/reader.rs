@@ -125,8 +125,7 @@ impl SnapshotReader {
                     }
                 }
                 varint::put(&mut frame, u64::from(definition.metric));
-                varint::put(&mut frame, labels.len() as u64);
-                frame.extend_from_slice(&labels);
+                varint::put_bytes(&mut frame, &labels);
                 next = series + 1;
             }
             Ok(next < end)
@@ -212,8 +211,7 @@ impl SnapshotReader {
             return None;
         };
         let mut frame = vec![KIND_RECORD, record.kind];
-        varint::put(&mut frame, record.key.len() as u64);
-        frame.extend_from_slice(&record.key);
+        varint::put_bytes(&mut frame, &record.key);
         let rest = record.rest.split_off(record.rest.len().min(FRAME_BYTES));
         frame.append(&mut record.rest);
         record.rest = rest;
@@ -227,8 +225,6 @@ impl SnapshotReader {
 
 /// Appends an entry to a frame: its key without the owner, which differs on the receiver, and its value.
 fn put_entry(frame: &mut Vec<u8>, key: &[u8], value: &[u8]) {
-    for bytes in [&key[OWNER_BYTES..], value] {
-        varint::put(frame, bytes.len() as u64);
-        frame.extend_from_slice(bytes);
-    }
+    varint::put_bytes(frame, &key[OWNER_BYTES..]);
+    varint::put_bytes(frame, value);
 }
