@@ -161,7 +161,7 @@ fn open<'a>(encoding: Encoding, raw: &'a mut &[u8]) -> Result<Box<dyn Read + 'a>
     })
 }
 
-fn damaged(encoding: Encoding, error: impl std::fmt::Display) -> DecodeError {
+pub(crate) fn damaged(encoding: Encoding, error: impl std::fmt::Display) -> DecodeError {
     DecodeError::Compression { encoding: encoding.name(), reason: error.to_string() }
 }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use flate2::write::{MultiGzDecoder, ZlibDecoder};
 use zstd::stream::raw::{DParameter, Decoder, Operation};
 
-use crate::compression::Encoding;
+use crate::compression::{Encoding, damaged};
 use crate::decode_error::DecodeError;
 
 /// gzip expands at most about a thousand times, so a step of this size produces at most a megabyte.
@@ -105,10 +105,6 @@ fn zstd_step(decoder: &mut Decoder, is_between_frames: &mut bool, packed: &[u8],
     plain.truncate(start + status.bytes_written);
     *is_between_frames = status.remaining == 0;
     Ok(status.bytes_read)
-}
-
-fn damaged(encoding: Encoding, reason: impl std::fmt::Display) -> DecodeError {
-    DecodeError::Compression { encoding: encoding.name(), reason: reason.to_string() }
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl History {
 
     /// Records a notification attempt.
     pub fn record_attempt(&mut self, mut attempt: Attempt) {
-        attempt.route.truncate((0..=ROUTE_BYTES_MAX).rev().find(|end| attempt.route.is_char_boundary(*end)).unwrap_or(0));
+        attempt.route.truncate(attempt.route.floor_char_boundary(ROUTE_BYTES_MAX));
         let mut alerts = attempt.take_alerts();
         for alerts in &mut alerts {
             if let Some(first) = alerts.iter().nth(ALERTS_MAX).copied() {

@@ -80,7 +80,7 @@ impl Job {
     /// Requests the target's metrics. The response is accounted in `held`.
     pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
-        let timed_out = |_| Failure::Request(format!("the target did not answer within {}", in_words(target.timeout)));
+        let timed_out = |_| Failure::Request(format!("the target did not answer within {}", scraping::duration::format(target.timeout)));
         asking.await.map_err(timed_out)?
     }
 
@@ -150,10 +150,6 @@ async fn with_beginning(failure: Failure, mut response: Response, timeout: Durat
     }
     let beginning = quote(&response, &body);
     if beginning.is_empty() { failure } else { Failure::Quoting { failure: Box::new(failure), beginning } }
-}
-
-fn in_words(duration: Duration) -> String {
-    scraping::duration::format(duration)
 }
 
 #[cfg(test)]

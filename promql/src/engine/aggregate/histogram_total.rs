@@ -2,9 +2,9 @@
 
 use model::histogram::{FloatHistogram, IncompatibleSchemas};
 
-use super::super::functions::{HistogramMean, HistogramSum, Seen};
+use super::super::functions::{HistogramMean, HistogramSum};
 use super::super::notes::Notes;
-use crate::annotations::{AnnotationKind, HistogramOperation};
+use crate::annotations::AnnotationKind;
 use crate::position::PositionRange;
 
 #[derive(Clone, Debug)]
@@ -68,18 +68,8 @@ impl HistogramTotal {
             HistogramTotal::Incompatible => return None,
         };
         let mut total = total.ok()?;
-        note(seen, position, notes);
+        seen.note(position, notes);
         total.compact(0);
         Some(total)
-    }
-}
-
-fn note(seen: Seen, position: PositionRange, notes: &mut Notes) {
-    let operation = HistogramOperation::Aggregation;
-    if seen.has_collision() {
-        notes.push(AnnotationKind::HistogramCounterResetCollision { operation }, position);
-    }
-    if seen.bounds_reconciled() {
-        notes.push(AnnotationKind::MismatchedCustomBuckets { operation }, position);
     }
 }

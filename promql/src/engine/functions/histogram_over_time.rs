@@ -31,10 +31,6 @@ impl Seen {
         self.reset && self.not_reset
     }
 
-    pub fn bounds_reconciled(self) -> bool {
-        self.bounds_reconciled
-    }
-
     pub fn merge(&mut self, other: Seen) {
         self.reset |= other.reset;
         self.not_reset |= other.not_reset;
@@ -262,7 +258,7 @@ impl Seen {
         if self.has_collision() {
             notes.push(AnnotationKind::HistogramCounterResetCollision { operation }, position);
         }
-        if self.bounds_reconciled() {
+        if self.bounds_reconciled {
             notes.push(AnnotationKind::MismatchedCustomBuckets { operation }, position);
         }
     }

@@ -24,6 +24,6 @@ pub mod absent;
 pub mod info;
 
 pub use extended::{Monotonicity, extended_samples, interpolate, interpolate_histograms, monotonicity_of};
-pub use histogram_over_time::{HistogramMean, HistogramSum, Seen};
+pub use histogram_over_time::{HistogramMean, HistogramSum};
 pub use order_statistics::quantile_of;
 pub use over_time::Mean;
