@@ -51,7 +51,7 @@ pub use shard::apply::{EntryOutcome, PartOutcome};
 pub use shard::changes::ChangeMark;
 pub use shard::digest::{DayDigest, Digest, DigestPart};
 pub use shard::reader::Reader;
-pub use shard::seal::{Frozen, Sealed};
+pub use shard::seal::Frozen;
 pub use shard::snapshot::SnapshotReader;
 pub use shard::state::ShardStats;
 pub use shard::summaries::SummaryReader;

@@ -41,17 +41,6 @@ pub struct Frozen {
     series: SeriesImage,
 }
 
-/// What one seal wrote.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sealed {
-    /// Samples written.
-    pub samples: u64,
-    /// Bytes of chunks written, before RocksDB's compression.
-    pub chunk_bytes: u64,
-    /// Files written.
-    pub files: u64,
-}
-
 impl Frozen {
     /// Ends the open generation and returns everything that has not been released, including what an abandoned `Frozen` held; so its marker
     /// can always be the last applied entry. `None` when everything is durable. No apply may run concurrently.
@@ -74,11 +63,11 @@ impl Frozen {
     }
 
     /// Writes everything to disk, where it is durable and readable on return. Call it once, on any thread.
-    pub fn persist(&self) -> Result<Sealed> {
+    pub fn persist(&self) -> Result<()> {
         self.state.record_damage(self.write())
     }
 
-    fn write(&self) -> Result<Sealed> {
+    fn write(&self) -> Result<()> {
         let state = &self.state;
         let mut sealing = state.sealing.lock();
         if sealing.is_in_doubt {
@@ -87,7 +76,7 @@ impl Frozen {
         let last_seal = state.tables.list().sealed;
         if last_seal >= self.head.seal {
             // A later seal finished first and included all of this one.
-            return Ok(Sealed::default());
+            return Ok(());
         }
         for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
             state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
@@ -95,16 +84,12 @@ impl Frozen {
         let mut encoder = Encoder::new();
         let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
         sealing.uncommitted.clear();
-        let mut sealed = Sealed::default();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
         while !buckets.is_empty() {
             // Only the newest chunks stay in memory.
             tables.iter().for_each(|table| table.forget());
             for (bucket, writer) in self.encode(&head, &mut buckets, &mut sealing, &mut encoder)? {
                 sealing.uncommitted.push(self.table_key(bucket));
-                sealed.samples += writer.samples();
-                sealed.chunk_bytes += writer.bytes() as u64;
-                sealed.files += 1;
                 tables.push(Arc::new(writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?));
             }
             buckets = buckets.end..TimeBucket::MAX;
@@ -118,12 +103,12 @@ impl Frozen {
         (sealing.is_in_doubt, sealing.uncommitted) = (false, Vec::new());
         state.tables.publish(tables, self.head.seal);
         state.limit_table_memory();
-        Ok(sealed)
+        Ok(())
     }
 
     /// Persists and releases without a marker: entries that the image has are skipped when the log is replayed.
     pub(crate) fn seal(self) -> Result<()> {
-        self.persist().map(|_| self.release())
+        self.persist().map(|()| self.release())
     }
 
     pub(crate) fn release(self) {

@@ -124,11 +124,6 @@ impl TableWriter {
         self.chunks.len() + self.histograms.len()
     }
 
-    /// Bytes of chunks collected.
-    pub fn bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
     /// Spills the collected chunks to a file when they are large, so that a bucket of any size can be compacted. The caller's series must
     /// come in the order of (metric, series).
     pub fn spill_if_large(&mut self, rocks: &Rocks, files: &SortedFiles, bytes_max: usize) -> Result<()> {
