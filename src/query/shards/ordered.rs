@@ -26,9 +26,6 @@ use crate::self_metrics::SelfMetrics;
 const AHEAD_BYTES: usize = 4 << 20;
 /// A batch that grows beyond this is dropped and read again in smaller ones.
 const AHEAD_BYTES_MAX: usize = 4 * AHEAD_BYTES;
-/// A piece shorter than this may be as large as a series in a query: rolled-up histograms are read with their neighbours, so that halving
-/// the range may not help.
-const SHORT_PIECE_MS: u64 = 60_000;
 /// Series per batch: initially, while their size is unknown, and at most.
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
@@ -84,7 +81,7 @@ impl OrderedCursor {
         }
         waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
         Ok(OrderedCursor {
-            reader: shard.reader().with_rollups(Resolution::FiveMinutes),
+            reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
             start_ms,
             end_ms,
             waiting: waiting.into(),
@@ -153,12 +150,10 @@ impl OrderedCursor {
     fn read(&mut self, labels: &Labels, id: SeriesId, (first_ms, last_ms): (i64, i64)) -> Result<StoredSeries, StorageError> {
         let mut series = StoredSeries { labels: labels.clone(), ..StoredSeries::default() };
         let (timestamps, values) = (&mut series.timestamps, &mut series.values);
-        self.reader.set_bytes_max(if first_ms.abs_diff(last_ms) < SHORT_PIECE_MS { SERIES_BYTES_MAX } else { AHEAD_BYTES });
+        // One millisecond cannot be halved.
+        self.reader.set_bytes_max(if first_ms == last_ms { SERIES_BYTES_MAX } else { AHEAD_BYTES });
         self.reader.read(id, first_ms, last_ms, timestamps, values)?;
         series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
-        if !self.reader.thinned().is_empty() {
-            series.histograms.retain(|(time_ms, _)| (first_ms..=last_ms).contains(time_ms));
-        }
         // A bucket on the border of two pieces belongs to the later one.
         let buckets = self.reader.buckets();
         let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
@@ -208,7 +203,61 @@ fn next_take(series: usize, bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
+    use model::histogram::{CounterResetHint, Span};
+    use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
+    use storage::histogram::Counts;
+    use storage::index::DAY_MS;
+    use storage::{Engine, EngineOptions, HashKey, Histogram, MemoryDisk, RollupRetention};
+
     use super::*;
+
+    #[test]
+    fn dense_histograms_come_in_small_pieces_before_and_after_a_rollup() {
+        let (day, rollups) = (20_029, RollupRetention { five_minutes_ms: 100 * DAY_MS, hour_ms: 100 * DAY_MS });
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions { rollups, ..Default::default() }).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, range) = (engine.open_shard(0).unwrap(), (day * DAY_MS, (day + 7) * DAY_MS));
+        // A rollup keeps every reset.
+        let histogram = Histogram {
+            reset_hint: CounterResetHint::Reset,
+            sum: 1.0,
+            counts: Counts::Integer { count: 4096, zero_count: 0, positive: vec![1; 4096], negative: Vec::new() },
+            positive_spans: vec![Span { offset: 0, length: 4096 }],
+            ..Histogram::stale()
+        };
+        let times: Vec<i64> = (0..400).map(|number| range.0 + DAY_MS / 2 + number).collect();
+        let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", "wide")], &mut labels).unwrap();
+        let series = samples.define(&labels);
+        for &time_ms in &times {
+            samples.push_defined_histogram(series, time_ms, &histogram.encoded());
+        }
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let read_times = || {
+            let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
+            let selectors = [vec![Matcher::equal("__name__", "wide")]];
+            let mut cursor = OrderedCursor::open(&shard, &selectors, range, &deadline, Arc::default()).unwrap();
+            let mut found = Vec::new();
+            while let Some(piece) = cursor.next().unwrap() {
+                assert!(piece.bytes() <= AHEAD_BYTES, "a piece of {} bytes", piece.bytes());
+                found.extend(piece.histograms.iter().map(|(time_ms, _)| *time_ms));
+            }
+            found
+        };
+        assert_eq!(read_times(), times);
+
+        let frozen = shard.freeze().unwrap();
+        frozen.persist().unwrap();
+        shard.release(frozen);
+        let mut command = BatchBuilder::new(ConflictPolicy::Reject);
+        command.set_command(&Command::RollUp { now_ms: range.1, days: vec![day], finest: Some(Resolution::FiveMinutes) });
+        shard.apply(2, &batch::join(&[command.encode().into()])).unwrap();
+        engine.roll_up(0, &|| true).unwrap();
+        assert!(shard.has_rollups_since(range.0));
+        assert_eq!(read_times(), times);
+    }
 
     #[test]
     fn what_is_read_ahead_follows_the_size_of_the_series() {

@@ -183,6 +183,12 @@ impl Reader {
         self
     }
 
+    /// After [`Self::with_rollups`]: no histograms outside the range are read, so a shorter range takes less memory.
+    pub fn without_neighbours(mut self) -> Self {
+        self.rolled.iter_mut().for_each(|rolled| rolled.reach_ms = 0);
+        self
+    }
+
     /// After [`Self::with_rollups`]: the aggregates that are not needed are not decoded, and have no meaning in the buckets.
     pub fn needing(mut self, needs: Needs) -> Self {
         self.rolled.iter_mut().for_each(|rolled| rolled.needs = needs);

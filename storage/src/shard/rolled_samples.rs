@@ -26,6 +26,8 @@ pub(super) struct RolledSamples {
     /// Which aggregates are decoded.
     pub needs: Needs,
     pub is_cached: bool,
+    /// Histograms this far outside the range are read too.
+    pub reach_ms: i64,
     /// The range and the days that `stretches` was made for.
     made_for: Option<((i64, i64), CacheId)>,
     /// Runs of days with the same month and resolution: (resolution, first, last). They cover the range and an hour on each side.
@@ -46,7 +48,20 @@ pub(super) struct RolledSamples {
 impl RolledSamples {
     pub fn new(wanted: Resolution) -> Self {
         let (needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, touching, histograms) = Default::default();
-        Self { wanted, needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, touching, histograms }
+        Self {
+            wanted,
+            needs,
+            is_cached,
+            reach_ms: WIDTH_MAX_MS,
+            made_for,
+            stretches,
+            windows,
+            decoder,
+            thinned,
+            buckets,
+            touching,
+            histograms,
+        }
     }
 
     /// Exchanges the buckets of the last series for an empty list.
@@ -153,7 +168,7 @@ impl RolledSamples {
                 let Some(cleaned) = cleaned(day) else { return Ok(()) };
                 let from = self.histograms.rows.len();
                 // Include the neighbours of the range: a reader may interpolate between the few that are left.
-                let (first_ms, last_ms) = (start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
+                let (first_ms, last_ms) = (start_ms.saturating_sub(self.reach_ms), end_ms.saturating_add(self.reach_ms));
                 self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
                 retain_from(&mut self.histograms.rows, from, |row| !deleted.touches(cleaned, row.time_ms, row.time_ms));
                 Ok(())
