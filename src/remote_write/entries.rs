@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
-use model::labels::Labels;
+use model::labels::{Label, Labels};
 use raft::AppliedEntry;
 use scraping::relabel::{Rule, relabel};
 use storage::batch::{self, BatchReader, Columns};
@@ -46,11 +46,19 @@ pub struct EntryReader {
 impl Relabeling {
     /// The samples of a series that was read from the shard.
     pub fn samples_of(&self, series: StoredSeries) -> Vec<OutgoingSample> {
-        let Some((labels, _)) = self.apply(series.labels.iter().map(|label| (&*label.name, &*label.value))) else { return Vec::new() };
+        let Some((labels, _)) = self.apply_to_stored(&series.labels) else { return Vec::new() };
         let sample = |time_ms, value, histogram| OutgoingSample { labels: labels.clone(), time_ms, value, histogram };
         let floats = series.timestamps.into_iter().zip(series.values).map(|(time_ms, value)| sample(time_ms, value, None));
         let histograms = series.histograms.into_iter().filter(|_| self.sends_histograms);
         floats.chain(histograms.map(|(time_ms, histogram)| sample(time_ms, 0.0, Some(Box::new(histogram))))).collect()
+    }
+
+    /// Unchanged labels keep the strings of the index. It has a long value once, however many series have it.
+    fn apply_to_stored(&self, stored: &Labels) -> Outgoing {
+        let (labels, hash) = self.apply(stored.iter().map(|label| (&*label.name, &*label.value)))?;
+        let stored = stored.as_slice();
+        let shared = |label: &Label| stored.binary_search(label).map_or_else(|_| label.clone(), |at| stored[at].clone());
+        Some((Labels::from_sorted(labels.iter().map(shared).collect()), hash))
     }
 
     fn apply<'l>(&self, labels: impl Iterator<Item = (&'l str, &'l str)>) -> Outgoing {
@@ -127,7 +135,7 @@ impl EntryReader {
     }
 
     fn outgoing(&mut self, series: SeriesId) -> Outgoing {
-        let look_up = || self.relabeling.apply(self.shard.labels(series)?.iter().map(|label| (&*label.name, &*label.value)));
+        let look_up = || self.relabeling.apply_to_stored(&self.shard.labels(series)?);
         self.known.entry(series).or_insert_with(look_up).clone()
     }
 
@@ -171,6 +179,23 @@ mod tests {
         let mut canonical = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", name), ("job", "a")], &mut canonical).expect("labels");
         canonical
+    }
+
+    #[test]
+    fn cached_labels_share_the_strings_of_the_index() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
+        engine.set_hash_key(HashKey([7; 16])).expect("a key");
+        let shard = engine.open_shard(0).expect("a shard");
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        let series = builder.define(&canonical("kept"));
+        builder.push_defined(series, 1_000, 1.0);
+        shard.apply(1, &batch::join(&[builder.encode().into()])).expect("applied");
+        let external_labels = vec![("cluster".to_owned(), "c1".to_owned())];
+        let relabeling = Relabeling { external_labels, rules: Vec::new(), sends_histograms: false };
+        let (sent, _) = EntryReader::new(Arc::clone(&shard), relabeling, Position::default()).outgoing(0).expect("labels");
+        let stored = shard.labels(0).expect("a series");
+        assert_eq!(sent, stored.with("cluster", "c1"));
+        assert!(Arc::ptr_eq(sent.get_shared("job").expect("a job"), stored.get_shared("job").expect("a job")));
     }
 
     #[test]
