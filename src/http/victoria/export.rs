@@ -1,8 +1,9 @@
 //! `GET`, `POST /api/v1/export` and `/api/v1/export/csv`: exports whole series in VictoriaMetrics' formats.
 //! `GET /api/v1/export/digest` is Tern's own: `tern backup` uses it to check whether an export would differ from the last one.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -25,6 +26,9 @@ use crate::http::request;
 use crate::http::transport::answer;
 use crate::query::failure::QueryFailure;
 use crate::query::whole_series::SeriesStream;
+
+/// A digest is silent for about this long at most. A large day takes many minutes, and `tern backup` and proxies give up sooner.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// `match[]`, `start`, `end`, `max_rows_per_line`. (`reduce_mem_usage` changes nothing: memory is always bounded.)
 pub async fn json_lines(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, params: Params) -> Result<Response, Failure> {
@@ -55,8 +59,9 @@ pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
     let write = move |out: &mut dyn Write, mut selected: SeriesStream| {
         // Floats and histograms have a hash each, so that it makes no difference where a long series is cut into pieces.
         let (mut hash, mut floats, mut histograms) = (Xxh3::new(), Xxh3::new(), Xxh3::new());
-        let (mut samples, mut bytes) = (0, Vec::new());
+        let (mut samples, mut bytes, mut last_sent) = (0, Vec::new(), Instant::now());
         while let Some(series) = selected.next()? {
+            keep_alive(out, &mut last_sent, Instant::now())?;
             samples += series.timestamps.len() + series.histograms.len();
             bytes.clear();
             for (time_ms, value) in series.timestamps.iter().zip(&series.values) {
@@ -84,6 +89,16 @@ pub async fn digest(State(app): State<Arc<App>>, read: Read, headers: HeaderMap,
         Ok(write!(out, "{}", json!({"status": "success", "data": data}))?)
     };
     export(&app, read, &headers, &params, "application/json", write).await
+}
+
+/// Sends a space, which JSON ignores, if nothing was sent for [`SILENCE_MAX`].
+fn keep_alive(out: &mut dyn Write, last_sent: &mut Instant, now: Instant) -> io::Result<()> {
+    if now.duration_since(*last_sent) < SILENCE_MAX {
+        return Ok(());
+    }
+    *last_sent = now;
+    out.write_all(b" ")?;
+    out.flush()
 }
 
 /// Writes one series after the other.
@@ -125,4 +140,19 @@ async fn export(
         write(out, selected)
     });
     Ok(written.await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_digest_sends_a_space_now_and_then() {
+        let (mut out, start) = (io::BufWriter::new(Vec::<u8>::new()), Instant::now());
+        let mut last_sent = start;
+        for second in 0..70 {
+            keep_alive(&mut out, &mut last_sent, start + Duration::from_secs(second)).expect("written");
+        }
+        assert_eq!(out.get_ref().as_slice(), b"   ");
+    }
 }
