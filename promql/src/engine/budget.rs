@@ -2,6 +2,7 @@
 //!
 //! Memory is limited twice. Operators reserve what they are about to hold, by an estimate, which fails early and in the same way on every
 //! node. And at every check, what the query's threads have really allocated is measured, which covers whatever an operator has left out.
+//! The measure is too low by what a query has received from other nodes: it frees those frames, but other threads allocated them.
 
 use std::cell::Cell;
 use std::sync::Arc;

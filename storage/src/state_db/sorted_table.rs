@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
+use model::heap;
 use parking_lot::{Mutex, RwLock};
 
 use crate::chunk::{ChunkView, TimesLocation, TimesView, positions_of};
@@ -148,7 +149,7 @@ impl SortedTable {
         let bytes = rocks.get(&family, &self.key.times(id))?;
         let bytes = bytes.ok_or_else(|| StorageError::corrupt("table", format!("{:?} lacks timestamps {id}", self.key)))?;
         let mut decoded = Vec::new();
-        TimesView::parse(&bytes, bucket_start(self.key.bucket))?.decode_into(&mut decoded)?;
+        heap::uncounted(|| TimesView::parse(&bytes, bucket_start(self.key.bucket))?.decode_into(&mut decoded))?;
         let decoded = Arc::new(decoded);
         self.memory.fetch_add(times_bytes(&decoded), Ordering::Relaxed);
         if let Some(same) = self.times.lock().insert(id, decoded.clone()) {
