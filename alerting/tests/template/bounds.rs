@@ -61,7 +61,7 @@ fn slow_work_is_charged_more_than_copying() {
         ("printf `%.0s%.0s%.0s%.0s` $t $t $t $t", 70_000),
         ("match `a[ab]{40}[cd]` $x", 100),
         ("reReplaceAll `a*b|a` `` $x", 1),
-        ("reReplaceAll `[ab]*a[ab]{20}c|a` `` (slice $x 0 4000)", 1),
+        ("reReplaceAll `[ab]*a[ab]{20}c|a` `` $x", 1),
         ("reReplaceAll `a` `` $x", 60),
     ];
     for (action, rounds) in cases {
@@ -69,6 +69,14 @@ fn slow_work_is_charged_more_than_copying() {
     }
     for action in ["printf `%s.` $x", "reReplaceAll `a` `b` $x", r"reReplaceAll `([^:]+):\d+` `$1` $x", "title $x"] {
         assert_eq!(run(action, 10).as_deref(), Ok(""), "{action}");
+    }
+}
+
+#[test]
+fn usual_replacements_in_long_texts_are_affordable() {
+    let text = "host 10.20.30.40:9100 is down since a while. ".repeat(1000);
+    for pattern in [r"(\d+\.\d+\.\d+\.\d+)", r"\s+", "^(.{0,1000}).*", r"(\d+\.){3}\d+(:\d+)?"] {
+        assert_eq!(expand_rule(&format!("{{{{ $y := reReplaceAll `{pattern}` `$1` `{text}` }}}}")).as_deref(), Ok(""), "{pattern}");
     }
 }
 

@@ -8,9 +8,10 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::{RegexError, compile, search_bytes, syntax, template};
 
-/// Up to this [`width`] and length of a pattern, the states of the lazy DFA fit into its cache, so a search takes nanoseconds for a byte.
-const SIMPLE_WIDTH: usize = 10;
-const SIMPLE_PATTERN_BYTES: usize = 48;
+/// The cost per byte that a pattern's [`width`] can cause. The width is a worst case, far from what `^(.{0,1000}).*` really takes.
+const WIDTH_COST_MAX: usize = 16;
+/// A larger expression costs one more per byte for each so many bytes of its own.
+const USUAL_EXPRESSION_BYTES: usize = 4 << 10;
 /// The cost of a match, apart from the bytes that it reads.
 const MATCH_COST: usize = 16;
 
@@ -21,9 +22,8 @@ pub struct SearchRegex {
     parse_steps: usize,
     /// See [`width`]. With capture groups, each state also carries their positions.
     width: usize,
-    pattern_bytes: usize,
-    /// The length of the longest match.
-    match_bytes_max: usize,
+    /// See [`may_overrun`].
+    may_overrun: bool,
     names: Arc<[(String, usize)]>,
 }
 
@@ -34,8 +34,7 @@ impl SearchRegex {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
             parse_steps: parsed.steps,
             width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
-            pattern_bytes: pattern.len(),
-            match_bytes_max: parsed.hir.properties().maximum_len().unwrap_or(usize::MAX),
+            may_overrun: may_overrun(&parsed.hir, false),
             names: parsed.names.into(),
         })
     }
@@ -50,15 +49,9 @@ impl SearchRegex {
         search_bytes(&self.compiled)
     }
 
-    /// The worst cost of one search in so many bytes. The unit is a byte searched with a simple pattern, some tens of nanoseconds.
+    /// The cost of one search in so many bytes. The unit is a byte searched with a simple pattern, some tens of nanoseconds.
     pub fn search_cost(&self, bytes: usize) -> usize {
-        bytes.saturating_mul(self.width.div_ceil(2))
-    }
-
-    /// The cost of what a search may have read beyond its match: `a*b|a` reads to the end before it settles for `a`.
-    fn overrun_cost(&self, bytes_left: usize) -> usize {
-        let bytes = bytes_left.min(self.match_bytes_max);
-        if self.width <= SIMPLE_WIDTH && self.pattern_bytes <= SIMPLE_PATTERN_BYTES { bytes / 16 } else { self.search_cost(bytes) }
+        bytes.saturating_mul(self.width.div_ceil(2).min(WIDTH_COST_MAX).max(1 + self.cost_bytes() / USUAL_EXPRESSION_BYTES))
     }
 
     /// Whether a part of `text` matches.
@@ -76,7 +69,7 @@ impl SearchRegex {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
             let work = MATCH_COST + self.width + template.len() * (1 + self.names.len() / 16);
-            let work = work.saturating_add(self.overrun_cost(text.len() - found.end()));
+            let work = work.saturating_add((text.len() - found.end()) / if self.may_overrun { 8 } else { 256 });
             let expanded =
                 template::expand(template, text, &groups, &self.names, |bytes| charge(bytes.saturating_add(replaced.len()), work))?;
             replaced.push_str(&expanded);
@@ -102,6 +95,18 @@ fn width(tree: &Hir) -> usize {
         HirKind::Concat(_) => parts,
         _ => parts.saturating_add(1),
     }
+}
+
+/// Whether a search is likely to read far beyond its match, as `a*b|a` reads to the end before it settles for `a`: there is an unbounded
+/// repetition in a part that a match can do without.
+fn may_overrun(tree: &Hir, is_optional: bool) -> bool {
+    let parts_are_optional = match tree.kind() {
+        HirKind::Repetition(repetition) if repetition.max.is_none() && is_optional => return true,
+        HirKind::Repetition(repetition) => repetition.max != Some(repetition.min),
+        HirKind::Alternation(_) => true,
+        _ => false,
+    };
+    tree.kind().subs().iter().any(|part| may_overrun(part, is_optional || parts_are_optional))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ async fn try_patterns(app: &App, read: &Read, selectors: &[Vec<Matcher>]) -> Res
         Err(QueryFailure::Timeout(_)) => Err(Failure::new(
             Kind::Timeout,
             "nothing was deleted: matching takes more than half of ingest.timeout, and would hold up writes; \
-             use fewer or simpler regular expressions",
+             use fewer or simpler regular expressions, or raise it",
         )),
         Err(failure) => Err(failure.into()),
     }
