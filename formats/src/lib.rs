@@ -27,6 +27,7 @@ pub mod url_labels;
 mod json_labels;
 pub mod native_json;
 pub mod remote_write;
+pub mod text_import;
 pub mod influx;
 pub mod csv;
 pub mod json_lines;

@@ -1,9 +1,8 @@
-//! Imports of the text format, whose columns are filled here. What must hold of a body is written in `formats`.
+//! Imports of the text format and OpenMetrics: every series that is staged can be read back.
 
 use formats::columns::SampleColumns;
+use formats::text_import::decode;
 use scraping::exposition::Format;
-
-use crate::ingest::text_import::decode;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 

@@ -1,6 +1,6 @@
-//! Entry points for fuzz targets (`fuzz/targets`, run by `make fuzz`), for the decoders that only this crate can reach. Those of request
-//! bodies are tested in `formats/tests/properties`. They assert that nothing panics, that memory stays in proportion to the input, and that
-//! decoded data survives a round trip.
+//! Entry points for fuzz targets (`fuzz/targets`, run by `make fuzz`), for text imports and the decoders that only this crate can reach.
+//! Other request bodies are tested in `formats/tests/properties`. They assert that nothing panics, that memory stays in proportion to the
+//! input, and that decoded data survives a round trip.
 //!
 //! An input that once found a bug is kept in `fuzz/seeds/<target>/`, and a test runs all of them. Not for other use: a failed assertion
 //! ends the process.

@@ -6,7 +6,6 @@
 //! Modules are listed bottom-up: each imports only those above it.
 
 pub mod budget;
-pub mod text_import;
 pub mod series_limit;
 pub mod series_cache;
 pub mod sent_metadata;

@@ -96,12 +96,12 @@ fn write(out: &mut AnswerWriter, samples: &[Newest], format: Format) -> Result<(
 mod tests {
     use formats::columns::SampleColumns;
     use formats::federation::family::NewestValue;
+    use formats::text_import::decode;
     use model::labels::Label;
     use scraping::exposition::Escaping;
     use scraping::exposition::Format;
 
     use super::*;
-    use crate::ingest::text_import::decode;
 
     /// Another Tern can import the output of federation without loss.
     #[test]

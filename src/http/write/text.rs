@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::Response;
-use scraping::exposition::Format;
+use formats::text_import;
 use scraping::exposition::protocol::format_of_answer;
 
 use crate::clock;
@@ -16,7 +16,6 @@ use crate::http::transport::body::Upload;
 use crate::http::write::extra_labels::ExtraLabels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding, write};
-use crate::ingest::text_import;
 
 const HINT: &str = "send lines of the Prometheus text format: http_requests{service=\"auth\"} 1 1700000000000";
 
@@ -41,22 +40,11 @@ pub async fn write_text(
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let declared = format_of_answer(content_type, None).ok();
     let written = write(app, content_encoding(headers), body, LAST_WINS, move |body, columns| {
-        let format = declared.unwrap_or_else(|| guess_format(&body));
+        let format = declared.unwrap_or_else(|| text_import::guess_format(&body));
         text_import::decode(format, &body, now_ms, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)
     });
     let report = written.await.map_err(|failure| NativeFailure::of_write(failure, HINT))?;
     Ok(log_entries::answer(&report, HINT))
-}
-
-/// For a body without a known content type: OpenMetrics if it ends with a timestamp in seconds and `# EOF`.
-fn guess_format(body: &[u8]) -> Format {
-    let last_line = body.trim_ascii_end().strip_suffix(b"\n# EOF").and_then(|rest| rest.rsplit(|byte| *byte == b'\n').next());
-    let words = last_line.unwrap_or_default().trim_ascii_end().rsplit(|byte| *byte == b' ');
-    let mut numbers = words.map_while(|word| std::str::from_utf8(word).ok()?.parse::<f64>().ok());
-    match (numbers.next(), numbers.next()) {
-        (Some(..1e11), Some(_)) => Format::OpenMetrics,
-        _ => Format::Text,
-    }
 }

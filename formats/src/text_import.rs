@@ -2,11 +2,12 @@
 //!
 //! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
-use formats::columns::{KeyForm, SampleColumns};
-use formats::decode_error::DecodeError;
 use scraping::exposition::{ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
 use scraping::labels::MutableLabels;
 use storage::{Metadata, MetricType};
+
+use crate::columns::{KeyForm, SampleColumns};
+use crate::decode_error::DecodeError;
 
 /// Stages all samples of a body; those without a timestamp get `now_ms`. Lines that cannot be read are listed in `columns.refused`. After an error nothing that was staged may be used.
 pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
@@ -19,6 +20,17 @@ pub fn decode(format: Format, body: &[u8], now_ms: i64, columns: &mut SampleColu
         &mut import,
     );
     result.map_err(|error| import.limit.unwrap_or_else(|| DecodeError::Text { line: error.place, reason: error.problem.to_string() }))
+}
+
+/// For a body without a known content type: OpenMetrics if it ends with a timestamp in seconds and `# EOF`.
+pub fn guess_format(body: &[u8]) -> Format {
+    let last_line = body.trim_ascii_end().strip_suffix(b"\n# EOF").and_then(|rest| rest.rsplit(|byte| *byte == b'\n').next());
+    let words = last_line.unwrap_or_default().trim_ascii_end().rsplit(|byte| *byte == b' ');
+    let mut numbers = words.map_while(|word| std::str::from_utf8(word).ok()?.parse::<f64>().ok());
+    match (numbers.next(), numbers.next()) {
+        (Some(..1e11), Some(_)) => Format::OpenMetrics,
+        _ => Format::Text,
+    }
 }
 
 struct Import<'a> {
