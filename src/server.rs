@@ -222,8 +222,8 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
     let router =
-        Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), series_limits, retention, Arc::clone(refusals.metrics()));
-    let writer = Arc::new(Writer::new(Arc::clone(&node), router, &settings.ingest, refusals, raft_runtime.clone()));
+        Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), Arc::clone(&series_limits), retention, Arc::clone(&metrics));
+    let writer = Arc::new(Writer::new(Arc::clone(&node), router, series_limits, &settings.ingest, refusals, raft_runtime.clone()));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
     // Reported early: nothing below blocks, so scraping and rule evaluation are about to start.

@@ -1,20 +1,20 @@
 //! Ingestion: turns the columns that `formats` decodes from a request into Raft entries.
 //!
-//! A request passes through: [`writer`] (a slot, and a thread for parsing) → its decoder → [`router`] (shards and series ids) →
-//! [`shard_encoder`] → the shards' logs.
+//! Start at [`writer`], which gives a request a slot and threads, and takes it through three steps: decode (a decoder of `formats`, which
+//! the caller passes in), route ([`router`]: shards, series ids, batches) and commit ([`committer`]: the shards' logs).
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 
 pub mod budget;
 pub mod series_limit;
-pub mod series_cache;
-pub mod sent_metadata;
+pub mod bounds;
 pub mod refusals;
 pub mod origin;
 pub mod refusal_log;
-pub mod shard_encoder;
-pub mod routed;
+mod shard_encoder;
 pub mod write_report;
+mod topology;
 pub mod router;
+mod committer;
 pub mod stage;
 pub mod writer;

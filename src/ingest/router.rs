@@ -1,5 +1,9 @@
 //! Decides where the samples of a decoded request go, and which are rejected before they reach a shard. It owns what outlives a request:
-//! the series cache, the series limits and the metadata that was sent. The work on one request is in [`super::routed`].
+//! the series cache, the series limits and the metadata that was sent. The work on one request is in [`routed`].
+
+mod series_cache;
+mod sent_metadata;
+mod routed;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,21 +12,22 @@ use bytes::Bytes;
 use formats::columns::SampleColumns;
 use futures::future::join_all;
 use raft::Node;
-use storage::HashKey;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
 
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
+use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::Reservation;
-use crate::ingest::routed::{Bounds, Routed, Topology};
-use crate::ingest::sent_metadata::SentMetadata;
-use crate::ingest::series_cache::SeriesCache;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::ShardBatch;
+use crate::ingest::topology::Topology;
 use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
+pub use routed::Routed;
+use sent_metadata::SentMetadata;
+use series_cache::SeriesCache;
 
 /// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,8 +44,9 @@ pub struct Retention {
     pub by_selector: Vec<BySelector<Duration>>,
 }
 
-/// One per node. A write calls [`Router::route`], [`Router::look_up_elsewhere`], [`Router::encode`] and, once it is committed,
-/// [`Router::remember`].
+/// One per node. The writer calls [`Router::route`], [`Router::look_up_elsewhere`] and [`Router::encode`]: three calls, because the second
+/// waits for other nodes, and the others may need a blocking thread. Depending on the shards' answers, the commit calls
+/// [`Router::encode_again`] and [`Router::remember`].
 pub struct Router {
     node: Arc<Node>,
     peers: Peers,
@@ -67,29 +73,6 @@ impl Router {
         Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, secret: rand::random() }
     }
 
-    /// Fails with `Unavailable` until the cluster has shards.
-    pub fn topology(&self) -> Result<Topology, WriteFailure> {
-        let map = self.node.shard_map();
-        if map.shard_count() == 0 {
-            return Err(WriteFailure::Unavailable("the cluster is still forming; try again".to_string()));
-        }
-        Ok(Topology { hash_key: HashKey(self.node.meta().hash_key), shards: map.shard_count() })
-    }
-
-    /// See [`SeriesLimits::excess_bytes`].
-    pub fn series_excess_bytes(&self) -> Option<usize> {
-        self.limits.excess_bytes(&self.node)
-    }
-
-    /// The timestamps that are accepted now.
-    pub fn bounds(&self) -> Bounds {
-        let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        Bounds {
-            oldest_ms: clock::earliest_now_ms().saturating_sub(ms(self.retention.longest)),
-            newest_ms: clock::latest_now_ms().saturating_add(ms(self.settings.future_limit)),
-        }
-    }
-
     /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
     /// `part_starts` the first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is
     /// added to `reservation`.
@@ -109,7 +92,8 @@ impl Router {
         reservation.grow_to(needed(&columns))?;
         let dedup = Some(&self.settings.dedup).filter(|dedup| has_pairs && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
-        let mut routed = Routed::new(columns, body, topology, self.bounds(), &self.cache, self.secret)?;
+        let bounds = Bounds::now(self.retention.longest, &self.settings);
+        let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, self.secret)?;
         routed.begin_refusals(part_starts);
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.

@@ -1,10 +1,8 @@
 //! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
-//! A write is decoded, routed and committed. Decoding and routing run as one job on a blocking thread, encoding as another (inline for small
-//! requests). At most one job runs per core, so that parsing cannot starve other work. Then all shards are written in parallel, and their
-//! outcomes merged into one report.
+//! [`Writer::write`] admits a request; `write_admitted` decodes, routes and commits it. Decoding and routing run as one job on a blocking
+//! thread, encoding as another (inline for small requests). At most one job runs per core, so that parsing cannot starve other work.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,23 +12,22 @@ use formats::compression;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use raft::{Node, Space, Written};
-use storage::PartOutcome;
+use raft::{Node, Space};
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
-use storage::labels::ShardId;
 use tokio::runtime::Handle;
 
 use crate::clock::Unconfirmed;
 use crate::config::IngestSettings;
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation};
+use crate::ingest::committer::{Commit, Committer};
 use crate::ingest::origin::Origins;
 use crate::ingest::refusal_log::RefusalLog;
-use crate::ingest::routed::{Bounds, Routed};
 use crate::ingest::router::Router;
-use crate::ingest::shard_encoder::{ShardBatch, by_shard};
+use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::stage::Stage;
-use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
+use crate::ingest::topology::Topology;
+use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
@@ -43,16 +40,11 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
-/// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
-const LARGE_BATCHES_MAX: usize = 2;
-/// How far writes in progress may exceed `ingest.series_bytes_max`.
-const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
 
 const NO_TIME: &str = "this node has not reached a majority and does not know the cluster's time; try again, or another node";
-const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
 const DISK_FULL: &str = "the disk of this node is nearly full (storage.free_bytes_min); try again, or another node";
 
 /// How a protocol's writes are handled. Under all rules, valid samples are stored even if others are rejected.
@@ -84,15 +76,6 @@ impl RawBody {
     }
 }
 
-/// What all batches of one request have in common.
-struct Commit<'a> {
-    client: &'a Client,
-    rules: WriteRules,
-    deadline: Instant,
-    /// Whether there was memory for new series when the request began.
-    had_room: bool,
-}
-
 fn too_many_writes() -> WriteFailure {
     WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string())
 }
@@ -100,7 +83,8 @@ fn too_many_writes() -> WriteFailure {
 /// The write gateway; one per node.
 pub struct Writer {
     node: Arc<Node>,
-    router: Router,
+    router: Arc<Router>,
+    committer: Committer,
     timeout: Duration,
     decompressed_bytes_max: usize,
     metrics: Arc<SelfMetrics>,
@@ -112,8 +96,6 @@ pub struct Writer {
     parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests, during a `pause`.
     small_parsers: Arc<FairSemaphore<Client>>,
-    /// See [`LARGE_BATCHES_MAX`].
-    large_batches: Mutex<HashMap<ShardId, Arc<FairSemaphore<Client>>>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
     pause: InlinePause,
@@ -121,8 +103,15 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(node: Arc<Node>, router: Router, settings: &IngestSettings, refusals: Arc<RefusalLog>, parser_runtime: Handle) -> Writer {
-        let metrics = Arc::clone(refusals.metrics());
+    pub fn new(
+        node: Arc<Node>,
+        router: Router,
+        limits: Arc<SeriesLimits>,
+        settings: &IngestSettings,
+        refusals: Arc<RefusalLog>,
+        parser_runtime: Handle,
+    ) -> Writer {
+        let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         // Columns count against the budget only once they are filled.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
@@ -132,7 +121,7 @@ impl Writer {
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
-            large_batches: Mutex::default(),
+            committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics)),
             parser_runtime,
             pause: InlinePause::default(),
             refusals,
@@ -199,7 +188,7 @@ impl Writer {
             Err(_) => NO_TIME.to_string(),
         };
         self.metrics.ingest.requests_unavailable.add(1);
-        self.router.topology()?;
+        Topology::of(&self.node)?;
         Err(WriteFailure::Unavailable(reason))
     }
 
@@ -221,18 +210,41 @@ impl Writer {
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
-        let had_room = self.router.series_excess_bytes().is_none();
-        let (mut routed, reservation) = self.decode_and_route(origins, body, rules, parse).await?;
+        let had_room = self.committer.has_room();
+
+        // Decode and route, as one job.
+        let (writer, topology, client, part_starts) =
+            (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
+        let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
+        let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
+        let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
+        let is_inline = is_small && !self.pause.is_on(begun);
+        let job = move || -> Result<_, WriteFailure> {
+            if !is_inline && encoding.is_none() {
+                reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
+            }
+            let decoded = writer.decode(body, encoding.as_deref(), &mut reservation, parse)?;
+            let routed = writer.router.route(decoded, topology, part_starts, rules.has_pairs, &mut reservation)?;
+            Ok((routed, reservation))
+        };
+        let (mut routed, reservation) = if is_inline {
+            let routed = job();
+            self.pause.record(begun, Instant::now());
+            routed?
+        } else {
+            self.aside(if is_small { &self.small_parsers } else { &self.parsers }, client, job).await??
+        };
+
+        // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         self.router.look_up_elsewhere(&mut routed).await;
-        let rules = if routed.columns().must_not_replace { WriteRules { conflicts: ConflictPolicy::Reject, ..rules } } else { rules };
+        let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), reservation.bytes() > ENCODED_INLINE_BYTES_MAX);
-        let encode = move || (writer.router.encode(&mut routed, rules.conflicts), routed, reservation);
-        let (batches, mut routed, _reservation) =
-            if is_large { self.aside(&self.parsers, origins.client(), encode).await? } else { encode() };
-        let report = self.commit(&routed, batches, &Commit { client: origins.client(), rules, deadline, had_room }).await;
-        if report.is_ok() {
-            self.router.remember(&mut routed);
-        }
+        let encode = move || (writer.router.encode(&mut routed, conflicts), routed, reservation);
+        let (batches, mut routed, _reservation) = if is_large { self.aside(&self.parsers, client, encode).await? } else { encode() };
+
+        // Commit.
+        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, deadline, had_room };
+        let report = self.committer.commit(&mut routed, batches, &commit).await;
         self.keep(routed.into_columns());
         report
     }
@@ -253,37 +265,6 @@ impl Writer {
             done
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
-    }
-
-    async fn decode_and_route<P>(
-        self: &Arc<Self>,
-        origins: &Origins,
-        body: RawBody,
-        rules: WriteRules,
-        parse: P,
-    ) -> Result<(Routed, Reservation), WriteFailure>
-    where
-        P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
-    {
-        let (writer, topology, client, part_starts) = (Arc::clone(self), self.router.topology()?, origins.client(), origins.part_starts());
-        let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
-        let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
-        let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
-        let is_inline = is_small && !self.pause.is_on(begun);
-        let job = move || -> Result<_, WriteFailure> {
-            if !is_inline && encoding.is_none() {
-                reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
-            }
-            let decoded = writer.decode(body, encoding.as_deref(), &mut reservation, parse)?;
-            let routed = writer.router.route(decoded, topology, part_starts, rules.has_pairs, &mut reservation)?;
-            Ok((routed, reservation))
-        };
-        if is_inline {
-            let routed = job();
-            self.pause.record(begun, Instant::now());
-            return routed;
-        }
-        self.aside(if is_small { &self.small_parsers } else { &self.parsers }, client, job).await?
     }
 
     /// Returns the columns, and the uncompressed body that they point into. Decompression stops when `memory` cannot grow.
@@ -315,46 +296,19 @@ impl Writer {
         }
     }
 
-    async fn commit(&self, routed: &Routed, batches: Vec<ShardBatch>, commit: &Commit<'_>) -> Result<WriteReport, WriteFailure> {
-        let start = Instant::now();
-        let histograms = batches.iter().map(|batch| batch.histograms).sum();
-        let shards = by_shard(batches);
-        let outcomes = join_all(shards.into_iter().map(|part| self.commit_shard(routed, part, commit))).await;
-        self.metrics.ingest.commit.observe_since(start);
-        let mut report = WriteReport { refusals: routed.refusals.clone(), histograms, ..WriteReport::default() };
-        let mut failure: Option<WriteFailure> = None;
-        for outcome in outcomes {
-            match outcome {
-                Ok((mut outcome, entry)) => {
-                    if !commit.rules.reports_conflicts {
-                        report.unreported_conflicts += outcome.conflicts;
-                        outcome.duplicates += std::mem::take(&mut outcome.conflicts);
-                        outcome.first_replacing = None;
-                    }
-                    if let Some(ShardEntry { shard, .. }) = entry {
-                        routed.explain(shard, &outcome, &mut report.refusals);
-                    }
-                    merge(&mut report.outcome, outcome);
-                    report.entries.extend(entry);
-                }
-                Err(error) => {
-                    failure = Some(match failure {
-                        None => error,
-                        Some(first) => first.and(error),
-                    })
-                }
-            }
+    fn keep(&self, mut columns: SampleColumns) {
+        columns.clear();
+        let mut pool = self.columns.lock();
+        if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= POOLED_BYTES_MAX {
+            pool.push(columns);
         }
-        routed.explain_duplicates(report.outcome.duplicates, &mut report.refusals);
-        self.count(&report.outcome);
-        failure.map_or(Ok(report), Err)
     }
 
     /// Deletes samples on all shards; it affects writes that precede it in the log. If some shards are unreachable, the others have already
     /// deleted, and retrying is safe.
     pub async fn delete(&self, deletions: &[Deletion]) -> Result<(), WriteFailure> {
         let deadline = Instant::now() + self.timeout;
-        let topology = self.router.topology()?;
+        let topology = Topology::of(&self.node)?;
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
         deletions.iter().for_each(|deletion| builder.push_deletion(deletion));
         let payload = Bytes::from(builder.encode());
@@ -366,89 +320,5 @@ impl Writer {
             }
         }));
         outcomes.await.into_iter().collect()
-    }
-
-    /// Commits a shard's batches in order, so that the later sample of a request wins. Returns the log entry of the last batch.
-    async fn commit_shard(
-        &self,
-        routed: &Routed,
-        batches: Vec<ShardBatch>,
-        commit: &Commit<'_>,
-    ) -> Result<(PartOutcome, Option<ShardEntry>), WriteFailure> {
-        let (mut total, mut last) = (PartOutcome::default(), None);
-        for batch in batches {
-            let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
-            if outcome.unknown_series == 0 {
-                merge(&mut total, outcome);
-                last = Some(ShardEntry { shard, entry });
-                continue;
-            }
-            let mut again = PartOutcome::default();
-            for batch in self.router.encode_again(routed, shard, commit.rules.conflicts) {
-                let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
-                if outcome.unknown_series > 0 {
-                    return Err(unaccounted(shard, &outcome));
-                }
-                merge(&mut again, outcome);
-                last = Some(ShardEntry { shard, entry });
-            }
-            // The shard's whole part was resent, so only this outcome counts.
-            return Ok((again, last));
-        }
-        Ok((total, last))
-    }
-
-    async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let _turn = if batch.is_large() { Some(self.turn(batch.shard, commit).await?) } else { None };
-        let ShardBatch { shard, samples, payload, .. } = batch;
-        self.metrics.ingest.batch_bytes.add(payload.len() as u64);
-        let written = self.node.write(shard, payload, commit.deadline.into()).await.map_err(unavailable)?;
-        match is_accounted(&written.outcome, samples) {
-            true => Ok(written),
-            false => Err(unaccounted(shard, &written.outcome)),
-        }
-    }
-
-    /// Waits until a large batch may be committed.
-    async fn turn(&self, shard: ShardId, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
-        let turns = Arc::clone(self.large_batches.lock().entry(shard).or_insert_with(|| FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX)));
-        let waited = tokio::select! {
-            biased;
-            waited = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())) => waited,
-            // Fail all waiting batches at once, or they would hold write slots that other shards need.
-            error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
-        };
-        let Ok(Ok(turn)) = waited else {
-            return Err(WriteFailure::Unavailable(format!(
-                "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
-            )));
-        };
-        // On retry, new series are rejected and reported, and existing ones are stored.
-        if commit.had_room && self.router.series_excess_bytes() > Some(SERIES_EXCESS_BYTES_MAX) {
-            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
-        }
-        Ok(turn)
-    }
-
-    /// Counts the stored samples in the metrics.
-    fn count(&self, outcome: &PartOutcome) {
-        let metrics = &self.metrics.ingest;
-        metrics.samples_accepted.add(outcome.accepted);
-        metrics.samples_duplicate.add(outcome.duplicates);
-        metrics.series_created.add(outcome.new_series);
-    }
-
-    /// The timestamps that are accepted now.
-    pub fn bounds(&self) -> Bounds {
-        self.router.bounds()
-    }
-
-    fn keep(&self, mut columns: SampleColumns) {
-        columns.clear();
-        let mut pool = self.columns.lock();
-        if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= POOLED_BYTES_MAX {
-            pool.push(columns);
-        }
     }
 }

@@ -19,6 +19,7 @@ use crate::http::failure::plain::PlainFailure;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::transport::body::Upload;
 use crate::http::write::request::{FIRST_WINS, content_encoding, write};
+use crate::ingest::bounds::Bounds;
 use crate::ingest::write_report::WriteReport;
 
 /// The encoding of a request and its response.
@@ -127,7 +128,7 @@ pub async fn export(State(app): State<Arc<App>>, headers: HeaderMap, mut body: U
 async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Result<WriteReport, Failure> {
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
-    let bounds = app.writer.bounds();
+    let bounds = Bounds::now(app.settings.storage.retention, &app.settings.ingest);
     let start_times = Arc::clone(&app.otlp_start_times);
     let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
         let body = match form {

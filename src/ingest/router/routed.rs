@@ -16,16 +16,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use formats::columns::{KeyCheck, SampleColumns};
 use formats::decode_error::DecodeError;
-use model::labels::METRIC_NAME;
 use storage::batch::ConflictPolicy;
-use storage::labels::{self, HashKey, SeriesHash, SeriesId, ShardId};
+use storage::labels::{self, SeriesHash, SeriesId, ShardId};
 use storage::{Metadata, UNKNOWN_SERIES};
 
 use crate::config::BySelector;
+use crate::ingest::bounds::Bounds;
 use crate::ingest::refusals::{RefusalCause, Refusals};
-use crate::ingest::series_cache::{SeriesCache, SeriesLocation};
+use crate::ingest::router::series_cache::{SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::NO_ROOM;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
+use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
 
 /// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
@@ -37,13 +38,6 @@ const EXPIRED: &str = "older than this series is kept (storage.retention_by_sele
 
 /// The entry in `locations` for a rejected series.
 const REFUSED: SeriesLocation = SeriesLocation { shard: u32::MAX, series: UNKNOWN_SERIES };
-
-/// The inclusive range of timestamps that a request may contain.
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    pub oldest_ms: i64,
-    pub newest_ms: i64,
-}
 
 /// Canonical labels of the request's series that were not in the cache.
 #[derive(Default)]
@@ -71,39 +65,23 @@ pub struct Routed {
     ha_interval_ms: u32,
     /// For each shard, the number of exemplars that are sent to it.
     exemplars_sent: Vec<u64>,
-    pub topology: Topology,
+    pub(super) topology: Topology,
     /// The lookups that no replica has answered yet.
-    pub open_lookups: Vec<ShardLookup>,
+    pub(super) open_lookups: Vec<ShardLookup>,
     pub refusals: Refusals,
 }
 
 /// Hashes of series whose shard has no local replica, for a lookup on a node that has one.
-pub struct ShardLookup {
+pub(super) struct ShardLookup {
     pub shard: ShardId,
     pub hashes: Vec<SeriesHash>,
     /// Positions in `Resolved`.
     at: Vec<usize>,
 }
 
-/// A snapshot of the cluster state that routing needs.
-#[derive(Clone, Copy)]
-pub struct Topology {
-    pub hash_key: HashKey,
-    pub shards: u32,
-}
-
-impl Topology {
-    /// The shard that stores the metadata of a metric; `None` for an invalid name.
-    pub fn shard_of_metric(&self, metric: &str) -> Option<ShardId> {
-        let mut canonical = Vec::new();
-        labels::canonicalize(&mut vec![(METRIC_NAME, metric)], &mut canonical).ok()?;
-        Some(labels::shard_of(labels::hash(&self.hash_key, &canonical), self.shards))
-    }
-}
-
 impl Routed {
     /// Pass 1. Fails if a request with new series turns out to be malformed.
-    pub fn new(
+    pub(super) fn new(
         columns: SampleColumns,
         body: Bytes,
         topology: Topology,
@@ -137,7 +115,7 @@ impl Routed {
     }
 
     /// Initializes the rejections with those of the decoder. See [`Refusals::with_parts`].
-    pub fn begin_refusals(&mut self, part_starts: Vec<usize>) {
+    pub(super) fn begin_refusals(&mut self, part_starts: Vec<usize>) {
         self.refusals = Refusals::with_parts(part_starts);
         for refused in &self.columns.refused {
             self.refusals.add(refused.cause, 0, refused.samples as u64, || refused.reason.clone());
@@ -166,14 +144,14 @@ impl Routed {
     }
 
     /// Reads the replica label of every series, which the columns leave out. `interval` is `ingest.dedup_interval`.
-    pub fn find_ha_replicas(&mut self, interval: Duration) {
+    pub(super) fn find_ha_replicas(&mut self, interval: Duration) {
         let replica = |value: &str| if value.is_empty() { 0 } else { xxhash_rust::xxh3::xxh3_64(value.as_bytes()) as u32 | 1 };
         self.ha_replicas = self.columns.left_out_values(&self.body).map(replica).collect();
         self.ha_interval_ms = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
     }
 
     /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
-    pub fn resolve(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
+    pub(super) fn resolve(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
         self.canonicalize_unknown();
         self.open_lookups = self.look_up(cache, lookup);
     }
@@ -254,7 +232,7 @@ impl Routed {
 
     /// Caches the ids of the series that this request created, if `lookup` already finds them, so that the next request need not sort
     /// their labels again.
-    pub fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
+    pub(super) fn remember_new(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
         let is_new = |series: &u32| self.locations[*series as usize].series == UNKNOWN_SERIES;
         if self.resolved.series.iter().any(is_new) {
             self.look_up(cache, lookup);
@@ -283,7 +261,7 @@ impl Routed {
     }
 
     /// Records the ids that a replica returned, in the order of `part.hashes`.
-    pub fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
+    pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
         let (view, mut learnt) = (cache.view(), Vec::new());
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
@@ -310,7 +288,7 @@ impl Routed {
 
     /// Rejects new series for which `enter` fails with the limit that was reached. Series of shards whose lookup is still open are
     /// skipped: they may already exist.
-    pub fn limit_newcomers(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
+    pub(super) fn limit_newcomers(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
         let silent: Vec<ShardId> = self.open_lookups.iter().map(|part| part.shard).collect();
         for at in 0..self.resolved.series.len() {
             let series = self.resolved.series[at] as usize;
@@ -327,7 +305,7 @@ impl Routed {
     }
 
     /// Rejects samples outside the bounds. Runs after everything that rejects whole series, so that no sample is counted twice.
-    pub fn refuse_out_of_bounds(&mut self) {
+    pub(super) fn refuse_out_of_bounds(&mut self) {
         let Bounds { oldest_ms, newest_ms } = self.bounds;
         // One branch-free pass over the column; the offending samples are located only in the rare request that has any.
         let in_bounds = self.columns.timestamps.iter().fold(true, |all, &t| all & (t >= oldest_ms) & (t <= newest_ms));
@@ -344,7 +322,7 @@ impl Routed {
 
     /// Drops samples that are older than their series' retention (`storage.retention_by_selector`): if they arrived after their day was
     /// deleted, nothing would delete them. Labels are read only for series with samples that may be too old.
-    pub fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
+    pub(super) fn leave_out_expired(&mut self, rules: &[BySelector<Duration>], now_ms: i64) {
         let oldest_ms = |rule: &BySelector<Duration>| now_ms.saturating_sub(rule.value.as_millis() as i64);
         let Some(earliest_ms) = rules.iter().map(oldest_ms).max() else { return };
         let (bounds, mut canonical) = (self.bounds, Vec::new());
@@ -375,7 +353,7 @@ impl Routed {
 
     /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
     /// which `is_news` is true.
-    pub fn encode(&self, policy: ConflictPolicy, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
+    pub(super) fn encode(&self, policy: ConflictPolicy, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
         let share = self.columns.sample_count().saturating_sub(self.cache_misses()) / encoders.len();
         encoders.iter_mut().for_each(|encoder| encoder.reserve(share + share / 4));
@@ -408,7 +386,7 @@ impl Routed {
     }
 
     /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
-    pub fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
+    pub(super) fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
         let mut encoder = ShardEncoder::new(shard, policy);
         let exemplars = Exemplars::new(self);
         let mut pairs = Vec::new();
@@ -457,7 +435,7 @@ impl Routed {
         }
     }
 
-    pub fn cache_misses(&self) -> usize {
+    pub(super) fn cache_misses(&self) -> usize {
         self.resolved.series.len()
     }
 
@@ -468,12 +446,6 @@ impl Routed {
     /// Returns the columns for reuse by the next request.
     pub fn into_columns(self) -> SampleColumns {
         self.columns
-    }
-}
-
-impl Bounds {
-    fn contain(&self, timestamp_ms: i64) -> bool {
-        (self.oldest_ms..=self.newest_ms).contains(&timestamp_ms)
     }
 }
 

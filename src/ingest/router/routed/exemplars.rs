@@ -13,7 +13,7 @@ use crate::ingest::refusals::RefusalCause;
 
 impl Routed {
     /// Rejects the exemplars that are not sent to a shard, and counts the others.
-    pub fn refuse_exemplars(&mut self) {
+    pub(in crate::ingest::router) fn refuse_exemplars(&mut self) {
         let (mut sent, mut refusals) = (vec![0; self.topology.shards as usize], std::mem::take(&mut self.refusals));
         let exemplars = Exemplars::new(self);
         for all in self.columns.exemplars.chunk_by(|one, other| one.0 == other.0) {

@@ -9,6 +9,7 @@ use formats::columns::{KeptLabels, KeyForm};
 use formats::remote_write::v1;
 use storage::Exemplar;
 use storage::batch::{BatchReader, Columns as BatchColumns};
+use storage::labels::HashKey;
 
 const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000 };
 const TOPOLOGY: Topology = Topology { hash_key: HashKey([7; 16]), shards: 3 };

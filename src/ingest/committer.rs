@@ -1,0 +1,170 @@
+//! The last step of a write: commits the batches of a routed request to all their shards in parallel, and merges the outcomes into one
+//! report. A write is acknowledged only if every shard has accounted for every sample.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use raft::{Node, Written};
+use storage::PartOutcome;
+use storage::batch::ConflictPolicy;
+use storage::labels::ShardId;
+
+use crate::fairness::{Client, FairSemaphore, Permit};
+use crate::ingest::router::{Routed, Router};
+use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::shard_encoder::{ShardBatch, by_shard};
+use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
+use crate::self_metrics::SelfMetrics;
+
+/// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
+const LARGE_BATCHES_MAX: usize = 2;
+/// How far writes in progress may exceed `ingest.series_bytes_max`.
+const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
+
+const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
+
+/// What all batches of one request have in common.
+pub struct Commit<'a> {
+    pub client: &'a Client,
+    pub conflicts: ConflictPolicy,
+    /// Whether a second value for one timestamp counts as a lost sample.
+    pub reports_conflicts: bool,
+    pub deadline: Instant,
+    /// Whether there was memory for new series when the request began.
+    pub had_room: bool,
+}
+
+/// One per node.
+pub struct Committer {
+    node: Arc<Node>,
+    router: Arc<Router>,
+    limits: Arc<SeriesLimits>,
+    metrics: Arc<SelfMetrics>,
+    /// See [`LARGE_BATCHES_MAX`].
+    large_batches: Mutex<HashMap<ShardId, Arc<FairSemaphore<Client>>>>,
+}
+
+impl Committer {
+    pub fn new(node: Arc<Node>, router: Arc<Router>, limits: Arc<SeriesLimits>, metrics: Arc<SelfMetrics>) -> Committer {
+        Committer { node, router, limits, metrics, large_batches: Mutex::default() }
+    }
+
+    /// Whether there is memory for new series (`ingest.series_bytes_max`).
+    pub fn has_room(&self) -> bool {
+        self.limits.excess_bytes(&self.node).is_none()
+    }
+
+    /// Waits for all shards, even if one fails. After a success, the router caches the request's metadata and new series.
+    pub async fn commit(&self, routed: &mut Routed, batches: Vec<ShardBatch>, commit: &Commit<'_>) -> Result<WriteReport, WriteFailure> {
+        let start = Instant::now();
+        let histograms = batches.iter().map(|batch| batch.histograms).sum();
+        let shards = by_shard(batches);
+        let outcomes = join_all(shards.into_iter().map(|part| self.commit_shard(routed, part, commit))).await;
+        self.metrics.ingest.commit.observe_since(start);
+        let mut report = WriteReport { refusals: routed.refusals.clone(), histograms, ..WriteReport::default() };
+        let mut failure: Option<WriteFailure> = None;
+        for outcome in outcomes {
+            match outcome {
+                Ok((mut outcome, entry)) => {
+                    if !commit.reports_conflicts {
+                        report.unreported_conflicts += outcome.conflicts;
+                        outcome.duplicates += std::mem::take(&mut outcome.conflicts);
+                        outcome.first_replacing = None;
+                    }
+                    if let Some(ShardEntry { shard, .. }) = entry {
+                        routed.explain(shard, &outcome, &mut report.refusals);
+                    }
+                    merge(&mut report.outcome, outcome);
+                    report.entries.extend(entry);
+                }
+                Err(error) => {
+                    failure = Some(match failure {
+                        None => error,
+                        Some(first) => first.and(error),
+                    })
+                }
+            }
+        }
+        routed.explain_duplicates(report.outcome.duplicates, &mut report.refusals);
+        self.count(&report.outcome);
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
+        self.router.remember(routed);
+        Ok(report)
+    }
+
+    /// Commits a shard's batches in order, so that the later sample of a request wins. Returns the log entry of the last batch.
+    async fn commit_shard(
+        &self,
+        routed: &Routed,
+        batches: Vec<ShardBatch>,
+        commit: &Commit<'_>,
+    ) -> Result<(PartOutcome, Option<ShardEntry>), WriteFailure> {
+        let (mut total, mut last) = (PartOutcome::default(), None);
+        for batch in batches {
+            let shard = batch.shard;
+            let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
+            if outcome.unknown_series == 0 {
+                merge(&mut total, outcome);
+                last = Some(ShardEntry { shard, entry });
+                continue;
+            }
+            let mut again = PartOutcome::default();
+            for batch in self.router.encode_again(routed, shard, commit.conflicts) {
+                let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
+                if outcome.unknown_series > 0 {
+                    return Err(unaccounted(shard, &outcome));
+                }
+                merge(&mut again, outcome);
+                last = Some(ShardEntry { shard, entry });
+            }
+            // The shard's whole part was resent, so only this outcome counts.
+            return Ok((again, last));
+        }
+        Ok((total, last))
+    }
+
+    async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+        let _turn = if batch.is_large() { Some(self.turn(batch.shard, commit).await?) } else { None };
+        let ShardBatch { shard, samples, payload, .. } = batch;
+        self.metrics.ingest.batch_bytes.add(payload.len() as u64);
+        let written = self.node.write(shard, payload, commit.deadline.into()).await.map_err(unavailable)?;
+        match is_accounted(&written.outcome, samples) {
+            true => Ok(written),
+            false => Err(unaccounted(shard, &written.outcome)),
+        }
+    }
+
+    /// Waits until a large batch may be committed.
+    async fn turn(&self, shard: ShardId, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
+        let turns = Arc::clone(self.large_batches.lock().entry(shard).or_insert_with(|| FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX)));
+        let waited = tokio::select! {
+            biased;
+            waited = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())) => waited,
+            // Fail all waiting batches at once, or they would hold write slots that other shards need.
+            error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
+        };
+        let Ok(Ok(turn)) = waited else {
+            return Err(WriteFailure::Unavailable(format!(
+                "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
+            )));
+        };
+        // On retry, new series are rejected and reported, and existing ones are stored.
+        if commit.had_room && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
+        }
+        Ok(turn)
+    }
+
+    /// Counts the stored samples in the metrics.
+    fn count(&self, outcome: &PartOutcome) {
+        let metrics = &self.metrics.ingest;
+        metrics.samples_accepted.add(outcome.accepted);
+        metrics.samples_duplicate.add(outcome.duplicates);
+        metrics.series_created.add(outcome.new_series);
+    }
+}
