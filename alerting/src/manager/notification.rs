@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::template::{self, Context, Escaping, Record, RouteLabels, Templates, Time, Value};
+use crate::template::{self, Context, Escaping, Record, RouteLabels, SharedBudget, Templates, Time, Value};
 
 use super::alert::Alert;
 use super::config::integration::Settings;
@@ -164,14 +164,14 @@ impl Notification {
     }
 
     /// The route's labels with their templates rendered; one may use another. A label that fails to render gets the error as its value.
-    pub fn rendered_route_labels(&self) -> LabelSet {
+    pub fn rendered_route_labels(&self, budget: &SharedBudget) -> LabelSet {
         if !self.route_labels.values().any(|text| text.contains("{{")) {
             return self.route_labels.clone();
         }
         let data = self.data(&self.route_labels);
         let context = Context { route_labels: RouteLabels::Templates, ..self.world.context() };
         let render = |(name, text): (&String, &String)| {
-            let rendered = self.world.templates.expand(name, text, &data, &context);
+            let rendered = self.world.templates.expand_within(budget, name, text, &data, &context);
             (name.clone(), rendered.unwrap_or_else(|error| format!("<error expanding template: {error}>")))
         };
         self.route_labels.iter().map(render).collect()
@@ -183,8 +183,8 @@ impl TemplateContext {
         Context::new(self.now_ms, &self.external_url)
     }
 
-    pub fn expand(&self, name: &str, text: &str, data: &Value, escaping: Escaping) -> Result<String, String> {
-        self.templates.expand(name, text, data, &Context { escaping, ..self.context() }).map_err(|error| error.to_string())
+    pub fn expand(&self, budget: &SharedBudget, name: &str, text: &str, data: &Value, escaping: Escaping) -> Result<String, String> {
+        self.templates.expand_within(budget, name, text, data, &Context { escaping, ..self.context() }).map_err(|error| error.to_string())
     }
 }
 

@@ -82,6 +82,44 @@ impl Default for Limits {
     }
 }
 
+/// What the renderings for one message, or for one response, may take together. Without it, their number would multiply [`Limits`].
+pub struct SharedBudget {
+    steps_left: Cell<usize>,
+}
+
+/// Five renderings at their limit. A message has two or three texts that list all of its alerts.
+const SHARED_STEPS: usize = 10_000_000;
+/// Enough for a regular expression or two in the route labels of each group.
+const GROUP_STEPS: usize = 5_000;
+/// A template has these steps for each of its bytes even if the budget is used up, so that addresses and default texts still render.
+const OWN_STEPS_PER_BYTE: usize = 10;
+
+impl SharedBudget {
+    /// The budget for the templates of so many alert groups.
+    pub fn for_groups(groups: usize) -> SharedBudget {
+        SharedBudget { steps_left: Cell::new(SHARED_STEPS + GROUP_STEPS * groups) }
+    }
+
+    /// Runs the rendering of a template of `bytes` within what is left, and charges for it. The outer error is that of the budget.
+    pub(super) fn run<E>(
+        &self,
+        bytes: usize,
+        limits: Limits,
+        render: impl FnOnce(&Work) -> Result<String, E>,
+    ) -> Result<Result<String, E>, String> {
+        let allowed = self.steps_left.get() + OWN_STEPS_PER_BYTE * bytes;
+        let work = Work::new(Limits { steps_max: limits.steps_max.min(allowed), ..limits });
+        let rendered = render(&work);
+        // Work that was refused was not done. The output counts, because the caller keeps all of it in memory.
+        let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;
+        self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps)));
+        if steps > allowed {
+            return Err(format!("{TOO_MANY_STEPS} is left of the steps for all templates together; use fewer or simpler ones"));
+        }
+        Ok(rendered)
+    }
+}
+
 /// The resources used so far, and a cache of compiled regular expressions.
 pub struct Work {
     limits: Limits,

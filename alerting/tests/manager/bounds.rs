@@ -274,3 +274,14 @@ fn a_parsed_call_takes_little_more_memory_than_its_body() {
         assert_eq!(call.read().is_ok(), is_accepted, "{body:.40}");
     }
 }
+
+#[test]
+fn the_route_labels_of_a_list_share_one_budget() {
+    let labels = "{slow: '{{ range 500000 }}{{ end }}ok', status: '{{ .Status }}'}";
+    let mut world = World::new(&format!("route: {{receiver: a, group_by: [i], labels: {labels}}}\nreceivers: [{{name: a}}]"));
+    post(&mut world, Sender::RULES, (0..30).map(|number| alert(&[("i", &number.to_string())], NEAR_MS)));
+    let groups = world.get("/alerts/groups").1;
+    let label = |group: usize, name: &str| groups[group]["routeLabels"][name].as_str().unwrap();
+    assert_eq!((label(0, "slow"), label(29, "status")), ("ok", "firing"));
+    assert!(label(29, "slow").contains("all templates together"), "{groups}");
+}

@@ -143,3 +143,16 @@ fn very_many_alerts_make_a_short_text_that_counts_them() {
     let body = last_body(&send(many("webhook_configs", "{url: 'http://a.test'}"), vec![answer(413, &json!({}))]).0);
     assert_eq!((body["alerts"].as_array().unwrap().len(), &body["truncatedAlerts"]), (10, &json!(490)));
 }
+
+#[test]
+fn the_templates_of_a_message_share_one_budget() {
+    // Each is within the limits of one rendering. The last is cheap, like an address.
+    let mut templates = vec!["{{ range 500000 }}{{ end }}ok"; 30];
+    templates.push("{{ .Status }}");
+    let settings = json!({"url": "http://a.test", "payload": {"texts": templates}}).to_string();
+    let (sent, outcome) = send(notification("webhook_configs", &settings, false), Vec::new());
+    assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
+    let body = last_body(&sent);
+    assert_eq!((body["texts"][0].as_str(), body["texts"][30].as_str()), (Some("ok"), Some("firing")));
+    assert!(body["texts"][29].as_str().unwrap().contains("all templates together"), "{body}");
+}

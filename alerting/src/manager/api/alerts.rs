@@ -18,6 +18,7 @@ use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::Slots;
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
+use crate::template::SharedBudget;
 
 use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Elements, Object, parse, time_text};
@@ -160,17 +161,17 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Resu
             groups.entry(order).or_default().push(Shown { muted_by: &muted_by[index], ..alert });
         }
     }
-    let mut found = Vec::new();
+    let (mut found, budget) = (Vec::new(), SharedBudget::for_groups(groups.len()));
     for ((_, labels, _, index), mut alerts) in groups {
         alerts.sort_by_cached_key(|&Shown { record, .. }| notification_order(&record.alert.labels));
-        let route_labels = route_labels(&listing, &nodes[index], &labels, &alerts);
+        let route_labels = route_labels(&listing, &nodes[index], &labels, &alerts, &budget);
         found.push(ShownGroup { alerts, labels, receiver: Receiver { name: &nodes[index].receiver }, route_labels });
     }
     Ok(Reply::ok(&found))
 }
 
 /// The labels of the group's route, rendered as a notification would have them.
-fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]) -> LabelSet {
+fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown], budget: &SharedBudget) -> LabelSet {
     if !node.labels.values().any(|text| text.contains("{{")) {
         return node.labels.clone();
     }
@@ -196,7 +197,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
         text_fault: None,
         world: TemplateContext { templates: setup.templates.clone(), external_url: setup.external_url.clone(), now_ms },
     };
-    notification.rendered_route_labels()
+    notification.rendered_route_labels(budget)
 }
 
 /// The body of `POST /alerts`. Parsed alerts take up to forty times their text, so they are only checked here, and each is parsed again

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use serde_json::Value as Json;
 use yaml::setting::{FilePath, Setting};
@@ -10,7 +11,7 @@ use crate::manager::config::http::HttpConfig;
 use crate::manager::flush::Outcome;
 use crate::manager::labels::LabelSet;
 use crate::manager::notification::Notification;
-use crate::template::{Escaping, Value};
+use crate::template::{Escaping, SharedBudget, Value};
 
 use super::exchange::refused;
 
@@ -26,18 +27,27 @@ pub struct Texts<'a> {
     pub route_labels: LabelSet,
     /// A copy of all alerts, made when a template needs it.
     data: OnceCell<Value>,
+    /// For all templates of the message, and its route labels.
+    budget: Rc<SharedBudget>,
     read_file: ReadFile<'a>,
 }
 
 impl<'a> Texts<'a> {
     pub fn new(notification: &'a Notification, read_file: ReadFile<'a>) -> Self {
-        let route_labels = notification.rendered_route_labels();
-        Texts { notification, route_labels, data: OnceCell::new(), read_file }
+        let budget = Rc::new(SharedBudget::for_groups(1));
+        let route_labels = notification.rendered_route_labels(&budget);
+        Texts { notification, route_labels, data: OnceCell::new(), budget, read_file }
     }
 
     /// The same with only the alerts of `notification`.
     pub fn of<'b>(&'b self, notification: &'b Notification) -> Texts<'b> {
-        Texts { notification, route_labels: self.route_labels.clone(), data: OnceCell::new(), read_file: self.read_file }
+        Texts {
+            notification,
+            route_labels: self.route_labels.clone(),
+            data: OnceCell::new(),
+            budget: Rc::clone(&self.budget),
+            read_file: self.read_file,
+        }
     }
 
     /// Renders a template. A failure is final, because a retry would fail too.
@@ -56,7 +66,7 @@ impl<'a> Texts<'a> {
         }
         let (world, data) = (&self.notification.world, self.data.get_or_init(|| self.notification.data(&self.route_labels)));
         world
-            .expand(self.notification.settings.kind(), template, data, escaping)
+            .expand(&self.budget, self.notification.settings.kind(), template, data, escaping)
             .map_err(|error| refused(format!("{TEMPLATE_FAILED}{error}")))
     }
 
