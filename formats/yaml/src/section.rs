@@ -26,6 +26,11 @@ impl<'n> Fields<'n> {
         self.node.get(name)
     }
 
+    /// The names that were taken so far.
+    pub fn known(&self) -> &[&'static str] {
+        &self.known
+    }
+
     /// Whether a field is written, with a value or without.
     pub fn has(&self, name: &str) -> bool {
         self.node.get(name).is_some()

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use alerting::template::FunctionTable;
 use axum::extract::State;
 use axum::response::Response;
+use model::matcher::MatchOp;
 use promql::ParserOptions;
 use promql::function_signatures::{Function, Maturity};
 use promql::operator::{AggregateOp, BinaryOp};
+use scraping::prometheus_config::ServiceDiscovery;
 use serde_json::json;
 
 use crate::config::Features;
@@ -21,10 +24,15 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
     let parser = app.queries.parser();
     small(&json!({
         "api": api(&app),
+        "otlp_receiver": category(&[("delta_conversion", false), ("native_delta_ingestion", app.settings.otlp.accept_delta)]),
         "prometheus": category(&[("agent_mode", false), ("server_mode", true), ("auto_reload_config", false)]),
         "promql": language(parser, app.settings.features),
         "promql_functions": functions(parser),
         "promql_operators": operators(parser),
+        "rules": category(&[("concurrent_rule_eval", false), ("keep_firing_for", true), ("query_offset", true)]),
+        "scrape": category(&[("extra_scrape_metrics", true), ("start_timestamp_zero_ingestion", false), ("type_and_unit_labels", false)]),
+        "service_discovery_providers": enabled(&ServiceDiscovery::kinds()),
+        "templating_functions": enabled(&FunctionTable::rules().names()),
         "tsdb": category(&[("exemplar_storage", true), ("native_histograms", true), ("st_storage", false)]),
     }))
 }
@@ -33,12 +41,18 @@ fn category(entries: &[(&str, bool)]) -> Category {
     entries.iter().map(|(name, is_there)| ((*name).to_string(), *is_there)).collect()
 }
 
+fn enabled(names: &[&str]) -> Category {
+    names.iter().map(|name| ((*name).to_string(), true)).collect()
+}
+
 fn api(app: &App) -> Category {
     category(&[
         ("admin", app.settings.web.enable_admin_api),
         ("exclude_alerts", true),
         ("label_values_match", true),
         ("lifecycle", app.settings.web.lifecycle),
+        ("openapi_3.1", true),
+        ("openapi_3.2", true),
         ("otlp_write_receiver", true),
         ("query_stats", true),
         ("query_warnings", true),
@@ -68,7 +82,7 @@ fn language(parser: ParserOptions, features: Features) -> Category {
         ("fill_left", parser.fill_modifiers),
         ("fill_right", parser.fill_modifiers),
     ]);
-    category.extend(KEYWORDS.map(|keyword| (keyword.to_string(), true)));
+    category.extend(enabled(&KEYWORDS));
     category
 }
 
@@ -80,6 +94,7 @@ fn functions(parser: ParserOptions) -> Category {
 fn operators(parser: ParserOptions) -> Category {
     let mut operators: Category = BinaryOp::ALL.iter().map(|op| (op.as_str().to_string(), true)).collect();
     operators.extend(AggregateOp::ALL.iter().map(|op| (op.as_str().to_string(), !op.is_experimental() || parser.experimental_functions)));
+    operators.extend(enabled(&["@", MatchOp::Regex.as_str(), MatchOp::NotRegex.as_str()]));
     operators
 }
 
@@ -95,5 +110,13 @@ mod tests {
         assert!(operators(plain)[">="] && operators(plain)["unless"]);
         assert!(!language(plain, Features::default())["fill"] && language(plain, Features::default())["duration_expr"]);
         assert!(functions(plain).len() > 70);
+    }
+
+    #[test]
+    fn names_are_those_of_prometheus() {
+        assert_eq!(ServiceDiscovery::kinds(), ["static", "file", "http", "dns", "kubernetes", "consul", "docker", "dockerswarm", "ec2"]);
+        let (templating, operators) = (enabled(&FunctionTable::rules().names()), operators(ParserOptions::default()));
+        assert!(templating["humanize1024"] && !templating.contains_key("printf"));
+        assert!(operators["@"] && operators["=~"] && operators["!~"]);
     }
 }

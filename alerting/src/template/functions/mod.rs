@@ -29,6 +29,11 @@ impl FunctionTable {
         FunctionTable(notifications::FUNCTIONS.into_iter().collect())
     }
 
+    /// The names of the functions, without Go's own.
+    pub fn names(&self) -> Vec<&'static str> {
+        self.0.keys().copied().collect()
+    }
+
     /// Adds a function, or replaces the one of that name.
     pub fn with(mut self, name: &'static str, function: Function) -> FunctionTable {
         self.0.insert(name, function);

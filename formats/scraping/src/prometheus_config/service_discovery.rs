@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::target_group::TargetGroup;
 use yaml::http_config::HttpConfig;
-use yaml::section::{Check, Fields};
+use yaml::section::{Check, Fields, Inline};
 use yaml::setting::{Context, Secret, Setting};
 use yaml::web_url::WebUrl;
-use yaml::{YamlError, section, word_setting, words};
+use yaml::{Kind, Node, YamlError, section, word_setting, words};
 
 use super::kubernetes_sd::KubernetesSd;
 
@@ -61,6 +61,17 @@ pub const OTHER_KINDS: [&str; 29] = [
     "vultr",
     "zookeeper",
 ];
+
+impl ServiceDiscovery {
+    /// The kinds that Tern has, by Prometheus' names: `static`, `file`, `dns` and so on.
+    pub fn kinds() -> Vec<&'static str> {
+        // Reading an empty section takes the name of every field, and cannot fail.
+        let empty = Node::from(Kind::Null);
+        let Ok(mut fields) = Fields::new(&empty) else { return Vec::new() };
+        let _ = Inline::take(&mut ServiceDiscovery::default(), &mut fields, &Context::default());
+        fields.known().iter().map(|&name| name.trim_end_matches("_configs").trim_end_matches("_sd")).collect()
+    }
+}
 
 impl Check for ServiceDiscovery {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
