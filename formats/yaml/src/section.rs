@@ -55,6 +55,7 @@ impl<'n> Fields<'n> {
     /// Like `finish`, unless the context collects unknown fields. Then only misspelt and misplaced fields are rejected, because their
     /// section would not work as intended.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
+        self.refuse_secret_references()?;
         let error = |key: &Key| key.error((context.unknown_message)(&key.name, &self.known));
         let Some(collected) = &context.unknown_fields else { return self.unknown().next().map_or(Ok(()), |key| Err(error(key))) };
         let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || (context.is_mistake)(&key.name);
@@ -63,8 +64,30 @@ impl<'n> Fields<'n> {
         misspelt.first().map_or(Ok(()), |key| Err(error(key)))
     }
 
+    /// Prometheus and Alertmanager parse `password_ref`, `ca_ref` and the like, but have no secret manager, and make no request with them.
+    /// To leave such a field out would send requests without the secret, or trust other certificates. An empty one means nothing.
+    fn refuse_secret_references(&self) -> Result<(), YamlError> {
+        for (key, value) in self.node.entries().unwrap_or_default() {
+            if let Some(file) = self.file_instead_of(key).filter(|_| !value.text().is_ok_and(str::is_empty)) {
+                return Err(key.error(format!("{} needs a secret manager, and there is none; use {file}", key.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// `ca_file` for `ca_ref`, if the section has that field.
+    fn file_instead_of(&self, key: &Key) -> Option<&'static str> {
+        let secret = key.name.strip_suffix("_ref")?;
+        self.known.iter().copied().find(|known| known.strip_suffix("_file") == Some(secret))
+    }
+
     fn unknown(&self) -> impl Iterator<Item = &'n Key> {
-        self.node.entries().unwrap_or_default().iter().map(|(key, _)| key).filter(|key| !self.known.contains(&key.name.as_str()))
+        self.node
+            .entries()
+            .unwrap_or_default()
+            .iter()
+            .map(|(key, _)| key)
+            .filter(|key| !self.known.contains(&key.name.as_str()) && self.file_instead_of(key).is_none())
     }
 }
 

@@ -75,6 +75,23 @@ mod tests {
     }
 
     #[test]
+    fn a_reference_to_a_secret_is_never_left_out() {
+        for (section, secrets) in [
+            ("basic_auth: {", &["username", "password"][..]),
+            ("authorization: {", &["credentials"][..]),
+            ("tls_config: {", &["ca", "cert", "key"][..]),
+            ("oauth2: {client_id: a, token_url: 'http://a', ", &["client_secret", "client_certificate_key"][..]),
+        ] {
+            for secret in secrets {
+                let node = parse(&format!("{section}{secret}_ref: a}}")).unwrap();
+                let error = <HttpConfig as Setting>::read(&node, &mut UnknownFields::new(|_| false)).unwrap_err();
+                assert!(error.message.ends_with(&format!("use {secret}_file")), "{}", error.message);
+            }
+        }
+        assert!(read("{tls_config: {ca_ref: ''}}").is_ok());
+    }
+
+    #[test]
     fn a_grant_that_cannot_be_used_is_reported() {
         let text = "oauth2: {client_id: a, token_url: 'http://a', grant_type: 'urn:ietf:params:oauth:grant-type:jwt-bearer'}";
         let mut unknown = UnknownFields::new(|_| false);
