@@ -207,6 +207,8 @@ async fn every_kind_of_target_fares_as_in_prometheus() -> TestResult {
         let metadata = client.get("/api/v1/targets/metadata", &[("match_target", "{job=\"openmetrics\"}")]).await?.data()?;
         ensure!(metadata[0]["metric"] == "om" && metadata[0]["help"] == "Things." && metadata[0]["type"] == "counter", "{metadata}");
     }
+    let unknown_state = cluster.client(1).get("/api/v1/targets", &[("state", "other")]).await?.data()?;
+    assert_eq!(unknown_state["droppedTargetCounts"], serde_json::json!({}));
     cluster.finish()?;
     Ok(())
 }

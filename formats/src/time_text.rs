@@ -8,7 +8,7 @@ const MILLISECONDS_FROM: f64 = 1e11;
 
 /// `client_golang` sends these for "the beginning" and "the end of time".
 const TIME_MIN: &str = "-292273086-05-16T16:47:06Z";
-const TIME_MAX: &str = "+292277025-08-18T07:12:54.999999999Z";
+const TIME_MAX: &str = "292277025-08-18T07:12:54.999999999Z";
 
 /// The earliest and the latest time a query may name, so that sums with ranges and offsets cannot overflow.
 pub const EARLIEST_MS: i64 = -(1 << 53);
@@ -18,7 +18,7 @@ pub const LATEST_MS: i64 = 1 << 53;
 pub fn parse_time(text: &str) -> Option<i64> {
     match text {
         TIME_MIN => return Some(EARLIEST_MS),
-        TIME_MAX => return Some(LATEST_MS),
+        _ if text.strip_prefix('+').unwrap_or(text) == TIME_MAX => return Some(LATEST_MS),
         _ => {}
     }
     if let Ok(seconds) = text.parse::<f64>() {
@@ -79,7 +79,9 @@ mod tests {
         assert_eq!(parse_time("2015-07-01T20:10:51.781Z"), Some(1_435_781_451_781));
         assert_eq!(parse_time("2015-07-01T22:10:51.781+02:00"), Some(1_435_781_451_781));
         assert_eq!(parse_time(TIME_MIN), Some(EARLIEST_MS));
-        assert_eq!(parse_time(TIME_MAX), Some(LATEST_MS));
+        // Go writes the year without a sign.
+        assert_eq!(parse_time("292277025-08-18T07:12:54.999999999Z"), Some(LATEST_MS));
+        assert_eq!(parse_time(&format!("+{TIME_MAX}")), Some(LATEST_MS));
         for wrong in ["", "yesterday", "NaN", "Inf", "1e300", "-1h"] {
             assert_eq!(parse_time(wrong), None, "{wrong}");
         }

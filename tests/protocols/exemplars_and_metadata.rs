@@ -299,7 +299,7 @@ async fn a_node_continues_from_its_snapshot_and_the_admin_calls_are_off_by_defau
     expect_status(&cluster.client(1).ingest(&json!([element("before", &[], at, 1)])).await?, 204);
     expect_status(&admin(&cluster.client(1), "delete_series", &[]).await?, 400);
     let mut names = Vec::new();
-    for skip_head in ["true", "false"] {
+    for skip_head in ["1", "false"] {
         expect_status(&cluster.client(1).ingest(&json!([element("before", &[("skip", skip_head)], at, 1)])).await?, 204);
         let data = admin(&cluster.client(1), "snapshot", &[("skip_head", skip_head)]).await?.data()?;
         names.push(data["name"].as_str().unwrap_or_default().to_string());

@@ -97,11 +97,9 @@ pub async fn clean_tombstones(State(app): State<Arc<App>>, Extension(peer): Exte
 /// can be started with the copy as its `data_dir`. With `skip_head` the head is not sealed first; its samples are in the copy's Raft log.
 pub async fn snapshot(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, params: Params) -> Result<Response, Failure> {
     permit(&app, peer)?;
-    let skip_head = match params.get("skip_head") {
-        None => false,
-        Some(text) => text.parse().map_err(|_| Failure::parameter("skip_head", format!("unable to parse boolean {text:?}")))?,
-    };
-    if !skip_head {
+    let skip_head =
+        params.flag("skip_head").map_err(|text| Failure::parameter("skip_head", format!("unable to parse boolean {text:?}")))?;
+    if !skip_head.unwrap_or(false) {
         app.node.seal_all().await.map_err(|error| internal(&error))?;
     }
     let name = snapshot_name(clock::now_ms(), rand::random());

@@ -49,7 +49,7 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
                 list.push(&dropped_target(job, labels))?;
             }
         }
-        let counted = pools.iter().filter(|_| state != "active");
+        let counted = pools.iter().filter(|_| shows_dropped);
         let counts = Value::from(counted.map(|(job, pool)| (job.clone(), json!(pool.dropped_count))).collect::<Map<_, _>>());
         write!(list.end()?, ",\"droppedTargetCounts\":{counts}}}")
     };

@@ -938,7 +938,7 @@ components:
       properties:
         activeTargets: {type: array, items: {$ref: '#/components/schemas/ActiveTarget'}}
         droppedTargets: {type: array, items: {$ref: '#/components/schemas/DroppedTarget'}}
-        droppedTargetCounts: {type: [object, 'null'], additionalProperties: {type: integer}, description: Null when only active targets were asked for.}
+        droppedTargetCounts: {type: object, additionalProperties: {type: integer}, description: Empty unless dropped targets were asked for.}
     RuleGroup:
       type: object
       required: [name, file, interval, limit, rules, evaluationTime, lastEvaluation]
