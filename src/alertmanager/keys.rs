@@ -1,5 +1,7 @@
 //! The alert manager's keys in the meta group's store.
 
+use alerting::manager::documents::SILENCES;
+
 use crate::coordination::room;
 
 /// Prefix of alerts, silences and groups: the documents of `alerting::manager`.
@@ -14,6 +16,11 @@ pub const CONFIG: &str = "tern/alertmanager/config";
 pub const DIRECT: &str = "tern/alertmanager/direct";
 /// The id of the node that runs the alert manager. All state is written under the epoch of this key.
 pub const EPOCH: &str = "tern/alertmanager/epoch";
+
+/// Prefix of the silences.
+pub fn silences() -> String {
+    format!("{STATE}{SILENCES}")
+}
 
 #[cfg(test)]
 mod tests {

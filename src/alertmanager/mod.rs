@@ -9,7 +9,7 @@
 //! Modules are listed bottom-up: each imports only those above it.
 
 mod reading;
-mod keys;
+pub mod keys;
 mod metrics;
 mod secret_files;
 mod receiver_clients;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::config::Config;
-use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, alert_change, load, write_group};
+use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
@@ -176,7 +176,7 @@ impl Manager {
                 }
                 Key::Silence(id) => {
                     let value = self.current.silences.get(&id).and_then(|silence| serde_json::to_vec(silence).ok());
-                    changes.push(Change { key: format!("silence/{id}"), value });
+                    changes.push(Change { key: format!("{SILENCES}{id}"), value });
                 }
                 Key::Group(id) => write_group(&mut self.group_logs, &id, self.groups.get(&id), &mut changes),
                 Key::Clock => changes.push(Change { key: "clock".to_owned(), value: serde_json::to_vec(&self.maintenance_ms).ok() }),

@@ -14,17 +14,19 @@ use raft::MetaState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::alertmanager::keys::{HISTORY, silences};
 use crate::coordination::members::MEMBERS;
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::App;
 use crate::http::transport::answer;
+use crate::rules::keys::RULES;
 
 /// Limit on concurrent listeners. A further page polls instead, and tries to connect again later.
 const LISTENERS_MAX: usize = 256;
 static LISTENERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(LISTENERS_MAX, 0));
 
 /// The key prefixes that trigger an event. An alert that merely keeps firing changes other keys.
-const WATCHED: [&str; 4] = ["tern/alertmanager/state/silence/", "tern/alertmanager/history/", "tern/rules/", MEMBERS];
+static WATCHED: LazyLock<[String; 4]> = LazyLock::new(|| [silences(), HISTORY.to_owned(), RULES.to_owned(), MEMBERS.to_owned()]);
 /// Changes within this interval are merged into one event.
 const EVERY: Duration = Duration::from_millis(500);
 /// Keep-alive interval: proxies close idle connections.

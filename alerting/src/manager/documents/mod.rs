@@ -20,6 +20,8 @@ use super::room::{Claim, Sender};
 use super::routing::{Node, RoutingTree};
 use super::silence::{Silence, Slots};
 
+/// The key prefix of silences.
+pub const SILENCES: &str = "silence/";
 /// The key prefix of group updates.
 pub const GROUP_UPDATES: &str = "group-update/";
 /// Approximate bytes that an alert adds to each of its groups, apart from the group's labels.
