@@ -9,7 +9,7 @@
 //!
 //! Modules are listed bottom-up: each imports only those above it.
 
-pub mod fields;
+mod duration;
 mod zone;
 pub mod template;
 pub mod rules;

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 
 use model::labels::{METRIC_NAME, is_classic_label_name};
 use promql::parser::{ParserOptions, parse};
+use yaml::section::Fields;
+use yaml::setting::Context;
 use yaml::{Node, Position, YamlError, load};
 
 use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
 use super::left_out::{LeftOut, Part};
 use super::problem::{Problem, RuleLocation};
 use super::templates;
-use crate::fields::{Fields, UnknownFields, duration_ms};
+use crate::duration::duration_ms;
 
 /// Limit on the total bytes that a group's rules inherit from it, and the overhead of each label.
 const COMMON_BYTES_MAX: usize = 16 << 20;
@@ -87,8 +89,11 @@ fn problems(left_out: Vec<LeftOut>) -> Vec<Problem> {
     left_out.into_iter().map(|left_out| left_out.problem).collect()
 }
 
-fn is_known_key(name: &str) -> bool {
-    KNOWN_KEYS.split(' ').any(|known| known == name)
+/// The fields that were not taken. Fails on one that is misspelt or belongs to another level.
+fn unknown_fields(fields: &Fields<'_>) -> Result<Vec<YamlError>, YamlError> {
+    let context = Context::collecting(|name| KNOWN_KEYS.split(' ').any(|known| known == name));
+    fields.finish_in(&context)?;
+    Ok(context.take_unknown())
 }
 
 struct Reader<'o> {
@@ -109,9 +114,7 @@ impl Reader<'_> {
     }
 
     fn finish(&mut self, fields: Fields<'_>) -> Result<(), YamlError> {
-        let mut unknown = UnknownFields::new(is_known_key);
-        fields.finish_leaving_out(&mut unknown)?;
-        unknown.errors.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
+        unknown_fields(&fields)?.into_iter().for_each(|error| self.leave_out(Part::UnknownField, error));
         Ok(())
     }
 
@@ -164,7 +167,7 @@ impl Reader<'_> {
         }
         let mut definitions = Vec::with_capacity(rules.len());
         for (index, rule) in rules.iter().filter(|rule| !rule.is_null()).enumerate() {
-            let (mut causes, mut unknown) = (Vec::new(), UnknownFields::new(is_known_key));
+            let (mut causes, mut unknown) = (Vec::new(), Vec::new());
             let (rule_name, definition) = self.rule(rule, &mut causes, &mut unknown);
             if causes.is_empty() {
                 self.rules.push(rule.position);
@@ -172,18 +175,18 @@ impl Reader<'_> {
             }
             let problems_max = self.problems_max(name.len() + rule_name.len());
             causes.truncate(problems_max);
-            unknown.errors.truncate(problems_max);
+            unknown.truncate(problems_max);
             let part = Part::Rule { group: name.clone(), name: rule_name.clone() };
             let place = RuleLocation { group: name.clone(), number: index + 1, name: rule_name };
             let problem = |error: YamlError| Problem { position: error.position, rule: Some(place.clone()), cause: error.message };
-            self.left_out.extend(unknown.errors.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
+            self.left_out.extend(unknown.into_iter().map(|error| LeftOut { part: Part::UnknownField, problem: problem(error) }));
             self.left_out.extend(causes.into_iter().map(|error| LeftOut { part: part.clone(), problem: problem(error) }));
         }
         Ok(GroupDefinition { name, interval_ms, query_offset_ms, limit, labels: plain(labels), rules: definitions })
     }
 
     /// The rule's name, and the rule when it can be read at all.
-    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>, unknown: &mut UnknownFields) -> (String, Option<RuleDefinition>) {
+    fn rule(&self, node: &Node, causes: &mut Vec<YamlError>, unknown: &mut Vec<YamlError>) -> (String, Option<RuleDefinition>) {
         let written = match Written::read(node, unknown) {
             Ok(written) => written,
             Err(error) => {
@@ -301,7 +304,7 @@ struct Written {
 }
 
 impl Written {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Written, YamlError> {
+    fn read(node: &Node, unknown: &mut Vec<YamlError>) -> Result<Written, YamlError> {
         let mut fields = Fields::of(node, "a rule")?;
         let mut text = |name| match fields.take(name) {
             Some(value) => Ok((value.text()?.to_owned(), value.position)),
@@ -314,7 +317,7 @@ impl Written {
         let mut map = |name| fields.take(name).map(texts).transpose().map(Option::unwrap_or_default);
         let (labels, annotations) = (map("labels")?, map("annotations")?);
         let count_first_value = fields.take("count_first_value").map(Node::boolean).transpose()?.unwrap_or_default();
-        fields.finish_leaving_out(unknown)?;
+        unknown.extend(unknown_fields(&fields)?);
         Ok(Written {
             record,
             alert,

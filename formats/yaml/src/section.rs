@@ -9,19 +9,32 @@ use super::setting::Context;
 /// The written fields of a section while it is read.
 pub struct Fields<'n> {
     node: &'n Node,
+    /// What the section describes, if messages name it.
+    thing: Option<&'static str>,
     known: Vec<&'static str>,
 }
 
 impl<'n> Fields<'n> {
     pub fn new(node: &'n Node) -> Result<Self, YamlError> {
         match node.entries() {
-            Some(_) => Ok(Fields { node, known: Vec::new() }),
+            Some(_) => Ok(Fields { node, thing: None, known: Vec::new() }),
             None => Err(node.error(format!("expected fields as name: value, found {}", node.describe()))),
         }
     }
 
-    /// The value of a field. The name counts as known from now on.
+    /// Like `new`, but messages name the section, as those about rule files and Alertmanager's file do. `thing` is `a rule group`.
+    pub fn of(node: &'n Node, thing: &'static str) -> Result<Self, YamlError> {
+        node.map().map_err(|error| node.error(format!("{} with the fields of {thing}", error.message)))?;
+        Ok(Fields { node, thing: Some(thing), known: Vec::new() })
+    }
+
+    /// The value of a field; `None` if it is absent or null. The name counts as known from now on.
     pub fn take(&mut self, name: &'static str) -> Option<&'n Node> {
+        self.take_even_null(name).filter(|value| !value.is_null())
+    }
+
+    /// Like `take`, for Prometheus' file, where a field without a value means zero instead of the default.
+    pub fn take_even_null(&mut self, name: &'static str) -> Option<&'n Node> {
         self.known.push(name);
         self.node.get(name)
     }
@@ -56,7 +69,10 @@ impl<'n> Fields<'n> {
     /// section would not work as intended.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
         self.refuse_secret_references()?;
-        let error = |key: &Key| key.error((context.unknown_message)(&key.name, &self.known));
+        let error = |key: &Key| match self.thing {
+            Some(thing) => key.error(format!("field {} not found in {thing}; known fields: {}", key.name, self.known.join(", "))),
+            None => key.error((context.unknown_message)(&key.name, &self.known)),
+        };
         let Some(collected) = &context.unknown_fields else { return self.unknown().next().map_or(Ok(()), |key| Err(error(key))) };
         let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || (context.is_mistake)(&key.name);
         let (misspelt, others): (Vec<&Key>, Vec<&Key>) = self.unknown().partition(is_mistake);
@@ -143,7 +159,7 @@ macro_rules! section {
                 fields: &mut $crate::section::Fields<'_>,
                 context: &$crate::setting::Context,
             ) -> Result<(), $crate::YamlError> {
-                $(if let Some(node) = fields.take(stringify!($field).trim_start_matches("r#")) {
+                $(if let Some(node) = fields.take_even_null(stringify!($field).trim_start_matches("r#")) {
                     self.$field = $crate::setting::read_or_zero(node, context)?;
                 })*
                 $($($crate::section::Inline::take(&mut self.$inline, fields, context)?;)*)?

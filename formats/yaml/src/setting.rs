@@ -19,13 +19,25 @@ pub struct Context {
     pub unknown_fields: Option<Rc<RefCell<Vec<YamlError>>>>,
     /// Whether an unknown field is an error all the same, such as a known one that is wrongly indented.
     pub is_mistake: fn(&str) -> bool,
-    /// The message for an unknown field, from its name and the known ones.
+    /// The message for an unknown field of a section without a name, from its name and the known ones.
     pub unknown_message: fn(&str, &[&str]) -> String,
 }
 
 impl Default for Context {
     fn default() -> Context {
         Context { folder: PathBuf::new(), legacy_names: false, unknown_fields: None, is_mistake: |_| false, unknown_message }
+    }
+}
+
+impl Context {
+    /// Collects unknown fields, which may come from a later version, so that the rest of their section can be used.
+    pub fn collecting(is_mistake: fn(&str) -> bool) -> Context {
+        Context { unknown_fields: Some(Rc::default()), is_mistake, ..Context::default() }
+    }
+
+    /// Removes and returns the unknown fields collected so far.
+    pub fn take_unknown(&self) -> Vec<YamlError> {
+        self.unknown_fields.as_deref().map(RefCell::take).unwrap_or_default()
     }
 }
 

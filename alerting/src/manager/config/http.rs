@@ -2,8 +2,6 @@
 //!
 //! Paths stay as they are written.
 
-use std::rc::Rc;
-
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 pub use yaml::http_config::{Authorization, HttpConfig, OAuth2, TlsConfig};
@@ -11,13 +9,14 @@ use yaml::setting::{Context, Setting as Shared};
 use yaml::{Node, YamlError};
 
 use super::setting::Setting;
-use crate::fields::UnknownFields;
 
 impl Setting for HttpConfig {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        let http: HttpConfig = read_shared(node, unknown)?;
-        if http.oauth2.as_ref().is_some_and(OAuth2::uses_jwt) {
-            unknown.errors.push(node.error("field grant_type: jwt-bearer is not supported; use client_secret"));
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        let http = <HttpConfig as Shared>::read(node, context)?;
+        if http.oauth2.as_ref().is_some_and(OAuth2::uses_jwt)
+            && let Some(left_out) = &context.unknown_fields
+        {
+            left_out.borrow_mut().push(node.error("field grant_type: jwt-bearer is not supported; use client_secret"));
         }
         Ok(http)
     }
@@ -28,8 +27,8 @@ impl Setting for HttpConfig {
 }
 
 impl Setting for TlsConfig {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        read_shared(node, unknown)
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        <TlsConfig as Shared>::read(node, context)
     }
 
     fn print(&self) -> Option<Value> {
@@ -37,25 +36,14 @@ impl Setting for TlsConfig {
     }
 }
 
-/// Treats unknown fields as in the rest of the Alertmanager configuration.
-fn read_shared<T: Shared>(node: &Node, unknown: &mut UnknownFields) -> Result<T, YamlError> {
-    let errors = Rc::default();
-    let unknown_message =
-        |name: &str, known: &[&str]| format!("field {name} not found in this section; known fields: {}", known.join(", "));
-    let context =
-        Context { unknown_fields: Some(Rc::clone(&errors)), is_mistake: unknown.is_mistake, unknown_message, ..Context::default() };
-    let section = T::read(node, &context)?;
-    unknown.errors.append(&mut errors.borrow_mut());
-    Ok(section)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manager::config::reading_context;
     use yaml::parse;
 
     fn read(text: &str) -> Result<HttpConfig, String> {
-        <HttpConfig as Setting>::read(&parse(text).unwrap(), &mut UnknownFields::rejected()).map_err(|error| error.message)
+        <HttpConfig as Setting>::read(&parse(text).unwrap(), &reading_context(|_| true)).map_err(|error| error.message)
     }
 
     #[test]
@@ -94,9 +82,9 @@ mod tests {
     #[test]
     fn a_grant_that_cannot_be_used_is_reported() {
         let text = "oauth2: {client_id: a, token_url: 'http://a', grant_type: 'urn:ietf:params:oauth:grant-type:jwt-bearer'}";
-        let mut unknown = UnknownFields::new(|_| false);
-        <HttpConfig as Setting>::read(&parse(text).unwrap(), &mut unknown).unwrap();
-        assert_eq!(unknown.errors.len(), 1);
+        let context = reading_context(|_| false);
+        <HttpConfig as Setting>::read(&parse(text).unwrap(), &context).unwrap();
+        assert_eq!(context.take_unknown().len(), 1);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! An integration: one element of a receiver's `KIND_configs`.
 
 use serde_yaml_ng::Value;
+use yaml::section::Fields;
+use yaml::setting::Context;
 use yaml::{Node, YamlError};
 
 use super::chat::{Mattermost, RocketChat, Slack};
@@ -10,7 +12,6 @@ use super::inherit::Inherit;
 use super::kinds::{Discord, Email, MsTeams, MsTeamsV2, Pushover, Telegram, WeChat, Webex};
 use super::services::{IncidentIo, Jira, OpsGenie, PagerDuty, Sns, VictorOps, Webhook};
 use super::setting::Setting;
-use crate::fields::{Fields, UnknownFields};
 
 /// Declares the kinds with the names that files, logs and metrics give them.
 macro_rules! kinds {
@@ -48,10 +49,10 @@ macro_rules! kinds {
         pub const LISTS: &[&str] = &[$($list),*];
 
         /// Reads all lists of integrations from a receiver.
-        pub fn read_all(fields: &mut Fields, global: &Global, unknown: &mut UnknownFields) -> Result<Vec<Integration>, YamlError> {
+        pub fn read_all(fields: &mut Fields, global: &Global, context: &Context) -> Result<Vec<Integration>, YamlError> {
             let mut integrations = Vec::new();
             $(for (index, node) in fields.take($list).map_or(Ok(&[][..]), Node::list)?.iter().enumerate() {
-                let mut settings = $kind::read(node, unknown)?;
+                let mut settings = $kind::read(node, context)?;
                 settings.inherit(global).map_err(|message| node.error(message))?;
                 integrations.push(Integration { index, settings: Settings::$kind(Box::new(settings)) });
             })*

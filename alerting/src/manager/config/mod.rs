@@ -19,6 +19,8 @@ pub mod route;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_yaml_ng::{Mapping, Value};
+use yaml::section::Fields;
+use yaml::setting::Context;
 use yaml::{Kind, Node, YamlError, load};
 
 use self::global::Global;
@@ -29,7 +31,7 @@ use self::url::Url;
 use super::hash::sha256;
 use super::labels::LabelSet;
 use super::time_interval::TimeInterval;
-use crate::fields::{Fields, UnknownFields, duration_ms};
+use crate::duration::duration_ms;
 use crate::template::Templates;
 
 /// The configuration of a server without a file: alerts are listed, but only receivers added by [`Config::add_direct`] are notified.
@@ -86,13 +88,13 @@ pub struct ConfigError {
 impl Config {
     /// Parses `text`. `file` is used only in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Config, ConfigError> {
-        read(text, UnknownFields::rejected()).map_err(|cause| ConfigError { file: file.to_owned(), cause })
+        read(text, &reading_context(|_| true)).map_err(|cause| ConfigError { file: file.to_owned(), cause })
     }
 
     /// Like [`Config::parse`], but lists unknown fields in [`Config::left_out`] and uses the rest. A field that is misspelt, is wrongly
     /// indented or seems to select alerts is still an error.
     pub fn parse_usable(file: &str, text: &str) -> Result<Config, ConfigError> {
-        read(text, UnknownFields::new(is_mistake)).map_err(|cause| ConfigError { file: file.to_owned(), cause })
+        read(text, &reading_context(is_mistake)).map_err(|cause| ConfigError { file: file.to_owned(), cause })
     }
 
     /// Adds a receiver for a plain address: a webhook for `http://…` and `https://…`, otherwise email. Returns its name; see
@@ -107,7 +109,7 @@ impl Config {
         let address = address.replace("{{", r#"{{ "{{" }}"#);
         // JSON is YAML, and escapes any character in the address.
         let text = serde_json::json!({"name": name, list: [{"send_resolved": true, field: address}]}).to_string();
-        let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &mut UnknownFields::rejected()));
+        let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &reading_context(|_| true)));
         self.receivers.push(receiver.map_err(|error| error.message)?);
         Ok(name)
     }
@@ -195,8 +197,14 @@ fn is_mistake(name: &str) -> bool {
         || NEVER_LEFT_OUT.split(' ').chain(integration::LISTS.iter().copied()).any(|known| known == name)
 }
 
-fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
-    let unknown = &mut collected;
+/// Collects the unknown fields that are no mistake. `http_config` reports them in the same words as the other sections.
+fn reading_context(is_mistake: fn(&str) -> bool) -> Context {
+    let unknown_message =
+        |name: &str, known: &[&str]| format!("field {name} not found in this section; known fields: {}", known.join(", "));
+    Context { unknown_message, ..Context::collecting(is_mistake) }
+}
+
+fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
     let documents = load(text)?;
     let root = &documents.first;
     if let Kind::Scalar { .. } | Kind::List(_) = root.kind {
@@ -209,10 +217,10 @@ fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
     }
     let list = |node: Option<&Node>| node.map_or(Ok(&[][..]), Node::list).map(<[Node]>::to_vec);
 
-    let global = fields.take("global").map_or(Ok(Global::default()), |node| Global::read(node, unknown))?;
+    let global = fields.take("global").map_or(Ok(Global::default()), |node| Global::read(node, context))?;
     let route = fields.take("route");
     let inhibit_rules =
-        list(fields.take("inhibit_rules"))?.iter().map(|node| InhibitRule::read(node, unknown)).collect::<Result<_, _>>()?;
+        list(fields.take("inhibit_rules"))?.iter().map(|node| InhibitRule::read(node, context)).collect::<Result<_, _>>()?;
     let receiver_nodes = list(fields.take("receivers"))?;
     let templates = names(fields.take("templates"))?.into_iter().filter(|pattern| !pattern.is_empty()).collect();
     let mut time_intervals = BTreeMap::new();
@@ -223,13 +231,13 @@ fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
     }
     for name in ["tracing", "event_recorder"] {
         if let Some(node) = fields.take(name) {
-            read_unused(name, node, unknown)?;
+            read_unused(name, node, context)?;
             warnings.push(format!("line {}: `{name}` is read and not used", node.position.line));
         }
     }
-    fields.finish_leaving_out(unknown)?;
+    fields.finish_in(context)?;
 
-    let receivers: Vec<Receiver> = receiver_nodes.iter().map(|node| Receiver::read(node, &global, unknown)).collect::<Result<_, _>>()?;
+    let receivers: Vec<Receiver> = receiver_nodes.iter().map(|node| Receiver::read(node, &global, context)).collect::<Result<_, _>>()?;
     let mut defined = HashSet::new();
     for (receiver, node) in receivers.iter().zip(&receiver_nodes) {
         if !defined.insert(receiver.name.as_str()) {
@@ -237,17 +245,17 @@ fn read(text: &str, mut collected: UnknownFields) -> Result<Config, YamlError> {
         }
     }
     check_fallbacks(&receivers, &receiver_nodes)?;
-    let route = route.map(|node| Route::read(node, unknown)).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
+    let route = route.map(|node| Route::read(node, context)).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
     check_routes(&route, &defined, &time_intervals)?;
     // A section may have been read several times, through an alias.
-    let mut left_out = collected.errors;
+    let mut left_out = context.take_unknown();
     left_out.sort_by_key(|error| error.position);
     left_out.dedup();
     Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out })
 }
 
 /// Sections for Alertmanager features that Tern implements differently. Only their field names are checked.
-fn read_unused(section: &'static str, node: &Node, unknown: &mut UnknownFields) -> Result<(), YamlError> {
+fn read_unused(section: &'static str, node: &Node, context: &Context) -> Result<(), YamlError> {
     let mut fields = Fields::of(node, section)?;
     let known: &[&'static str] = match section {
         "tracing" => &["client_type", "endpoint", "sampling_fraction", "insecure", "tls_config", "headers", "compression", "timeout"],
@@ -256,7 +264,7 @@ fn read_unused(section: &'static str, node: &Node, unknown: &mut UnknownFields) 
     for name in known {
         fields.take(name);
     }
-    fields.finish_leaving_out(unknown)
+    fields.finish_in(context)
 }
 
 /// Checks that every chain of fallback receivers ends, and that each fallback receiver has an integration.
@@ -302,14 +310,14 @@ fn check_routes(root: &Route, receivers: &HashSet<&str>, intervals: &BTreeMap<St
 }
 
 impl Receiver {
-    fn read(node: &Node, global: &Global, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, global: &Global, context: &Context) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "receivers")?;
         let name = fields.take("name").map_or(Ok(""), Node::text)?.to_owned();
-        let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, unknown))?;
-        let integrations = integration::read_all(&mut fields, global, unknown)?;
+        let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, context))?;
+        let integrations = integration::read_all(&mut fields, global, context)?;
         let fallback_receiver = fields.take("fallback_receiver").map(Node::text).transpose()?.map(str::to_owned);
         let fallback_after_ms = fields.take("fallback_after").map(duration_ms).transpose()?;
-        fields.finish_leaving_out(unknown)?;
+        fields.finish_in(context)?;
         if fallback_receiver.is_none() && fallback_after_ms.is_some() {
             return Err(node.error("fallback_after needs a fallback_receiver"));
         }

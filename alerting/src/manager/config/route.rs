@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use model::labels::is_classic_label_name;
 use serde_yaml_ng::{Mapping, Value};
+use yaml::section::Fields;
+use yaml::setting::Context;
 use yaml::{Node, Position, YamlError};
 
 use super::setting::{DurationMs, Setting};
-use crate::fields::{Fields, UnknownFields, duration_ms};
+use crate::duration::duration_ms;
 use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{AlertMatcher, MatchOp, parse_matchers};
 use crate::manager::time_interval::{InclusiveRange, Location, MinuteRange, TimeInterval, minute_text, weekday_name};
@@ -43,7 +45,7 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "route")?;
         let mut route = Route { position: node.position, ..Route::default() };
         route.receiver = fields.take("receiver").map_or(Ok(""), Node::text)?.to_owned();
@@ -56,7 +58,7 @@ impl Route {
         route.group_interval_ms = read_interval(&mut fields, "group_interval")?;
         route.repeat_interval_ms = read_interval(&mut fields, "repeat_interval")?;
         route.resolved_at_once = fields.take("resolved_at_once").map(Node::boolean).transpose()?;
-        route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, unknown))?;
+        route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, context))?;
         if route.labels.contains_key("") {
             return Err(node.error("invalid label name \"\" in route labels"));
         }
@@ -64,9 +66,9 @@ impl Route {
             .take("routes")
             .map_or(Ok(&[][..]), Node::list)?
             .iter()
-            .map(|node| Route::read(node, unknown))
+            .map(|node| Route::read(node, context))
             .collect::<Result<_, _>>()?;
-        fields.finish_leaving_out(unknown)?;
+        fields.finish_in(context)?;
         Ok(route)
     }
 
@@ -181,7 +183,7 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    pub fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "inhibit_rules")?;
         let rule = InhibitRule {
             name: fields.take("name").map_or(Ok(""), Node::text)?.to_owned(),
@@ -189,7 +191,7 @@ impl InhibitRule {
             target_matchers: read_matchers(&mut fields, ["target_match", "target_match_re", "target_matchers"])?,
             equal: names(fields.take("equal"))?,
         };
-        fields.finish_leaving_out(unknown)?;
+        fields.finish_in(context)?;
         if rule.equal.iter().any(String::is_empty) {
             return Err(node.error("invalid label name \"\" in equal list"));
         }

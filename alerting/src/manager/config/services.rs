@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use yaml::setting::Context;
 use yaml::{Kind, Node, YamlError};
 
 use super::http::HttpConfig;
 use super::setting::{DurationMs, GoDuration, Secret, Setting, fine, one_of, settings, template};
 use super::url::{TemplateUrl, Url};
-use crate::fields::UnknownFields;
 
 settings! {
     /// `webhook_configs`.
@@ -296,11 +296,11 @@ settings! {
 }
 
 impl Setting for JiraText {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         if let Kind::Scalar { text, .. } = &node.kind {
             return Ok(JiraText { template: text.as_ref().to_owned(), enable_update: true });
         }
-        LongJiraText::read(node, unknown).map(|LongJiraText { template, enable_update }| JiraText { template, enable_update })
+        LongJiraText::read(node, context).map(|LongJiraText { template, enable_update }| JiraText { template, enable_update })
     }
 
     fn print(&self) -> Option<serde_yaml_ng::Value> {

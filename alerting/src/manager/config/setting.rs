@@ -1,21 +1,25 @@
 //! Fields of the configuration: how each type is read, checked and printed.
+//!
+//! These are not the rules of [`yaml::setting`], because the two files differ. Here a field without a value keeps its default, an empty
+//! list element is a section with its defaults, a quoted boolean or number is an error, and only what amtool 0.25 reads is printed.
 
 use std::collections::BTreeMap;
 
 use model::time_text::format_duration_ms;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
+use yaml::setting::Context;
 pub use yaml::setting::Secret;
 use yaml::{Node, YamlError};
 
-use crate::fields::{UnknownFields, duration_ms};
+use crate::duration::duration_ms;
 
 /// The placeholder for a secret in printed output.
 pub const HIDDEN: &str = "<secret>";
 
 /// A type of field.
 pub trait Setting: Sized + PartialEq {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError>;
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError>;
 
     /// The value as the effective configuration shows it, secrets hidden. `None` leaves the field out.
     fn print(&self) -> Option<Value>;
@@ -49,16 +53,16 @@ macro_rules! settings {
 
         impl $crate::manager::config::setting::Setting for $name {
             #[allow(unused_mut, clippy::redundant_closure_call)]
-            fn read(node: &yaml::Node, unknown: &mut $crate::fields::UnknownFields) -> Result<Self, yaml::YamlError> {
+            fn read(node: &yaml::Node, context: &yaml::setting::Context) -> Result<Self, yaml::YamlError> {
                 let mut settings = $name::default();
-                let mut fields = $crate::fields::Fields::of(node, $thing)?;
+                let mut fields = yaml::section::Fields::of(node, $thing)?;
                 $(if let Some(value) = fields.take($crate::manager::config::setting::key!($field $($key)?)) {
-                    settings.$field = $crate::manager::config::setting::Setting::read(value, unknown)?;
+                    settings.$field = $crate::manager::config::setting::Setting::read(value, context)?;
                 })*
                 $(if let Some(value) = fields.take($crate::manager::config::setting::key!($new_field $($new_key)?)) {
-                    settings.$new_field = $crate::manager::config::setting::Setting::read(value, unknown)?;
+                    settings.$new_field = $crate::manager::config::setting::Setting::read(value, context)?;
                 })*
-                fields.finish_leaving_out(unknown)?;
+                fields.finish_in(context)?;
                 let check: fn(&$name) -> Result<(), String> = $check;
                 check(&settings).map_err(|message| node.error(message))?;
                 Ok(settings)
@@ -115,7 +119,7 @@ pub fn template(name: &str) -> String {
 }
 
 impl Setting for Secret {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         Ok(Secret(node.text()?.to_owned()))
     }
 
@@ -125,7 +129,7 @@ impl Setting for Secret {
 }
 
 impl Setting for String {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         node.text().map(str::to_owned)
     }
 
@@ -135,7 +139,7 @@ impl Setting for String {
 }
 
 impl Setting for bool {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         node.boolean()
     }
 
@@ -145,7 +149,7 @@ impl Setting for bool {
 }
 
 impl Setting for i64 {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         node.integer()
     }
 
@@ -155,7 +159,7 @@ impl Setting for i64 {
 }
 
 impl Setting for usize {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         usize::try_from(node.integer()?).map_err(|_| node.error("the number can't be negative"))
     }
 
@@ -169,7 +173,7 @@ impl Setting for usize {
 pub struct DurationMs(pub i64);
 
 impl Setting for DurationMs {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         duration_ms(node).map(DurationMs)
     }
 
@@ -179,8 +183,8 @@ impl Setting for DurationMs {
 }
 
 impl<T: Setting> Setting for Option<T> {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        T::read(node, unknown).map(Some)
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        T::read(node, context).map(Some)
     }
 
     fn print(&self) -> Option<Value> {
@@ -189,8 +193,8 @@ impl<T: Setting> Setting for Option<T> {
 }
 
 impl<T: Setting> Setting for Vec<T> {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        node.list()?.iter().map(|element| T::read(element, unknown)).collect()
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        node.list()?.iter().map(|element| T::read(element, context)).collect()
     }
 
     fn print(&self) -> Option<Value> {
@@ -199,8 +203,8 @@ impl<T: Setting> Setting for Vec<T> {
 }
 
 impl<T: Setting> Setting for BTreeMap<String, T> {
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        node.map()?.iter().map(|(key, value)| Ok((key.name.clone(), T::read(value, unknown)?))).collect()
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        node.map()?.iter().map(|(key, value)| Ok((key.name.clone(), T::read(value, context)?))).collect()
     }
 
     fn print(&self) -> Option<Value> {
@@ -211,7 +215,7 @@ impl<T: Setting> Setting for BTreeMap<String, T> {
 
 /// An arbitrary value, as in a custom payload or custom details. Its strings are templates.
 impl Setting for serde_json::Value {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         serde_json::Value::deserialize(node)
     }
 
@@ -225,7 +229,7 @@ impl Setting for serde_json::Value {
 pub struct GoDuration(pub i64);
 
 impl Setting for GoDuration {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         let text = node.text()?;
         let refusal = || node.error(format!("time: invalid duration {text:?}; write a duration such as 30s or 1h30m"));
         let mut rest = text.strip_prefix('+').unwrap_or(text);
@@ -265,7 +269,7 @@ mod tests {
     use yaml::parse;
 
     fn duration(text: &str) -> Result<i64, String> {
-        GoDuration::read(&parse(text).unwrap(), &mut UnknownFields::rejected()).map(|duration| duration.0).map_err(|error| error.message)
+        GoDuration::read(&parse(text).unwrap(), &Context::default()).map(|duration| duration.0).map_err(|error| error.message)
     }
 
     #[test]
@@ -281,8 +285,7 @@ mod tests {
     #[test]
     fn plain_scalars_have_the_types_of_yaml() {
         let value =
-            serde_json::Value::read(&parse("{a: 1, b: '1', c: [true, 1.5, x, null], d: 1.2.3}").unwrap(), &mut UnknownFields::rejected())
-                .unwrap();
+            serde_json::Value::read(&parse("{a: 1, b: '1', c: [true, 1.5, x, null], d: 1.2.3}").unwrap(), &Context::default()).unwrap();
         assert_eq!(value, serde_json::json!({"a": 1, "b": "1", "c": [true, 1.5, "x", null], "d": "1.2.3"}));
     }
 

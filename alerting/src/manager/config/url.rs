@@ -4,10 +4,10 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_yaml_ng::Value;
+use yaml::setting::Context;
 use yaml::{Node, YamlError};
 
 use super::setting::{HIDDEN, Setting};
-use crate::fields::UnknownFields;
 
 /// Characters that must be escaped in a URL.
 const NOT_IN_URL: &AsciiSet =
@@ -91,7 +91,7 @@ impl fmt::Display for Url {
 }
 
 impl Setting for Url {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         Url::new(node.text()?).map_err(|message| node.error(message))
     }
 
@@ -112,8 +112,8 @@ impl fmt::Debug for SecretUrl {
 
 impl Setting for SecretUrl {
     /// So that a printed configuration can be read again, the placeholder parses as an empty URL.
-    fn read(node: &Node, unknown: &mut UnknownFields) -> Result<Self, YamlError> {
-        if node.text()? == HIDDEN { Ok(SecretUrl::default()) } else { Url::read(node, unknown).map(SecretUrl) }
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        if node.text()? == HIDDEN { Ok(SecretUrl::default()) } else { Url::read(node, context).map(SecretUrl) }
     }
 
     fn print(&self) -> Option<Value> {
@@ -132,7 +132,7 @@ impl fmt::Debug for TemplateUrl {
 }
 
 impl Setting for TemplateUrl {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         let text = node.text()?;
         if !text.is_empty() && text != HIDDEN && !text.contains("{{") {
             Url::new(text).map_err(|message| node.error(format!("invalid URL: {message}")))?;
@@ -167,7 +167,7 @@ impl fmt::Display for HostPort {
 }
 
 impl Setting for HostPort {
-    fn read(node: &Node, _: &mut UnknownFields) -> Result<Self, YamlError> {
+    fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         let text = node.text()?;
         if text.is_empty() {
             return Ok(HostPort::default());

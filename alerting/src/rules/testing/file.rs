@@ -2,9 +2,10 @@
 
 use jiff::Timestamp;
 use promql::parser::{ParserOptions, SeriesDescription, parse_series_description};
+use yaml::section::Fields;
 use yaml::{Node, YamlError, parse};
 
-use crate::fields::{Fields, duration_ms};
+use crate::duration::duration_ms;
 use crate::rules::definition::Texts;
 
 /// A file of unit tests for rules.

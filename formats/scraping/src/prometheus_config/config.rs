@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use yaml::section::Fields;
 use yaml::setting::{Context, FilePath, Setting, read_or_zero};
@@ -99,7 +98,7 @@ impl Config {
         let tree = yaml::parse(&read(path, files)?).map_err(in_file)?;
         let mut fields = Fields::new(&tree).map_err(in_file)?;
         let mut reader = Reader::new(path, self.global.metric_name_validation_scheme);
-        let jobs = fields.take("scrape_configs").map(|node| reader.jobs(node, &self.global)).unwrap_or_default();
+        let jobs = fields.take_even_null("scrape_configs").map(|node| reader.jobs(node, &self.global)).unwrap_or_default();
         reader.or_left_out(Part::UnnamedJobs, fields.finish_in(&reader.context));
         for (position, job) in jobs {
             if let Some(other) = places.get(&job.job_name) {
@@ -218,14 +217,14 @@ impl<'p> Reader<'p> {
         let folder = path.parent().unwrap_or(Path::new("")).to_owned();
         let is_mistake = |name: &str| NEVER_LEFT_OUT.split(' ').any(|known| known == name);
         let legacy_names = names == NameValidation::Legacy;
-        let context = Context { folder, legacy_names, unknown_fields: Some(Rc::default()), is_mistake, ..Context::default() };
+        let context = Context { folder, legacy_names, ..Context::collecting(is_mistake) };
         Reader { path, context, left_out: Vec::new() }
     }
 
     fn config(&mut self, tree: &Node) -> Result<Config, YamlError> {
         let mut fields = Fields::new(tree)?;
         let null = Node::from(Kind::Null);
-        let mut take = |name| fields.take(name).unwrap_or(&null);
+        let mut take = |name| fields.take_even_null(name).unwrap_or(&null);
         // Relabel rules depend on the name validation scheme in `global`, so it is read first.
         let global = take("global");
         let has_evaluation_interval = global.get("evaluation_interval").is_some();
@@ -311,7 +310,7 @@ impl<'p> Reader<'p> {
 
     /// All that was left out: errors, then unknown fields.
     fn finish(mut self) -> Vec<LeftOut> {
-        let mut unknown = self.context.unknown_fields.take().unwrap_or_default().take();
+        let mut unknown = self.context.take_unknown();
         // A section may have been read twice: `global`, or through an alias.
         unknown.sort_by_key(|error| error.position);
         unknown.dedup();

@@ -13,17 +13,17 @@ impl Setting for Rule {
         let mut rule = RuleFields::default();
         let texts = [("separator", &mut rule.separator), ("regex", &mut rule.regex), ("target_label", &mut rule.target_label)];
         for (name, text) in texts.into_iter().chain([("replacement", &mut rule.replacement)]) {
-            if let Some(node) = fields.take(name) {
+            if let Some(node) = fields.take_even_null(name) {
                 *text = read_or_zero(node, context)?;
             }
         }
-        if let Some(node) = fields.take("source_labels") {
+        if let Some(node) = fields.take_even_null("source_labels") {
             rule.source_labels = read_or_zero(node, context)?;
         }
-        if let Some(node) = fields.take("modulus") {
+        if let Some(node) = fields.take_even_null("modulus") {
             rule.modulus = read_or_zero(node, context)?;
         }
-        if let Some(node) = fields.take("action") {
+        if let Some(node) = fields.take_even_null("action") {
             rule.action = action(node)?;
         }
         fields.finish()?;
