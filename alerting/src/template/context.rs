@@ -4,8 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use go_regex::SearchRegex;
+use model::labels::Label;
 
-use super::value::{Pair, TemplateSample, Value};
+use super::value::{TemplateSample, Value};
 
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
@@ -175,7 +176,7 @@ impl Work {
     }
 
     fn visit(&self, value: &Value, bytes_per_step: usize) -> Result<(), String> {
-        let pair_bytes = |pairs: &[Pair]| pairs.iter().map(|pair| size_of::<Pair>() + pair.name.len() + pair.value.len()).sum::<usize>();
+        let pair_bytes = |pairs: &[Label]| pairs.iter().map(|pair| size_of::<Label>() + pair.name.len() + pair.value.len()).sum::<usize>();
         let text = |bytes: usize| self.spend(bytes / bytes_per_step);
         let part = |bytes: usize, part: &Value| self.spend(1 + bytes / bytes_per_step).and_then(|()| self.visit(part, bytes_per_step));
         match value {

@@ -1,10 +1,12 @@
 //! Evaluates `.name`: a method if the value has one of that name, otherwise a field or key.
 
+use model::labels::Label;
+
 use super::context::Work;
 use super::functions::{integer, texts, wrong_type};
 use super::print;
 use super::time::Time;
-use super::value::{Pair, TemplateLabels, Value};
+use super::value::{TemplateLabels, Value};
 use crate::zone::Zone;
 
 const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
@@ -74,8 +76,8 @@ fn label_set(set: &TemplateLabels, name: &str, arguments: &[Value]) -> Result<Op
     })
 }
 
-fn pair_list(pairs: &[Pair], name: &str) -> Option<Value> {
-    let list = |text: fn(&Pair) -> Value| Some(pairs.iter().map(text).collect::<Vec<Value>>().into());
+fn pair_list(pairs: &[Label], name: &str) -> Option<Value> {
+    let list = |text: fn(&Label) -> Value| Some(pairs.iter().map(text).collect::<Vec<Value>>().into());
     match name {
         "Names" => list(|pair| Value::Text(pair.name.clone())),
         "Values" => list(|pair| Value::Text(pair.value.clone())),

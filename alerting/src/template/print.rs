@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use model::labels::Label;
 use model::number::{general, general_with_precision};
 use model::quote::{quote, quote_char};
 
-use super::value::{Pair, Value};
+use super::value::Value;
 
 /// The greatest width and precision of `printf`.
 const WIDTH_MAX: usize = 10_000;
@@ -124,7 +125,7 @@ fn write_entries(
 }
 
 /// `a=1, b=2`
-pub fn pairs(pairs: &[Pair]) -> String {
+pub fn pairs(pairs: &[Label]) -> String {
     let shown: Vec<String> = pairs.iter().map(|pair| format!("{}={}", pair.name, pair.value)).collect();
     shown.join(", ")
 }

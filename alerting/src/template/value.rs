@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::labels::Labels;
+use model::labels::{Label, Labels};
 
 use super::time::{Named, Time};
 use crate::zone::Zone;
@@ -28,8 +28,8 @@ pub enum Value {
     TextMap(TemplateLabels),
     /// A string map with the methods that notifications have: `SortedPairs`, `Names`, `Values`, `Remove`.
     LabelSet(TemplateLabels),
-    Pair(Pair),
-    Pairs(Arc<[Pair]>),
+    Pair(Label),
+    Pairs(Arc<[Label]>),
     Alert(Arc<TemplateAlert>),
     /// With the methods `Firing` and `Resolved`.
     Alerts(Arc<[Arc<TemplateAlert>]>),
@@ -160,16 +160,9 @@ pub enum SafeKind {
     Url,
 }
 
-/// A name and its text.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Pair {
-    pub name: Arc<str>,
-    pub value: Arc<str>,
-}
-
 /// Texts by name: labels or annotations. Sorted, no name twice; unlike [`Labels`] it may hold empty texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TemplateLabels(Arc<[Pair]>);
+pub struct TemplateLabels(Arc<[Label]>);
 
 /// An alert as notifications show it.
 #[derive(Clone, Debug, PartialEq)]
@@ -233,7 +226,7 @@ impl TemplateLabels {
     /// Sorts the pairs; of a name given twice the last value wins.
     pub fn new(pairs: impl IntoIterator<Item = (impl Into<Arc<str>>, impl Into<Arc<str>>)>) -> TemplateLabels {
         let by_name: BTreeMap<Arc<str>, Arc<str>> = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        TemplateLabels(by_name.into_iter().map(|(name, value)| Pair { name, value }).collect())
+        TemplateLabels(by_name.into_iter().map(|(name, value)| Label { name, value }).collect())
     }
 
     /// None when the name is missing.
@@ -243,13 +236,13 @@ impl TemplateLabels {
     }
 
     /// Sorted by name.
-    pub fn pairs(&self) -> &[Pair] {
+    pub fn pairs(&self) -> &[Label] {
         &self.0
     }
 
     /// `alertname` first, then by name: the order in which notifications show labels.
-    pub fn sorted_pairs(&self) -> Arc<[Pair]> {
-        let (first, others): (Vec<Pair>, Vec<Pair>) = self.0.iter().cloned().partition(|pair| &*pair.name == "alertname");
+    pub fn sorted_pairs(&self) -> Arc<[Label]> {
+        let (first, others): (Vec<Label>, Vec<Label>) = self.0.iter().cloned().partition(|pair| &*pair.name == "alertname");
         first.into_iter().chain(others).collect()
     }
 
@@ -263,7 +256,7 @@ impl TemplateLabels {
 impl From<&Labels> for TemplateLabels {
     fn from(labels: &Labels) -> TemplateLabels {
         // Both are sorted by name.
-        TemplateLabels(labels.iter().map(|label| Pair { name: label.name.clone(), value: label.value.clone() }).collect())
+        TemplateLabels(labels.as_slice().into())
     }
 }
 
