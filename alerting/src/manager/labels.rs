@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use super::hash::fnv;
 
 /// Labels or annotations by name. An absent label and an empty one mean the same.
+///
+/// A plain map instead of [`model::labels::Labels`], because it is stored and served as a JSON object, with any empty values.
 pub type LabelSet = BTreeMap<String, String>;
 
 /// FNV-1a (64 bit) over `name 0xFF value 0xFF` in the order of the names, as Prometheus' `model.LabelSet.Fingerprint`.

@@ -160,7 +160,9 @@ pub enum SafeKind {
     Url,
 }
 
-/// Texts by name: labels or annotations. Sorted, no name twice; unlike [`Labels`] it may hold empty texts.
+/// Labels or annotations in a template: sorted, no name twice.
+///
+/// Not [`Labels`], because a template sees empty values, and not a map, because every use of a value clones it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TemplateLabels(Arc<[Label]>);
 

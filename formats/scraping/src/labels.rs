@@ -4,6 +4,8 @@ use model::labels::is_classic_label_name;
 
 /// Names and values, sorted by name, each name once.
 ///
+/// Not [`model::labels::Labels`], which is shared and immutable, because parsing and relabeling change the labels of each sample in place.
+///
 /// An empty value means "no such label" for everything that reads. It can nevertheless be kept
 /// ([`MutableLabels::put`]), because `honor_labels` asks whether a target wrote an empty label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -29,6 +29,9 @@ const MATCHER_STEPS: usize = 16;
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 
 /// One condition on the value of a label. A missing label has the value "".
+///
+/// Not [`model::matcher::Matcher`], because its JSON and its text in group keys are Alertmanager's, and its cost is counted in steps of
+/// [`Work`] instead of by a clock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "PlainMatcher", into = "PlainMatcher")]
 pub struct AlertMatcher {
