@@ -40,6 +40,7 @@ use crate::meta::{MetaAnswer, MetaCommand, MetaState, ShardMap};
 use crate::node_config::{Bootstrap, NodeConfig};
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
+use crate::settings::HAND_OVER_TIMEOUT;
 use crate::space::{Room, Space};
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
@@ -431,7 +432,7 @@ impl Node {
             if group.raft.trigger().transfer_leader(transferee).await.is_ok() {
                 let mut view = group.watch_view();
                 let moved = view.wait_for(|(view, _)| view.leader.is_some_and(|leader| leader != self.id()));
-                let _ = tokio::time::timeout(self.context.common.settings.hand_over_timeout, moved).await;
+                let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, moved).await;
             }
         });
         futures::future::join_all(waits).await;

@@ -2,6 +2,15 @@
 
 use std::time::Duration;
 
+/// Batches for one shard that arrive while this many of its entries are in flight wait to be joined with others.
+pub(crate) const MERGE_FROM_ENTRIES: usize = 2;
+/// A write without an answer looks for the leader again this often.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// A stream whose request stays unanswered this long is closed and reopened.
+pub(crate) const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shutdown waits this long for other nodes to take over its leaderships.
+pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How a node's groups behave. One value serves all groups of a node.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -12,9 +21,7 @@ pub struct Settings {
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
 
-    /// Batches for one shard that arrive while this many of its entries are in flight wait to be joined with others,
-    pub merge_from_entries: usize,
-    /// for at most this long,
+    /// Batches that wait to be joined with others do so for at most this long,
     pub merge_linger: Duration,
     /// or until they are this large together.
     pub merge_bytes_max: usize,
@@ -27,8 +34,6 @@ pub struct Settings {
     pub barrier_timeout: Duration,
     /// Writes and strong reads fail when there has been no sign of a leader for this long. Longer than an election takes.
     pub quorum_wait: Duration,
-    /// A write without an answer looks for the leader again this often.
-    pub retry_interval: Duration,
 
     /// Payload bytes in one append request to a follower.
     pub append_bytes_max: u64,
@@ -67,8 +72,6 @@ pub struct Settings {
     pub incoming_connections_max: usize,
     /// Establishing a connection to a peer.
     pub connect_timeout: Duration,
-    /// A stream whose request stays unanswered this long is closed and reopened.
-    pub stream_idle_timeout: Duration,
     /// A snapshot transfer without progress for this long is cancelled. Installing gets longer, by the size of the image.
     pub snapshot_idle_timeout: Duration,
 
@@ -80,8 +83,6 @@ pub struct Settings {
     pub replace_after: Option<Duration>,
     /// A node compares the replicas of one shard that it leads this often. None: never.
     pub consistency_check_interval: Option<Duration>,
-    /// Shutdown waits this long for other nodes to take over its leaderships.
-    pub hand_over_timeout: Duration,
     /// Shards for each founder of a new cluster. None: one, and at least three in all.
     pub shards_per_node: Option<u32>,
     /// Replicas of every shard (fewer when there are fewer nodes).
@@ -101,14 +102,12 @@ impl Default for Settings {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(275),
             election_timeout_max: Duration::from_millis(550),
-            merge_from_entries: 2,
             merge_linger: Duration::from_millis(10),
             merge_bytes_max: 1 << 20,
             entries_in_flight_max: 16,
             in_flight_bytes_max: 64 << 20,
             barrier_timeout: Duration::from_secs(5),
             quorum_wait: Duration::from_millis(1800),
-            retry_interval: Duration::from_millis(25),
             append_bytes_max: 4 << 20,
             log_cache_bytes_max: 16 << 20,
             log_batch_bytes_max: 16 << 20,
@@ -125,13 +124,11 @@ impl Default for Settings {
             meta_seal_entries: 1_000,
             incoming_connections_max: 1024,
             connect_timeout: Duration::from_millis(500),
-            stream_idle_timeout: Duration::from_secs(5),
             snapshot_idle_timeout: Duration::from_secs(60),
             reconcile_interval: Duration::from_millis(500),
             balance_interval: Some(Duration::from_secs(10)),
             replace_after: Some(Duration::from_secs(600)),
             consistency_check_interval: Some(Duration::from_secs(60)),
-            hand_over_timeout: Duration::from_secs(3),
             shards_per_node: None,
             replicas: 3,
         }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::batch_id::{self, BatchId};
 use crate::groups::group::Group;
 use crate::runtime;
-use crate::settings::Settings;
+use crate::settings::{MERGE_FROM_ENTRIES, Settings};
 use crate::types::{Applied, ApplyResult, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, PartAnswer, Payload, TypeConfig};
 
 /// Proposals that may queue for one group; the limit on bytes is reached long before.
@@ -135,7 +135,7 @@ impl Proposer {
             return proposals;
         }
         let mut in_flight = self.in_flight.subscribe();
-        let is_calm = |entries: &usize| *entries < self.settings.merge_from_entries;
+        let is_calm = |entries: &usize| *entries < MERGE_FROM_ENTRIES;
         let linger = (!is_calm(&in_flight.borrow_and_update())).then(|| Instant::now() + self.settings.merge_linger);
         while bytes < self.settings.merge_bytes_max {
             let next = match (self.waiting.try_recv(), linger) {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
 use crate::requests::confirmation;
+use crate::settings::RETRY_INTERVAL;
 use crate::types::{GroupId, NodeId};
 
 /// When a leader has not answered for this long, the members are asked for the leader. The result is cached as long.
@@ -102,7 +103,7 @@ impl Leaders {
 
     /// Waits for a change of leadership, for at most the retry interval.
     pub async fn wait_for_change(&self, group: GroupId, deadline: Instant) {
-        let until = (Instant::now() + self.common.settings.retry_interval).min(deadline);
+        let until = (Instant::now() + RETRY_INTERVAL).min(deadline);
         let change = async {
             match self.open_groups.get(group) {
                 Some(local) => local.watch_view().changed().await.is_ok(),

@@ -29,7 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use crate::convert::{self, InvalidMessage, VoteKind};
-use crate::settings::Settings;
+use crate::settings::{STREAM_IDLE_TIMEOUT, Settings};
 use crate::state_machine::snapshot::{Snapshot, SnapshotData};
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers};
 use crate::transport::transfer::{self, SnapshotsUnderWay};
@@ -157,8 +157,7 @@ impl Network {
         let (requests, outgoing) = mpsc::channel(REQUESTS_AHEAD);
         // There is room: nothing was sent yet, and the receiver is held here.
         let _ = requests.try_send(convert::append_to_proto(self.group, first));
-        let limit = self.settings.stream_idle_timeout;
-        let answers = self.within(limit, RPCTypes::AppendEntries, client.append(ReceiverStream::new(outgoing))).await?;
+        let answers = self.within(STREAM_IDLE_TIMEOUT, RPCTypes::AppendEntries, client.append(ReceiverStream::new(outgoing))).await?;
         Ok(AppendStream {
             group: self.group,
             input,
@@ -166,7 +165,6 @@ impl Network {
             answers,
             unanswered: 1,
             waiting_since: Instant::now(),
-            idle_timeout: limit,
             ended: false,
         })
     }
@@ -182,7 +180,6 @@ struct AppendStream<S> {
     unanswered: usize,
     /// When the oldest unanswered request became the oldest.
     waiting_since: Instant,
-    idle_timeout: Duration,
     ended: bool,
 }
 
@@ -193,7 +190,7 @@ where
     /// The next answer; an error ends the stream.
     async fn next(&mut self) -> Option<AppendResult> {
         while !self.ended {
-            let deadline = self.waiting_since + self.idle_timeout;
+            let deadline = self.waiting_since + STREAM_IDLE_TIMEOUT;
             tokio::select! {
                 answer = self.answers.message() => return self.take(answer),
                 sent = send_next(self.group, &mut self.input, self.requests.as_ref()), if self.requests.is_some() => {
