@@ -1,6 +1,13 @@
 //! The errors of this crate, and how a caller should handle each.
 
+use std::io;
+
 use crate::types::NodeId;
+
+/// Stored or received bytes cannot be decoded.
+pub(crate) fn invalid_data(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}
 
 /// A write was not acknowledged. Unless the variant says otherwise, it may have been applied or may still be, at most once.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -13,6 +13,7 @@ use proto::raft as wire;
 use serde::{Deserialize, Serialize};
 use storage::LogDb;
 
+use crate::error::invalid_data;
 use crate::log::log_writer::LogWriter;
 use crate::types::{GroupId, NodeId};
 
@@ -211,7 +212,7 @@ pub fn token(directory_id: u64) -> String {
 
 fn read<M: Message + Default>(db: &LogDb, key: &str) -> io::Result<Option<M>> {
     let bytes = db.get_meta(NODE_FACTS, key).map_err(io::Error::other)?;
-    bytes.map(|bytes| M::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))).transpose()
+    bytes.map(|bytes| M::decode(bytes).map_err(invalid_data)).transpose()
 }
 
 async fn write(writer: &LogWriter, key: &'static str, message: &impl Message) -> io::Result<()> {

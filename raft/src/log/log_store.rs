@@ -23,6 +23,7 @@ use prost::Message;
 use tokio::sync::oneshot;
 
 use crate::convert;
+use crate::error::invalid_data;
 use crate::log::log_writer::{Completion, LogWriter, Request};
 use crate::log::record::{self, LogRecord};
 use crate::settings::Settings;
@@ -477,15 +478,15 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 fn decode_log_id(bytes: Bytes) -> io::Result<LogId> {
-    let message = proto::raft::LogId::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let message = proto::raft::LogId::decode(bytes).map_err(invalid_data)?;
     Ok(convert::log_id_from_proto(message))
 }
 
 fn decode_vote(bytes: Bytes) -> io::Result<Vote> {
-    let message = proto::raft::Vote::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let message = proto::raft::Vote::decode(bytes).map_err(invalid_data)?;
     convert::vote_from_proto(Some(message)).map_err(io::Error::other)
 }
 
 fn hole(group: GroupId, index: u64) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("entry {index} of group {group} is missing from the log"))
+    invalid_data(format!("entry {index} of group {group} is missing from the log"))
 }

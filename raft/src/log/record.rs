@@ -17,6 +17,7 @@ use prost::Message;
 
 use crate::batch_id;
 use crate::convert;
+use crate::error::invalid_data;
 use crate::types::{Entry, EntryPayload, LeaderId, LogId, Payload};
 
 const HEADER_BYTES: usize = 17;
@@ -84,7 +85,7 @@ pub fn decode_log_id(index: u64, record: &[u8]) -> io::Result<LogId> {
 }
 
 fn damaged(index: u64, what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("decode log record {index}: {what}"))
+    invalid_data(format!("decode log record {index}: {what}"))
 }
 
 #[cfg(test)]

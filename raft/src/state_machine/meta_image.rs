@@ -13,6 +13,7 @@ use proto::raft as wire;
 use storage::LogDb;
 
 use crate::convert;
+use crate::error::invalid_data;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::{LogWriter, Request};
 use crate::types::{LogId, META_GROUP, Marker};
@@ -67,12 +68,12 @@ pub fn read(db: &LogDb) -> io::Result<(Marker, Option<Bytes>)> {
     loop {
         let Some(record) = read_record(db)? else { return Ok((Marker::default(), None)) };
         if let Some(image) = join(db, &record)? {
-            let marker = record.head.and_then(|head| head.marker).ok_or_else(|| invalid("a meta image without its marker"))?;
-            return Ok((convert::marker_from_proto(marker).map_err(invalid)?, Some(image)));
+            let marker = record.head.and_then(|head| head.marker).ok_or_else(|| invalid_data("a meta image without its marker"))?;
+            return Ok((convert::marker_from_proto(marker).map_err(invalid_data)?, Some(image)));
         }
         // A seal may have replaced the image meanwhile.
         if read_record(db)? == Some(record) {
-            return Err(invalid("a part of the meta image is missing"));
+            return Err(invalid_data("a part of the meta image is missing"));
         }
     }
 }
@@ -91,11 +92,7 @@ fn join(db: &LogDb, record: &Record) -> io::Result<Option<Bytes>> {
 
 fn read_record(db: &LogDb) -> io::Result<Option<Record>> {
     let bytes = db.get_meta(META_GROUP, KEY).map_err(io::Error::other)?;
-    bytes.map(|bytes| Record::decode(bytes).map_err(invalid)).transpose()
-}
-
-fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+    bytes.map(|bytes| Record::decode(bytes).map_err(invalid_data)).transpose()
 }
 
 #[cfg(test)]

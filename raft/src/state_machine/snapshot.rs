@@ -19,6 +19,7 @@ use prost::Message;
 use storage::{Frozen, Shard, SnapshotImport};
 
 use crate::convert;
+use crate::error::invalid_data;
 use crate::log::log_writer::LogWriter;
 use crate::meta::MetaState;
 use crate::runtime;
@@ -150,10 +151,6 @@ pub fn read_marker(writer: &LogWriter, group: GroupId) -> io::Result<Marker> {
 }
 
 fn decode_marker(bytes: Bytes) -> io::Result<Marker> {
-    let marker = proto::raft::Marker::decode(bytes).map_err(invalid)?;
-    convert::marker_from_proto(marker).map_err(invalid)
-}
-
-fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
+    let marker = proto::raft::Marker::decode(bytes).map_err(invalid_data)?;
+    convert::marker_from_proto(marker).map_err(invalid_data)
 }
