@@ -72,7 +72,7 @@ mod tests {
         ] {
             for secret in secrets {
                 let node = parse(&format!("{section}{secret}_ref: a}}")).unwrap();
-                let error = <HttpConfig as Setting>::read(&node, &mut UnknownFields::new(|_| false)).unwrap_err();
+                let error = <HttpConfig as Setting>::read(&node, &reading_context(|_| false)).unwrap_err();
                 assert!(error.message.ends_with(&format!("use {secret}_file")), "{}", error.message);
             }
         }
