@@ -24,6 +24,8 @@ pub struct SearchRegex {
     width: usize,
     /// See [`may_overrun`].
     may_overrun: bool,
+    /// The length of the longest match.
+    match_bytes_max: usize,
     names: Arc<[(String, usize)]>,
 }
 
@@ -35,6 +37,7 @@ impl SearchRegex {
             parse_steps: parsed.steps,
             width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
             may_overrun: may_overrun(&parsed.hir, false),
+            match_bytes_max: parsed.hir.properties().maximum_len().unwrap_or(usize::MAX),
             names: parsed.names.into(),
         })
     }
@@ -69,7 +72,7 @@ impl SearchRegex {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
             let work = MATCH_COST + self.width + template.len() * (1 + self.names.len() / 16);
-            let work = work.saturating_add((text.len() - found.end()) / if self.may_overrun { 8 } else { 256 });
+            let work = work.saturating_add((text.len() - found.end()).min(self.match_bytes_max) / if self.may_overrun { 8 } else { 256 });
             let expanded =
                 template::expand(template, text, &groups, &self.names, |bytes| charge(bytes.saturating_add(replaced.len()), work))?;
             replaced.push_str(&expanded);
