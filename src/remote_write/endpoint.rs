@@ -62,29 +62,28 @@ pub struct OutgoingSample {
     pub histogram: Option<Box<Histogram>>,
 }
 
-/// Collects samples until they fill a request.
-#[derive(Default)]
-pub struct Collector {
-    samples: Vec<OutgoingSample>,
+/// How full a request is.
+#[derive(Clone, Copy, Default)]
+pub struct RequestSize {
+    samples: usize,
+    /// An upper bound: labels count for each sample.
     bytes: usize,
 }
 
-impl Collector {
-    /// Adds a sample. Returns all samples if they are `samples_max` now, or take [`REQUEST_BYTES_MAX`].
-    pub fn push(&mut self, sample: OutgoingSample, samples_max: usize) -> Option<Vec<OutgoingSample>> {
+impl RequestSize {
+    pub fn add(&mut self, sample: &OutgoingSample) {
+        self.samples += 1;
         self.bytes += sample.labels.iter().map(|label| label.name.len() + label.value.len()).sum::<usize>();
         self.bytes += sample.histogram.as_deref().map_or(0, Histogram::memory_bytes);
-        self.samples.push(sample);
-        (self.samples.len() >= samples_max || self.bytes >= REQUEST_BYTES_MAX).then(|| std::mem::take(self).samples)
     }
 
-    /// The remaining samples, if there are any.
-    pub fn finish(self) -> Option<Vec<OutgoingSample>> {
-        Some(self.samples).filter(|samples| !samples.is_empty())
+    /// Whether it has `samples_max` samples, or [`REQUEST_BYTES_MAX`].
+    pub fn is_full(&self, samples_max: usize) -> bool {
+        self.samples >= samples_max || self.bytes >= REQUEST_BYTES_MAX
     }
 }
 
-/// Samples that are sent together, or in parts if they are large or the endpoint rejects them together.
+/// Samples that are sent together, or in parts if the endpoint rejects them together.
 pub struct Request {
     /// The remaining parts, the next one last. Samples are in order of time.
     parts: Vec<Vec<OutgoingSample>>,
@@ -95,11 +94,7 @@ pub struct Request {
 impl Request {
     pub fn new(mut samples: Vec<OutgoingSample>) -> Self {
         samples.sort_by_key(|sample| sample.time_ms);
-        let mut collector = Collector::default();
-        let mut parts: Vec<_> = samples.into_iter().filter_map(|sample| collector.push(sample, usize::MAX)).collect();
-        parts.extend(collector.finish());
-        parts.reverse();
-        Self { parts, backoff: Duration::ZERO }
+        Self { parts: Some(samples).filter(|samples| !samples.is_empty()).into_iter().collect(), backoff: Duration::ZERO }
     }
 
     /// Whether every sample has been accepted or permanently rejected.
@@ -316,18 +311,6 @@ mod tests {
             }
         });
         (address, taken)
-    }
-
-    #[test]
-    fn large_samples_are_sent_in_parts_in_the_order_of_time() {
-        let long = Labels::from_pairs([("__name__", "m".repeat(16 << 10))]);
-        let wide = Box::new(Histogram { custom_values: vec![0.0; 2 << 10], ..Histogram::stale() });
-        for (labels, histogram) in [(long, None), (Labels::from_pairs([("__name__", "m")]), Some(wide))] {
-            let sample = |time_ms: i64| OutgoingSample { labels: labels.clone(), time_ms, value: 1.0, histogram: histogram.clone() };
-            let request = Request::new((0..2000).rev().map(sample).collect());
-            assert_eq!(request.parts.len(), 4);
-            assert!(request.parts.iter().rev().flatten().map(|sample| sample.time_ms).eq(0..2000));
-        }
     }
 
     #[tokio::test]

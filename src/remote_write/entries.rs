@@ -14,7 +14,7 @@ use storage::{Histogram, Shard, Skipped, histogram};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};
-use super::endpoint::OutgoingSample;
+use super::endpoint::{OutgoingSample, RequestSize};
 
 /// The size of the label cache. It is cleared when it is full.
 const KNOWN_MAX: usize = 1 << 20;
@@ -144,13 +144,14 @@ impl EntryReader {
         self.queue.front().map(|(.., sample)| sample.time_ms)
     }
 
-    /// Plans the next round. It ends before a request would exceed `samples_max` samples, or before a sample later than `end_ms`.
+    /// Plans the next round. It ends before a sample whose request is full, or that is later than `end_ms`.
     pub fn plan(&self, requests: usize, samples_max: usize, end_ms: i64) -> Round {
-        let mut counts = vec![0; requests];
+        let mut sizes = vec![RequestSize::default(); requests];
         let too_much = self.queue.iter().find(|(_, hash, sample)| {
-            let count = &mut counts[(hash % requests as u64) as usize];
-            *count += 1;
-            *count > samples_max || sample.time_ms > end_ms
+            let size = &mut sizes[(hash % requests as u64) as usize];
+            let was_full = size.is_full(samples_max);
+            size.add(sample);
+            was_full || sample.time_ms > end_ms
         });
         Round { end: too_much.map_or(self.read, |(position, ..)| *position), done: vec![false; requests] }
     }
@@ -179,6 +180,22 @@ mod tests {
         let mut canonical = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", name), ("job", "a")], &mut canonical).expect("labels");
         canonical
+    }
+
+    #[test]
+    fn a_round_ends_when_a_request_is_full_of_large_samples() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
+        engine.set_hash_key(HashKey([7; 16])).expect("a key");
+        let relabeling = Relabeling { external_labels: Vec::new(), rules: Vec::new(), sends_histograms: true };
+        let mut reader = EntryReader::new(engine.open_shard(0).expect("a shard"), relabeling, Position::after(1));
+        let long = Labels::from_pairs([("__name__", "m".repeat(16 << 10))]);
+        let wide = Box::new(Histogram { custom_values: vec![0.0; 2 << 10], ..Histogram::stale() });
+        for (labels, histogram) in [(long, None), (Labels::from_pairs([("__name__", "m")]), Some(wide))] {
+            let sample = OutgoingSample { labels, time_ms: 0, value: 1.0, histogram };
+            reader.queue = (0..2000).map(|samples| (Position { index: 0, samples }, 0, sample.clone())).collect();
+            let end = reader.plan(1, 2000, i64::MAX).end;
+            assert!(end.index == 0 && (480..=512).contains(&end.samples), "{end:?}");
+        }
     }
 
     #[test]

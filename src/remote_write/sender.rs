@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::{Checkpoint, Position};
-use super::endpoint::{Collector, Endpoint, Request};
+use super::endpoint::{Endpoint, Request, RequestSize};
 use super::entries::{EntryReader, Relabeling};
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
@@ -254,15 +254,18 @@ impl Sender {
                 // It only bounds the selection of the series.
                 let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(3600));
                 let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics))?;
-                let mut collector = Collector::default();
+                let (mut samples, mut size) = (Vec::new(), RequestSize::default());
                 while let Some(series) = cursor.next()? {
                     for sample in relabeling.samples_of(series) {
-                        if let Some(samples) = collector.push(sample, samples_max) {
-                            sender.blocking_send((span_ms, Request::new(samples)))?;
+                        size.add(&sample);
+                        samples.push(sample);
+                        if size.is_full(samples_max) {
+                            size = RequestSize::default();
+                            sender.blocking_send((span_ms, Request::new(std::mem::take(&mut samples))))?;
                         }
                     }
                 }
-                if let Some(samples) = collector.finish() {
+                if !samples.is_empty() {
                     sender.blocking_send((span_ms, Request::new(samples)))?;
                 }
             }
