@@ -165,6 +165,12 @@ impl ClusterClient {
         ClusterClient { addresses: vec![address], client: Arc::clone(&self.client) }
     }
 
+    /// The same client, which asks the node with this index first. The index wraps around.
+    pub fn starting_at(&self, index: usize) -> ClusterClient {
+        let addresses = self.addresses.iter().cycle().skip(index).take(self.addresses.len()).cloned().collect();
+        ClusterClient { addresses, client: Arc::clone(&self.client) }
+    }
+
     /// The response of the first node that accepts the request, with its body unread. [`Refused`] when all refuse, or one says that the
     /// request is invalid.
     pub async fn ask(&self, ask: &ApiRequest) -> anyhow::Result<Response<Incoming>> {

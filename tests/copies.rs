@@ -381,3 +381,107 @@ async fn file_is_set_aside(accident: Accident, suffix: &str) -> TestResult {
     assert_eq!(std::fs::read(earlier.context("nothing was set aside")?.path())?, raw);
     source.cluster.finish()
 }
+
+/// Forwards to a node, but answers 500 to the requests that `fails` picks by their path and query. Returns its address.
+async fn failing_proxy(node: Client, fails: impl Fn(&str) -> bool + Clone + Send + Sync + 'static) -> anyhow::Result<String> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (node, fails) = (node.clone(), fails.clone());
+            let forward = service_fn(move |request: Request<Incoming>| {
+                let (node, path) = (node.clone(), request.uri().to_string());
+                let has_failed = fails(&path);
+                async move {
+                    let text = if has_failed { "broken".to_owned() } else { node.get(&path, &[]).await?.text() };
+                    anyhow::Ok(Response::builder().status(if has_failed { 500_u16 } else { 200_u16 }).body(text)?)
+                }
+            });
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), forward));
+        }
+    });
+    Ok(address)
+}
+
+/// What a backup that must fail prints as errors.
+async fn failed_backup(source: &BackedUp, address: &str) -> anyhow::Result<String> {
+    let copy = source.place.path().join("copy");
+    let output = tokio::process::Command::new(TERN).args(["backup", "--http", address]).arg(&copy).output().await?;
+    ensure!(!output.status.success(), "{output:?}");
+    Ok(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[tokio::test]
+async fn a_day_that_fails_keeps_its_file_and_costs_no_other_day() -> TestResult {
+    let source = BackedUp::start().await?;
+    source.write("a", 0).await?;
+    source.back_up()?;
+    let before = std::fs::read(source.file(0))?;
+    for day in 0..3 {
+        source.write("late", day).await?;
+    }
+    let bad_day = (source.noon - 43_200).to_string();
+    let fails = move |path: &str| match path.split_once('?') {
+        Some(("/api/v1/labels", query)) => query.split_once("&end=").is_some_and(|(_, end)| end >= bad_day.as_str()),
+        Some(("/api/v1/export", query)) => query.contains(&format!("&start={bad_day}&")),
+        _ => false,
+    };
+    let said = failed_backup(&source, &failing_proxy(source.cluster.client(1), fails).await?).await?;
+    ensure!(said.contains("1 day(s) were not backed up") && source.file(1).exists() && source.file(2).exists(), "{said}");
+    assert_eq!(std::fs::read(source.file(0))?, before);
+    assert_eq!(source.back_up()?, 1);
+    source.cluster.finish()
+}
+
+#[tokio::test]
+async fn a_backup_stops_when_no_read_succeeds() -> TestResult {
+    let source = BackedUp::start().await?;
+    for day in 0..2 {
+        source.write("a", day).await?;
+    }
+    let address = failing_proxy(source.cluster.client(1), |path: &str| path.starts_with("/api/v1/export?")).await?;
+    let said = failed_backup(&source, &address).await?;
+    let list = said.split_once("these failed:").context(said.clone())?.1;
+    ensure!(list.contains("The rest was not tried") && list.matches("\n  20").count() == 1, "{said}");
+    source.cluster.finish()
+}
+
+#[tokio::test]
+async fn a_restore_reports_bad_lines_and_outdated_files_and_stores_the_rest() -> TestResult {
+    let (source, target) = (BackedUp::start().await?, one_node().await?);
+    source.write("a", 0).await?;
+    source.write("a", 1).await?;
+    source.back_up()?;
+    let (expected, outdated) = (export(&source.cluster).await?, std::fs::read(source.file(1))?);
+    source.write("late", 1).await?;
+    source.back_up()?;
+    std::fs::write(source.file(1), outdated)?;
+    let mut bad_lines = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    std::io::Write::write_all(&mut bad_lines, b"no JSON\n\xff\n")?;
+    std::fs::write(source.file(0), [bad_lines.finish()?, std::fs::read(source.file(0))?].concat())?;
+    let (succeeded, printed) = run(source.place.path(), &["restore", "copy"], &target)?;
+    ensure!(!succeeded && printed.contains("but not 2 series") && printed.contains("describes another file"), "{printed}");
+    assert_eq!(export(&target).await?, expected);
+    source.cluster.finish()?;
+    target.finish()
+}
+
+#[tokio::test]
+async fn an_answer_that_ends_within_a_line_is_imported_up_to_there() -> TestResult {
+    let (place, target, second) = (tempfile::tempdir()?, one_node().await?, recent_second());
+    let text = format!("{{\"metric\":{{\"__name__\":\"kept\"}},\"values\":[1],\"timestamps\":[{second}000]}}\n{{\"metric");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let (source, address) = (format!("http://{}", listener.local_addr()?), target.node(1)?.http.address());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let text = text.clone();
+            let answer = service_fn(move |_: Request<Incoming>| std::future::ready(anyhow::Ok(Response::new(text.clone()))));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+        }
+    });
+    let start = second.to_string();
+    let arguments = ["import", &source, "--start", &start, "--http", &address];
+    let output = tokio::process::Command::new(TERN).args(arguments).current_dir(place.path()).output().await?;
+    ensure!(!output.status.success() && export(&target).await?.contains("kept"), "{output:?}");
+    target.finish()
+}

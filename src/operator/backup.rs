@@ -16,9 +16,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
@@ -30,12 +29,12 @@ use storage::index::DAY_MS;
 use crate::admin_client::{ApiRequest, ClusterClient};
 use crate::clock;
 use crate::operator::backup_place::{BackupLocation, OpenLocation};
+use crate::operator::failures::{Failures, retrying};
 use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 use crate::operator::without_majority::place_without_majority;
 
 /// Samples of this age have usually arrived, so their number changes only by a deletion.
 const ARRIVED_MS: i64 = 600_000;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ALL_SERIES: &str = r#"{__name__!=""}"#;
 const NO_SERIES: &str = r#"{__name__="a",__name__="b"}"#;
 
@@ -82,7 +81,7 @@ struct Run<'a> {
 }
 
 impl Backup {
-    /// Prints each file once it is written. If a damaged file cannot be fetched again, backs up the other days and then fails.
+    /// Prints each file once it is written. If a day fails, backs up the other days and then fails.
     pub async fn run(&self, cluster: &ClusterClient) -> anyhow::Result<()> {
         match place_without_majority(cluster, &self.place, &date(clock::now_ms().div_euclid(DAY_MS))).await {
             None => self.write(cluster, "strong").await,
@@ -99,29 +98,27 @@ impl Backup {
         let now_ms = clock::now_ms();
         let today = now_ms.div_euclid(DAY_MS);
         let mut run = Run { cluster, consistency, cluster_id, shown: &self.place, place, files, manifest, now_ms };
-        let history_ms = run.digest(today, NO_SERIES).await?.history_ms;
+        let history_ms = run.digest(0, NO_SERIES).await?.history_ms;
         let oldest = now_ms.saturating_sub(history_ms).max(0).div_euclid(DAY_MS);
-        let first_with_series = run.first_day_with_series(oldest, today).await?;
-        let mut lost = Vec::new();
+        let first_with_series = run.first_day_with_series(oldest, today).await;
+        let mut failures = Failures::default();
         for day in oldest..=today {
             let name = date(day) + SAMPLES;
             let matters = day >= first_with_series || run.files.contains_key(&name) || run.manifest.files.contains_key(&name);
-            if matters && !run.back_up(day).await.with_context(|| format!("back up {}", date(day)))? {
-                lost.push(date(day));
+            if matters && let Err(error) = run.back_up(day).await {
+                // On a full disk, the next days need its room.
+                let _ = run.place.unfinished(&name).map(std::fs::remove_file);
+                failures.add(&date(day), &error);
+                failures.stop_if_down(cluster, consistency).await?;
             }
         }
-        ensure!(
-            lost.is_empty(),
-            "the files of {} are damaged, and the cluster has none of their samples any more. Take them from another copy, or remove them",
-            lost.join(", ")
-        );
-        Ok(())
+        failures.finish(&format!("{} day(s) were not backed up; all others were", failures.count()))
     }
 }
 
 impl Run<'_> {
-    /// Brings one day up to date. False if its file is damaged and stays so.
-    async fn back_up(&mut self, day: i64) -> anyhow::Result<bool> {
+    /// Brings one day up to date. Its file is replaced only after the new one is complete.
+    async fn back_up(&mut self, day: i64) -> anyhow::Result<()> {
         let name = date(day) + SAMPLES;
         // Skip complete files of days past the retention without reading them. A digest of no series is enough to get `aged`.
         let is_complete =
@@ -129,7 +126,7 @@ impl Run<'_> {
         if self.manifest.files.get(&name).is_some_and(is_complete) {
             let age = self.digest(day, NO_SERIES).await?;
             if age.aged && !age.refilled {
-                return Ok(true);
+                return Ok(());
             }
         }
         let found = self.find(&name).await?;
@@ -145,15 +142,17 @@ impl Run<'_> {
                 if entry.is_partial != is_partial || entry.cluster != self.cluster_id {
                     self.note(&name, Some(Entry { is_partial, cluster: self.cluster_id.clone(), ..entry })).await?;
                 }
-                return Ok(true);
+                return Ok(());
             }
             Found::Known(entry) if entry.cluster == self.cluster_id && !digest.aged => None,
-            Found::Lost if digest.samples == 0 && self.files.contains_key(&name) => return Ok(false),
+            Found::Lost if digest.samples == 0 && self.files.contains_key(&name) => {
+                bail!("its file is damaged, and the cluster has none of its samples any more. Take it from another copy, or remove it")
+            }
             Found::Lost if digest.samples == 0 => {
                 eprintln!("{}/{name} is gone, and the cluster has no samples of that day", self.shown);
-                return self.note(&name, None).await.map(|()| true);
+                return self.note(&name, None).await;
             }
-            _ if digest.samples == 0 => return Ok(true),
+            _ if digest.samples == 0 => return Ok(()),
             Found::Known(_) | Found::Unknown => Some(earlier.clone()),
             Found::Lost => self.files.contains_key(&name).then(|| format!("{name}.damaged")),
             Found::Nothing => None,
@@ -162,7 +161,7 @@ impl Run<'_> {
         let arrived = if is_partial { Some((arrived_ms, self.digest_until(day, arrived_ms, ALL_SERIES).await?.samples)) } else { None };
         let unfinished = self.place.unfinished(&name)?;
         let ask = ApiRequest::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
-        retrying(self.cluster, async || fetch_once(self.cluster, &ask, &unfinished).await).await?;
+        retrying(self.cluster, async |cluster| fetch_once(cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
         // Judged after the export, because a deletion or the retention may have taken samples since the first digest.
         if let Some(entry) = raw_before {
@@ -185,7 +184,7 @@ impl Run<'_> {
         let Digest { samples, hash, aged, .. } = digest;
         self.note(&name, Some(Entry { cluster: self.cluster_id.clone(), samples, hash, is_partial, arrived, bytes, crc32c })).await?;
         println!("{}/{name}: {samples} samples, {bytes} bytes{}", self.shown, if aged { " (what retention has left)" } else { "" });
-        Ok(true)
+        Ok(())
     }
 
     /// Whether the day has lost samples since `entry`, by its digests before and after the export.
@@ -225,7 +224,7 @@ impl Run<'_> {
 
     async fn digest_until(&self, day: i64, end_ms: i64, selector: &str) -> anyhow::Result<Digest> {
         let path = self.request("/api/v1/export/digest", day, end_ms, selector);
-        Ok(serde_json::from_value(retrying(self.cluster, async || data(self.cluster, &path).await).await?)?)
+        Ok(serde_json::from_value(retrying(self.cluster, async |cluster| data(cluster, &path).await).await?)?)
     }
 
     async fn note(&mut self, name: &str, entry: Option<Entry>) -> anyhow::Result<()> {
@@ -237,15 +236,16 @@ impl Run<'_> {
     }
 
     /// A binary search on the index, which avoids a request for each empty day of a new cluster. `last` if there is none.
-    async fn first_day_with_series(&self, mut first: i64, mut last: i64) -> anyhow::Result<i64> {
+    async fn first_day_with_series(&self, mut first: i64, mut last: i64) -> i64 {
         while first < last {
             let middle = first + (last - first) / 2;
             let (start, end) = (seconds(first * DAY_MS), seconds((middle + 1) * DAY_MS - 1));
             let path = format!("/api/v1/labels?start={start}&end={end}&consistency={}", self.consistency);
-            let names = retrying(self.cluster, async || data(self.cluster, &path).await).await?;
-            if names.as_array().is_some_and(Vec::is_empty) { first = middle + 1 } else { last = middle }
+            // A range that cannot be read may have series. The backup of each of its days will tell.
+            let names = data(self.cluster, &path).await;
+            if names.is_ok_and(|names| names.as_array().is_some_and(Vec::is_empty)) { first = middle + 1 } else { last = middle }
         }
-        Ok(last)
+        last
     }
 
     fn request(&self, path: &str, day: i64, end_ms: i64, selector: &str) -> String {
@@ -262,18 +262,6 @@ impl Run<'_> {
 async fn data(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
     let body = cluster.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
     Ok(serde_json::from_slice::<Value>(&body)?["data"].take())
-}
-
-/// Retries a request, because a node may stop in the middle of a response. The retry can go to another node.
-async fn retrying<T>(cluster: &ClusterClient, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    for _ in 1..cluster.addresses.len().max(3) {
-        match attempt().await {
-            Ok(done) => return Ok(done),
-            Err(error) => eprintln!("{error:#}; once more"),
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-    attempt().await
 }
 
 async fn fetch_once(cluster: &ClusterClient, ask: &ApiRequest, path: &Path) -> anyhow::Result<()> {

@@ -64,11 +64,13 @@ impl OpenLocation {
         match self {
             OpenLocation::Folder(folder) if !folder.exists() => Ok(BTreeMap::new()),
             OpenLocation::Folder(folder) => {
-                let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
-                Ok(entries
-                    .flatten()
-                    .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len())))
-                    .collect())
+                let mut files = BTreeMap::new();
+                for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
+                    let entry = entry.with_context(|| format!("read {}", folder.display()))?;
+                    // A file that is not listed would be overwritten or not restored, so one without a known size is listed as empty.
+                    files.insert(entry.file_name().to_string_lossy().into_owned(), entry.metadata().map_or(0, |file| file.len()));
+                }
+                Ok(files)
             }
             OpenLocation::Bucket(bucket, _) => bucket.files().await,
         }

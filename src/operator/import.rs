@@ -3,7 +3,7 @@
 //! Blocks and days are imported one after the other, and a file records which are done, so an interrupted import resumes after them.
 //! Damaged or rejected data is skipped and reported at the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -25,6 +25,7 @@ use storage::index::DAY_MS;
 use crate::admin_client::{ApiRequest, ClusterClient, Refused};
 use crate::clock;
 use crate::operator::backup::date;
+use crate::operator::failures::Failures;
 use crate::operator::part::{Part, ResolvedPart};
 
 /// A day counts as complete this long after its end, to allow for late samples.
@@ -37,6 +38,8 @@ const SERIES_BYTES_MAX: usize = 32 << 20;
 const WINDOW_BYTES: usize = 256 << 10;
 /// Larger than any chunk, even one of histograms with very many buckets.
 const CHUNK_BYTES_MAX: usize = 64 << 20;
+/// The length of a block's name.
+const ULID_LENGTH: usize = 26;
 
 /// `tern import`
 #[derive(Clone, Debug)]
@@ -60,7 +63,7 @@ struct Importing<'a> {
     labels: Labels,
     /// The prefix of the progress file's lines: target cluster, source and selection.
     name: String,
-    failed: usize,
+    failures: Failures,
 }
 
 impl Import {
@@ -74,7 +77,8 @@ impl Import {
         let Part { selector, start_ms, end_ms } = &self.part;
         let part = format!("{} {start_ms} {end_ms} {}", selector.as_deref().unwrap_or("-"), self.labels.join(","));
         let name = format!("{} {} {part}", status["data"]["clusterId"].as_str().unwrap_or("-"), self.source);
-        let mut importing = Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, labels, name, failed: 0 };
+        let mut importing =
+            Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, labels, name, failures: Failures::default() };
         // Fail now rather than after the first hour.
         importing.open_progress()?;
         if self.source.starts_with("http://") || self.source.starts_with("https://") {
@@ -82,12 +86,8 @@ impl Import {
         } else {
             importing.import_folder(Path::new(&self.source)).await?;
         }
-        ensure!(
-            importing.failed == 0,
-            "{} block(s) or day(s) were not imported as a whole; the same command tries them again",
-            importing.failed
-        );
-        Ok(())
+        let count = importing.failures.count();
+        importing.failures.finish(&format!("{count} block(s) or day(s) were not imported as a whole; the same command tries them again"))
     }
 }
 
@@ -108,13 +108,12 @@ impl Importing<'_> {
     }
 
     /// `is_all`: this part is complete and will get no more samples.
-    fn note(&mut self, part: &str, result: anyhow::Result<usize>, is_all: bool) -> anyhow::Result<()> {
+    async fn note(&mut self, part: &str, result: anyhow::Result<usize>, is_all: bool) -> anyhow::Result<()> {
         match result {
             Ok(samples) => println!("{part}: {samples} samples"),
             Err(error) => {
-                eprintln!("{part}: {error:#}");
-                self.failed += 1;
-                return Ok(());
+                self.failures.add(part, &error);
+                return self.failures.stop_if_down(self.cluster, "strong").await;
             }
         }
         if is_all {
@@ -161,7 +160,11 @@ impl Importing<'_> {
                     self.import.source
                 );
             }
-            self.note(&name, result, is_all)?;
+            let has_failed = result.is_err();
+            self.note(&name, result, is_all).await?;
+            if has_failed {
+                self.failures.stop_if_down(&source, "strong").await?;
+            }
         }
         Ok(())
     }
@@ -173,18 +176,24 @@ impl Importing<'_> {
         let mut storing = wanted.store(self.cluster);
         let mut rest: Vec<u8> = Vec::new();
         while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.context("the answer broke off")?.into_data() else { continue };
+            let frame = match frame {
+                Ok(frame) => frame,
+                Err(error) => return Err(storing.break_off(format!("the answer broke off: {error}")).await),
+            };
+            let Ok(data) = frame.into_data() else { continue };
             rest.extend_from_slice(&data);
             let Some(end) = rest.iter().rposition(|byte| *byte == b'\n') else { continue };
             let lines: Vec<u8> = rest.drain(..=end).collect();
             for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
                 match convert_line(line, ends, &self.labels) {
-                    Ok(line) => storing.push_line(&line).await?,
+                    Ok(line) => storing.push_line(line.as_bytes()).await?,
                     Err(error) => storing.refuse(format!("{:.300}: {error:#}", String::from_utf8_lossy(line))),
                 }
             }
         }
-        ensure!(rest.is_empty(), "the answer ends within a line");
+        if !rest.is_empty() {
+            return Err(storing.break_off("the answer ends within a line".to_owned()).await);
+        }
         storing.finish().await
     }
 
@@ -193,23 +202,30 @@ impl Importing<'_> {
         let mut seen = BTreeSet::new();
         let mut end_ms = 0;
         // Prometheus may be running and compacting: a merged block appears before its parts are deleted.
-        while let Some(block) = BlockFolder::find(folder)?.into_iter().find(|block| !seen.contains(&block.name)) {
-            seen.insert(block.name.clone());
+        while let Some((name, block)) = BlockFolder::find(folder)?.into_iter().find(|(name, _)| !seen.contains(name)) {
+            seen.insert(name.clone());
+            let block = match block {
+                Ok(block) => block,
+                Err(error) => {
+                    self.failures.add(&name, &error);
+                    continue;
+                }
+            };
             end_ms = end_ms.max(block.end_ms);
             if block.end_ms <= self.wanted.start_ms() || block.start_ms > self.wanted.end_ms() {
-                println!("{}: none of its samples is wanted and young enough", block.name);
+                println!("{name}: none of its samples is wanted and young enough");
                 continue;
             }
-            if self.is_done(&block.name)? {
+            if self.is_done(&name)? {
                 continue;
             }
             let is_all = !self.wanted.leaves_out(block.start_ms);
             let result = block.import(self.cluster, &self.wanted, &self.labels).await;
-            if result.is_err() && !block.path.join("meta.json").exists() {
-                println!("{}: Prometheus has merged it into another block meanwhile", block.name);
+            if result.is_err() && block.is_merged(folder)? {
+                println!("{name}: Prometheus has merged it into another block meanwhile");
                 continue;
             }
-            self.note(&block.name, result, is_all)?;
+            self.note(&name, result, is_all).await?;
         }
         ensure!(
             !seen.is_empty(),
@@ -253,7 +269,6 @@ fn with_external(own: &Labels, external: &Labels) -> Labels {
 /// A block of a Prometheus data directory.
 struct BlockFolder {
     path: PathBuf,
-    name: String,
     /// The first millisecond, and the one after the last.
     start_ms: i64,
     end_ms: i64,
@@ -262,28 +277,42 @@ struct BlockFolder {
 }
 
 impl BlockFolder {
-    /// The oldest first.
-    fn find(folder: &Path) -> anyhow::Result<Vec<BlockFolder>> {
+    /// By name: those that cannot be read, then the others from the oldest on.
+    fn find(folder: &Path) -> anyhow::Result<Vec<(String, anyhow::Result<BlockFolder>)>> {
         let mut blocks = Vec::new();
         for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
             let path = entry?.path();
-            // Blocks that are being written or deleted have a file extension.
-            if path.extension().is_some() || !path.join("meta.json").exists() {
-                continue;
-            }
-            let file = path.join("meta.json");
-            let text = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-            let meta: Value = serde_json::from_slice(&text).with_context(|| format!("read {}", file.display()))?;
-            let time = |name: &str| meta[name].as_i64().with_context(|| format!("{} has no {name}", file.display()));
-            let (start_ms, end_ms) = (time("minTime")?, time("maxTime")?);
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            // Mimir has its tenant and its compactor's shard there, under reserved names.
-            let labels = meta["thanos"]["labels"].as_object().into_iter().flatten().filter(|(name, _)| !name.starts_with("__"));
-            let labels = Labels::from_pairs(labels.filter_map(|(name, value)| Some((name, value.as_str()?))));
-            blocks.push(BlockFolder { path, name, start_ms, end_ms, labels });
+            // A block that lost its meta.json, or that may not be entered, is known by its name.
+            let is_ulid = name.len() == ULID_LENGTH && name.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
+            // Blocks that are being written or deleted have a file extension.
+            if path.extension().is_none() && (is_ulid || path.join("meta.json").exists()) {
+                let block = BlockFolder::read(&path);
+                if block.is_ok() || path.exists() {
+                    blocks.push((name, block));
+                }
+            }
         }
-        blocks.sort_by_key(|block| block.start_ms);
+        blocks.sort_by_key(|(_, block)| block.as_ref().ok().map(|block| block.start_ms));
         Ok(blocks)
+    }
+
+    fn read(path: &Path) -> anyhow::Result<BlockFolder> {
+        let file = path.join("meta.json");
+        let text = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+        let meta: Value = serde_json::from_slice(&text).with_context(|| format!("read {}", file.display()))?;
+        let time = |name: &str| meta[name].as_i64().with_context(|| format!("{} has no {name}", file.display()));
+        let (start_ms, end_ms) = (time("minTime")?, time("maxTime")?);
+        // Mimir has its tenant and its compactor's shard there, under reserved names.
+        let labels = meta["thanos"]["labels"].as_object().into_iter().flatten().filter(|(name, _)| !name.starts_with("__"));
+        let labels = Labels::from_pairs(labels.filter_map(|(name, value)| Some((name, value.as_str()?))));
+        Ok(BlockFolder { path: path.to_owned(), start_ms, end_ms, labels })
+    }
+
+    /// Whether it is gone and another block covers its time. If none does, Prometheus' retention has deleted it.
+    fn is_merged(&self, folder: &Path) -> anyhow::Result<bool> {
+        let covers = |other: &BlockFolder| other.start_ms <= self.start_ms && self.end_ms <= other.end_ms;
+        Ok(!self.path.join("meta.json").exists() && BlockFolder::find(folder)?.iter().any(|(_, other)| other.as_ref().is_ok_and(covers)))
     }
 
     async fn import(&self, cluster: &ClusterClient, wanted: &ResolvedPart, external: &Labels) -> anyhow::Result<usize> {
@@ -297,7 +326,10 @@ impl BlockFolder {
         let mut chunks = ChunkFiles::open(&self.path.join("chunks"))?;
         let mut storing = wanted.store(cluster);
         for series in index.series() {
-            let series = series?;
+            let series = match series {
+                Ok(series) => series,
+                Err(error) => return Err(storing.break_off(format!("the rest of the index cannot be read: {error}")).await),
+            };
             let labels = with_external(&Labels::from_pairs(series.labels.iter().copied()), &self.labels);
             if !wanted.is_wanted(&labels) {
                 continue;
@@ -336,7 +368,8 @@ fn kept(mut read: StoredSeries, id: u64, wanted: &ResolvedPart, tombstones: &Tom
 
 /// The chunk files of a block. Chunks are stored in series order, so most are in the window that was read for the previous series.
 struct ChunkFiles {
-    files: Vec<File>,
+    /// By the number in their name, which begins at 1. Counting them would take the wrong file after a missing one.
+    files: BTreeMap<usize, File>,
     /// The buffered bytes, with their file and offset.
     window: (usize, u64, Vec<u8>),
 }
@@ -344,10 +377,11 @@ struct ChunkFiles {
 impl ChunkFiles {
     fn open(folder: &Path) -> anyhow::Result<ChunkFiles> {
         let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
-        let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<PathBuf>>>()?;
-        paths.sort();
-        let files = paths.iter().map(|path| File::open(path).with_context(|| format!("open {}", path.display())));
-        Ok(ChunkFiles { files: files.collect::<anyhow::Result<_>>()?, window: (0, 0, Vec::new()) })
+        // A file that cannot be opened is reported with each of its chunks.
+        let files = entries
+            .flatten()
+            .filter_map(|entry| Some((entry.file_name().to_str()?.parse::<usize>().ok()?, File::open(entry.path()).ok()?)));
+        Ok(ChunkFiles { files: files.collect(), window: (0, 0, Vec::new()) })
     }
 
     /// Appends the samples of a chunk.
@@ -374,8 +408,8 @@ impl ChunkFiles {
 
     /// Reads up to this many bytes from that position.
     fn fill(&mut self, place: ChunkMeta, size: usize) -> anyhow::Result<()> {
-        let file =
-            self.files.get(place.file).with_context(|| format!("the index names file {} of chunks, which is not there", place.file + 1))?;
+        let number = place.file + 1;
+        let file = self.files.get(&number).with_context(|| format!("chunks/{number:06} is missing or cannot be opened"))?;
         let size = file.metadata()?.len().saturating_sub(place.offset).min(size as u64) as usize;
         let (at_file, start, window) = &mut self.window;
         (*at_file, *start) = (place.file, place.offset);
@@ -387,6 +421,36 @@ impl ChunkFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_or_stray_file_of_chunks_does_not_shift_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in [".DS_Store", "000002", "000003"] {
+            fs::write(folder.path().join(name), name).unwrap();
+        }
+        let mut chunks = ChunkFiles::open(folder.path()).unwrap();
+        let place = |file: usize| ChunkMeta { min_ms: 0, max_ms: 0, file, offset: 0 };
+        assert!(chunks.fill(place(0), 6).is_err());
+        chunks.fill(place(1), 6).unwrap();
+        assert_eq!(chunks.read_from(place(1)), b"000002");
+    }
+
+    #[test]
+    fn a_block_without_a_readable_meta_json_is_listed_and_hides_no_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let (lost, damaged, whole) = ("0".repeat(ULID_LENGTH), "1".repeat(ULID_LENGTH), "2".repeat(ULID_LENGTH));
+        for name in [lost.as_str(), damaged.as_str(), whole.as_str(), "wal"] {
+            fs::create_dir(folder.path().join(name)).unwrap();
+        }
+        fs::write(folder.path().join(&damaged).join("meta.json"), "").unwrap();
+        fs::write(folder.path().join(&whole).join("meta.json"), r#"{"minTime":10,"maxTime":30}"#).unwrap();
+        let found: BTreeMap<String, bool> =
+            BlockFolder::find(folder.path()).unwrap().into_iter().map(|(name, block)| (name, block.is_ok())).collect();
+        assert_eq!(found, BTreeMap::from([(lost, false), (damaged, false), (whole, true)]));
+        let gone =
+            |start_ms: i64| BlockFolder { path: folder.path().join("gone"), start_ms, end_ms: start_ms + 10, labels: Labels::empty() };
+        assert_eq!([0, 10].map(|start_ms| gone(start_ms).is_merged(folder.path()).unwrap()), [false, true]);
+    }
 
     #[test]
     fn nothing_but_values_becomes_the_end_of_a_series() {

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
 
+use anyhow::Context;
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +46,7 @@ impl Manifest {
         if !files.contains_key(NAME) {
             return Ok(Manifest::default());
         }
-        let bytes = std::fs::read(place.fetch(NAME).await?)?;
+        let bytes = std::fs::read(place.fetch(NAME).await?).with_context(|| format!("read {NAME}; if that cannot be mended, remove it"))?;
         Ok(serde_json::from_slice(&bytes).inspect_err(|error| eprintln!("{NAME} is damaged and is not used: {error}")).unwrap_or_default())
     }
 

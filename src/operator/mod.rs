@@ -10,6 +10,7 @@ mod renewal;
 mod table;
 mod status_report;
 mod top;
+mod failures;
 mod part;
 mod bucket;
 mod backup_place;

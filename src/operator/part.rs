@@ -112,7 +112,9 @@ impl ResolvedPart {
         if !self.is_wanted(&labels) {
             return Ok(None);
         }
-        let times: Vec<i64> = json["timestamps"].as_array().into_iter().flatten().filter_map(Value::as_i64).collect();
+        let times: Option<Vec<i64>> = json["timestamps"].as_array().and_then(|times| times.iter().map(Value::as_i64).collect());
+        let times = times.context("its timestamps are no list of whole milliseconds")?;
+        ensure!(json["values"].as_array().is_some_and(|values| values.len() == times.len()), "it has not one value for each timestamp");
         let is_kept = |time: &i64| (start_ms..=self.end_ms()).contains(time);
         let count = times.iter().filter(|time| is_kept(time)).count();
         if count == 0 || count == times.len() {
@@ -141,15 +143,19 @@ pub struct ImportWriter<'a> {
 }
 
 impl ImportWriter<'_> {
-    /// Adds the selected samples of one line of an export.
-    pub async fn push_line(&mut self, line: &str) -> anyhow::Result<()> {
-        if let Some((part, count)) = self.wanted.part_of(line, self.wanted.start_ms())? {
-            self.samples += count;
-            self.block.extend_from_slice(part.as_bytes());
-            self.block.push(b'\n');
-            self.send_if_full().await?;
+    /// Adds the selected samples of one line of an export. A line that cannot be read is reported by [`Self::finish`].
+    pub async fn push_line(&mut self, line: &[u8]) -> anyhow::Result<()> {
+        let text = std::str::from_utf8(line.trim_ascii()).context("no UTF-8");
+        match text.and_then(|text| if text.is_empty() { Ok(None) } else { self.wanted.part_of(text, self.wanted.start_ms()) }) {
+            Ok(Some((part, count))) => {
+                self.samples += count;
+                self.block.extend_from_slice(part.as_bytes());
+                self.block.push(b'\n');
+            }
+            Ok(None) => {}
+            Err(error) => self.refuse(format!("{:.300}: {error:#}", String::from_utf8_lossy(line))),
         }
-        Ok(())
+        self.send_if_full().await
     }
 
     /// Adds a series that the caller has already filtered.
@@ -195,6 +201,14 @@ impl ImportWriter<'_> {
         Ok(())
     }
 
+    /// For a source that fails halfway. Stores what was read, because the next attempt may fail at the same place.
+    pub async fn break_off(self, reason: String) -> anyhow::Error {
+        match self.finish().await {
+            Ok(samples) => anyhow::anyhow!("{reason}; only {samples} samples were stored"),
+            Err(error) => error.context(reason),
+        }
+    }
+
     /// Returns how many samples the cluster has stored; fails if it rejected any.
     pub async fn finish(mut self) -> anyhow::Result<usize> {
         self.send().await?;
@@ -223,7 +237,13 @@ async fn send(cluster: &ClusterClient, block: &[u8]) -> anyhow::Result<()> {
     let mut last = None;
     for _ in 0..TRIES_MAX {
         match cluster.ask(&ask).await {
-            Ok(_) => return Ok(()),
+            Ok(answer) => {
+                // Such as samples past `storage.retention_by_selector`: they are dropped, and the request succeeds.
+                if let Some(warning) = answer.headers().get("x-tern-warning") {
+                    eprintln!("warning: {}", String::from_utf8_lossy(warning.as_bytes()));
+                }
+                return Ok(());
+            }
             Err(error) if error.downcast_ref::<Refused>().is_some_and(|refused| refused.status.is_client_error()) => return Err(error),
             Err(error) => last = Some(error),
         }
@@ -253,7 +273,9 @@ mod tests {
         let (cut, count) = part("b", "10,20,40").expect("a part");
         let cut: Value = serde_json::from_str(&cut).expect("JSON");
         assert_eq!((&cut["values"], &cut["timestamps"], count), (&serde_json::json!([null]), &serde_json::json!([20]), 1));
-        assert!(wanted.part_of("{}", 20).is_err());
+        for broken in ["{}".to_owned(), line("a", "20.5,25,30"), line("a", "20,25")] {
+            assert!(wanted.part_of(&broken, 20).is_err(), "{broken}");
+        }
     }
 
     #[test]

@@ -11,7 +11,8 @@ use storage::index::DAY_MS;
 use crate::admin_client::ClusterClient;
 use crate::operator::backup::date;
 use crate::operator::backup_place::{BackupLocation, OpenLocation};
-use crate::operator::manifest::{self, Manifest, SAMPLES};
+use crate::operator::failures::Failures;
+use crate::operator::manifest::{self, Entry, Manifest, SAMPLES};
 use crate::operator::part::{Part, ResolvedPart};
 
 /// `tern restore`
@@ -27,35 +28,47 @@ impl Restore {
         let wanted = self.part.wanted(cluster).await?;
         let place = self.place.open()?;
         let files = place.files().await?;
-        let listed = Manifest::read(&place, &files).await?.files;
+        let mut failures = Failures::default();
+        let manifest = Manifest::read(&place, &files).await;
+        let listed = manifest.inspect_err(|error| failures.add("missing files cannot be detected", error)).unwrap_or_default().files;
         let (first, last) = (date(self.part.start_ms.div_euclid(DAY_MS)), date(self.part.end_ms.div_euclid(DAY_MS)));
         let is_wanted = |name: &&String| name.ends_with(SAMPLES) && name.get(..10).is_some_and(|day| (&*first..=&*last).contains(&day));
         // A missing file is not an error if its day is past the retention.
         let taken_from = date(wanted.start_ms().div_euclid(DAY_MS));
         let names: BTreeSet<&String> = files.keys().chain(listed.keys().filter(|name| **name >= taken_from)).filter(is_wanted).collect();
         ensure!(!names.is_empty(), "{} has no files of `tern backup`", self.place);
-        let mut failed = 0;
         for name in &names {
-            match restore(cluster, &wanted, &place, name).await {
+            match restore(cluster, &wanted, &place, name, listed.get(*name)).await {
                 Ok(samples) => println!("{}/{name}: {samples} samples", self.place),
                 Err(error) => {
-                    eprintln!("{}/{name}: {error:#}", self.place);
-                    failed += 1;
+                    failures.add(&format!("{}/{name}", self.place), &error);
+                    failures.stop_if_down(cluster, "strong").await?;
                 }
             }
         }
-        ensure!(failed == 0, "{failed} of {} files were not restored as a whole", names.len());
-        Ok(())
+        failures.finish(&format!("{} of {} files were not restored as a whole", failures.count(), names.len()))
     }
 }
 
-async fn restore(cluster: &ClusterClient, wanted: &ResolvedPart, place: &OpenLocation, name: &str) -> anyhow::Result<usize> {
+async fn restore(
+    cluster: &ClusterClient,
+    wanted: &ResolvedPart,
+    place: &OpenLocation,
+    name: &str,
+    entry: Option<&Entry>,
+) -> anyhow::Result<usize> {
     let file = place.fetch(name).await?;
     // gzip's checksum is at the end of the file, so verify it before any sample is sent.
     manifest::verify(&file).context("the file is missing or damaged, and nothing of it was restored")?;
     let mut storing = wanted.store(cluster);
-    for line in BufReader::new(MultiGzDecoder::new(BufReader::new(File::open(file)?))).lines() {
+    for line in BufReader::new(MultiGzDecoder::new(BufReader::new(File::open(&file)?))).split(b'\n') {
         storing.push_line(&line?).await?;
     }
-    storing.finish().await
+    let samples = storing.finish().await?;
+    let checksum = manifest::checksum(&file)?;
+    ensure!(
+        entry.is_none_or(|entry| entry.crc32c == checksum),
+        "its {samples} samples were stored, but the manifest describes another file, so some may be missing. Look for a newer copy"
+    );
+    Ok(samples)
 }

@@ -2,11 +2,10 @@
 //!
 //! That may be less than an earlier backup holds, so it goes into a folder of its own and replaces nothing.
 
-use crate::admin_client::{ApiRequest, ClusterClient, Refused};
+use crate::admin_client::{ClusterClient, Refused};
 use crate::operator::backup_place::BackupLocation;
+use crate::operator::failures::probe;
 
-/// A strong read that selects nothing.
-const PROBE: &str = "/api/v1/export?match[]=tern_backup_probe&start=0&end=0&consistency=strong";
 /// Several attempts, because an election may outlast the timeout of one read.
 const PROBES: usize = 3;
 
@@ -32,7 +31,7 @@ pub async fn place_without_majority(cluster: &ClusterClient, place: &BackupLocat
 async fn lacks_majority(cluster: &ClusterClient) -> bool {
     let mut says_so = false;
     for address in &cluster.addresses {
-        let Err(error) = cluster.at(address.clone()).ask(&ApiRequest::get(PROBE)).await else { return false };
+        let Err(error) = cluster.at(address.clone()).ask(&probe("strong")).await else { return false };
         says_so |= error.downcast_ref::<Refused>().is_some_and(|refused| refused.to_string().contains("no majority"));
     }
     says_so
