@@ -14,7 +14,7 @@ use proto::query as wire;
 use proto::query::query_client::QueryClient;
 use raft::{Node, PeerChannel};
 use storage::labels::{SeriesHash, SeriesId, ShardId};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// A frame holds about 256 KiB of series, but never splits one.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -46,7 +46,8 @@ impl Peers {
     }
 
     /// The first answer from the other nodes that hold the shard. They are asked in an order that spreads the load, the next as soon as one
-    /// fails or is slow. The error is that of the last one that failed.
+    /// fails or is slow. The error is that of the last one that failed, unless one was `Unimplemented`: the caller can then ask in
+    /// another way.
     pub async fn ask<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, Status>
     where
         F: Future<Output = Result<A, Status>>,
@@ -78,6 +79,7 @@ impl Peers {
                     self.silent.lock().remove(&id);
                     return Ok(answer);
                 }
+                Some((_, Err(_))) if failure.code() == Code::Unimplemented => {}
                 Some((_, Err(status))) => failure = status,
                 None if is_last => return Err(failure),
                 None => {}

@@ -1,5 +1,6 @@
 //! Admission control for reads: before a read is parsed, it gets a slot and a deadline.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,6 +17,8 @@ use crate::system::throttle;
 const WAITING_FACTOR: usize = 500;
 /// How often a slot is taken from a stalled client while reads are queued.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a read that waits checks whether its client has disconnected.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Limits the number of concurrent reads and their duration. Slots are shared fairly among clients; see [`FairSemaphore`].
 pub struct Admission {
@@ -132,6 +135,18 @@ impl QueryDeadline {
         let now = Instant::now();
         throttle::checkpoint(now);
         if self.is_canceled.load(Ordering::Relaxed) || now >= self.at { Err(self.error(doing)) } else { Ok(()) }
+    }
+
+    /// Waits for `work`, and drops it as soon as the read must stop.
+    pub async fn wait_for<T>(&self, doing: &str, work: impl Future<Output = T>) -> Result<T, SourceError> {
+        let mut work = pin!(work);
+        while !self.is_canceled.load(Ordering::Relaxed) && Instant::now() < self.at {
+            let next_check = self.at.min(Instant::now() + CANCEL_INTERVAL);
+            if let Ok(done) = tokio::time::timeout_at(next_check.into(), work.as_mut()).await {
+                return Ok(done);
+            }
+        }
+        Err(self.error(doing))
     }
 
     pub fn for_patterns(&self) -> Arc<RegexDeadline> {

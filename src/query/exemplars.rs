@@ -16,7 +16,6 @@ use crate::query::label_queries::Found;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::{labels_from_canonical, matchers_to_wire};
 use crate::query::shards::local::select_any_until;
-use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
 use crate::system::blocking::spawn_blocking;
 
@@ -77,7 +76,7 @@ impl Runner {
         let admitted = admitted.clone();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         let cancel = Cancel::default();
-        let source = self.source(replicas, consistency, cancel.deadline(deadline));
+        let source = self.source(replicas, consistency, &admitted, cancel.deadline(deadline));
         let job = spawn_blocking(move || {
             let _held = admitted;
             let mut items = Vec::new();
@@ -98,18 +97,17 @@ fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32)
             replica.exemplars(selectors, scope.start_ms, scope.end_ms)
         });
     }
-    source.runtime.block_on(remote_exemplars(source, scope, shard))
+    remote_exemplars(source, scope, shard)
 }
 
-async fn remote_exemplars(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
+fn remote_exemplars(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
     let selection = source.selection(shard, Vec::new(), scope.start_ms, scope.end_ms);
     let selectors = scope.selectors.iter().map(|selector| wire::MatcherSet { matchers: matchers_to_wire(selector) }).collect();
     let request = wire::ExemplarsRequest { selection: Some(selection), selectors };
-    let answer = source.peers.ask(shard, |mut client| {
+    let answer = source.ask_peers(shard, |mut client| {
         let request = request.clone();
         async move { client.exemplars(request).await }
-    });
-    let answer = answer.await.map_err(|status| source_error(shard, &status))?;
+    })?;
     Ok(answer.into_inner().series.into_iter().map(series_from_wire).collect())
 }
 
@@ -134,18 +132,17 @@ pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Arc<Exemplar>>) -> wire::S
 fn metadata_of_shard(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
     match source.replicas.local(shard) {
         Some(replica) => Ok(replica.metadata(metric)),
-        None => source.runtime.block_on(remote_metadata(source, metric, shard)),
+        None => remote_metadata(source, metric, shard),
     }
 }
 
-async fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
+fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
     let selection = source.selection(shard, Vec::new(), i64::MIN, i64::MAX);
     let request = wire::MetadataRequest { selection: Some(selection), metric: metric.map(str::to_string) };
-    let answer = source.peers.ask(shard, |mut client| {
+    let answer = source.ask_peers(shard, |mut client| {
         let request = request.clone();
         async move { client.metadata(request).await }
-    });
-    let answer = answer.await.map_err(|status| source_error(shard, &status))?;
+    })?;
     Ok(answer.into_inner().entries.into_iter().map(metadata_from_wire).map(Arc::new).collect())
 }
 

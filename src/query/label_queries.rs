@@ -10,16 +10,13 @@ use promql::source::SourceError;
 use proto::query as wire;
 use storage::Shard;
 use storage::index::DAY_MS;
-use tonic::Status;
 
 use crate::config::Consistency;
-use crate::peers::PeerClient;
 use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::matchers_to_wire;
 use crate::query::shards::local::select_until;
-use crate::query::shards::remote::source_error;
 use crate::query::shards::source::ClusterSource;
 
 pub use series_list::SeriesList;
@@ -102,7 +99,7 @@ impl Runner {
         let deadline = admitted.deadline();
         let cancel = Cancel::default();
         let (replicas, warnings) = self.read_barrier(scope.consistency, deadline).await?;
-        let mut source = self.source(replicas, scope.consistency, cancel.deadline(deadline));
+        let mut source = self.source(replicas, scope.consistency, admitted, cancel.deadline(deadline));
         scope.start_ms = scope.start_ms.max(source.oldest_ms);
         if scope.selectors.is_empty() {
             scope.selectors.push(Vec::new());
@@ -218,7 +215,7 @@ impl LabelLookup<'_> {
             return self.select(selector, |matchers| replica.count(matchers, self.scope.start_ms, self.scope.end_ms));
         }
         let request = wire::CountRequest { selection: Some(self.selection(selector, shard)) };
-        let answer = self.ask_peers(shard, |mut client| {
+        let answer = self.source.ask_peers(shard, |mut client| {
             let request = request.clone();
             async move { client.count(request).await }
         });
@@ -230,19 +227,11 @@ impl LabelLookup<'_> {
     }
 
     fn ask_labels(&self, shard: u32, request: wire::LabelsRequest) -> Result<wire::LabelsAnswer, SourceError> {
-        let answer = self.ask_peers(shard, |mut client| {
+        let answer = self.source.ask_peers(shard, |mut client| {
             let request = request.clone();
             async move { client.labels(request).await }
         });
         Ok(answer?.into_inner())
-    }
-
-    fn ask_peers<A, F>(&self, shard: u32, question: impl Fn(PeerClient) -> F) -> Result<A, SourceError>
-    where
-        F: Future<Output = Result<A, Status>>,
-    {
-        let answer = self.source.runtime.block_on(self.source.peers.ask(shard, question));
-        answer.map_err(|status| source_error(shard, &status))
     }
 }
 

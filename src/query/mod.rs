@@ -25,6 +25,7 @@ pub mod whole_series;
 pub mod top_series;
 pub mod movement;
 pub mod pushdown;
+mod peer_read;
 pub mod peer_service;
 #[cfg(test)]
 mod summary_tests;

@@ -1,12 +1,11 @@
 //! The server side of `remote`: serves reads for nodes that have no replica of a shard that this node has.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::stored_series::StoredSeries;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use model::matcher::Matcher;
 use model::rollup::{RollupBucket, Thinned};
 use promql::engine::{Engine, EngineOptions};
@@ -23,27 +22,31 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::config::QuerySettings;
-use crate::fairness::FairSemaphore;
+use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::peers::check_label_bytes;
-use crate::query::admission::{Cancel, QueryDeadline};
+use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
+use crate::query::peer_read::{FrameStream, Frames, PeerRead};
 use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
 use crate::query::shards::convert::{conditions_from_wire, labels_to_canonical, matchers_from_wire, subplan_from_wire};
 use crate::query::shards::histograms;
 use crate::query::shards::local::{LocalCursor, select_any_until, select_until};
 use crate::query::shards::ordered::OrderedCursor;
+use crate::query::shards::remote::status;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
-/// How many frames are buffered for a slow client before reading pauses.
+/// How many frames are buffered for a slow client before an evaluation pauses.
 const FRAMES_WAITING: usize = 4;
 /// A failover takes one to two seconds, so waiting longer for a quorum does not help.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an evaluation waits for a slot; see [`evaluation_slot`].
+const EVALUATION_WAIT: Duration = Duration::from_secs(2);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 
@@ -53,7 +56,9 @@ pub struct PeerService {
     node: Arc<OnceCell<Arc<Node>>>,
     engine: Arc<Engine>,
     /// Limits concurrent evaluations of query parts, which are CPU-bound. The calling nodes limit how many are queued.
-    slots: Arc<FairSemaphore<u64>>,
+    evaluations: Arc<FairSemaphore<u64>>,
+    /// Limits all other work for queries; see [`PeerRead`].
+    reads: Arc<FairSemaphore<u64>>,
     metrics: Arc<SelfMetrics>,
     series_limits: Arc<SeriesLimits>,
 }
@@ -66,8 +71,8 @@ impl PeerService {
             timeout: settings.timeout,
             ..EngineOptions::default()
         };
-        let (engine, slots) = (Arc::new(Engine::new(limits)), FairSemaphore::new(settings.concurrency, usize::MAX));
-        PeerService { node: Arc::new(OnceCell::new()), engine, slots, metrics, series_limits }
+        let (engine, slots) = (Arc::new(Engine::new(limits)), || FairSemaphore::new(settings.concurrency, usize::MAX));
+        PeerService { node: Arc::new(OnceCell::new()), engine, evaluations: slots(), reads: slots(), metrics, series_limits }
     }
 
     /// Called once, when the node has started.
@@ -83,8 +88,8 @@ impl PeerService {
         self.node.get().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 
-    /// Opens the local replica at the requested consistency. The work on it stops when the [`Cancel`] is dropped.
-    async fn open(&self, selection: Option<wire::Selection>) -> Result<(Selected, Cancel), Status> {
+    /// Opens the local replica at the requested consistency. The work on it stops when the [`PeerRead`] is dropped.
+    async fn open(&self, selection: Option<wire::Selection>) -> Result<(Selected, PeerRead), Status> {
         let selection = selection.ok_or_else(|| Status::invalid_argument("a selection is missing"))?;
         let node = self.node()?;
         let deadline = Instant::now() + Duration::from_millis(selection.deadline_ms.into());
@@ -96,26 +101,29 @@ impl PeerService {
             wire::Consistency::Eventual => full_replica(node, selection.shard),
         };
         let replica = replica.ok_or_else(|| no_replica(selection.shard))?;
-        let matchers = compile(selection.matchers, matchers_from_wire).await?;
-        let cancel = Cancel::default();
-        Ok((
-            Selected { replica, matchers, start_ms: selection.start_ms, end_ms: selection.end_ms, deadline: cancel.deadline(deadline) },
-            cancel,
-        ))
+        let read = PeerRead::new(Arc::clone(&self.reads), selection.client, deadline);
+        let matchers = compile(&read, selection.matchers, matchers_from_wire).await?;
+        Ok((Selected { replica, matchers, start_ms: selection.start_ms, end_ms: selection.end_ms, deadline: read.deadline.clone() }, read))
     }
 }
 
 /// Converts a peer's matchers on a blocking thread: compiling their patterns would delay the threads that carry heartbeats.
-async fn compile<W, T>(sent: Vec<W>, read: fn(&[W]) -> Result<T, SourceError>) -> Result<T, Status>
+async fn compile<W, T>(read: &PeerRead, sent: Vec<W>, convert: fn(&[W]) -> Result<T, SourceError>) -> Result<T, Status>
 where
     W: Send + 'static,
     T: Send + 'static,
 {
     if sent.is_empty() {
-        return read(&sent).map_err(status);
+        return convert(&sent).map_err(status);
     }
-    let job = spawn_blocking(move || read(&sent));
-    job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)
+    read.run(move || convert(&sent).map_err(status)).await
+}
+
+/// An evaluation keeps its slot while its result is unread, because it keeps its memory. Its caller may be waiting for another evaluation
+/// that needs a slot. So the wait is short, and ends with `Unimplemented`, upon which the caller reads the samples and evaluates them itself.
+async fn evaluation_slot(slots: &Arc<FairSemaphore<u64>>, client: u64) -> Result<Permit<u64>, Status> {
+    let slot = tokio::time::timeout(EVALUATION_WAIT, slots.acquire(client)).await;
+    slot.ok().and_then(Result::ok).ok_or_else(|| Status::unimplemented("no slot is free to evaluate a part of a query (query.concurrency)"))
 }
 
 /// A selection resolved on this node.
@@ -127,8 +135,6 @@ struct Selected {
     deadline: QueryDeadline,
 }
 
-type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl Query for PeerService {
     type SamplesStream = FrameStream<wire::SamplesFrame>;
@@ -137,26 +143,23 @@ impl Query for PeerService {
 
     async fn samples(&self, request: Request<wire::SamplesRequest>) -> Result<Response<Self::SamplesStream>, Status> {
         let mut request = request.into_inner();
-        let (selected, cancel) = self.open(request.selection.take()).await?;
+        let (selected, read) = self.open(request.selection.take()).await?;
         let metrics = Arc::clone(&self.metrics);
         if request.by_labels {
-            return Ok(stream_blocking(cancel, move |sender| send_by_labels(selected, &request.selectors, metrics, sender)));
+            return Ok(Response::new(read.stream(move || frames_by_labels(selected, &request.selectors, metrics))));
         }
-        Ok(stream_blocking(cancel, move |sender| send_samples(selected, &request, metrics, sender)))
+        Ok(Response::new(read.stream(move || sample_frames(selected, &request, metrics))))
     }
 
     async fn evaluate(&self, request: Request<wire::EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
         let mut request = request.into_inner();
         let subplan = subplan_from_wire(&request).ok_or_else(|| Status::unimplemented("pieces of queries of another version"))?;
-        let conditions = compile(std::mem::take(&mut request.conditions), conditions_from_wire).await?;
-        let client = request.selection.as_ref().map_or(0, |selection| selection.client);
-        let (Selected { replica, start_ms, deadline, .. }, cancel) = self.open(request.selection.take()).await?;
-        let slot = tokio::time::timeout_at(deadline.at.into(), self.slots.acquire(client)).await;
-        let slot = slot.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
-        let slot = slot.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
+        let (Selected { replica, start_ms, deadline, .. }, read) = self.open(request.selection.take()).await?;
+        let conditions = compile(&read, std::mem::take(&mut request.conditions), conditions_from_wire).await?;
+        let slot = evaluation_slot(&self.evaluations, read.client).await?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
-        Ok(stream_blocking(cancel, move |sender| {
+        Ok(stream_blocking(read, move |sender| {
             let _slot = slot;
             send_evaluated(&engine, &source, &subplan, sender)
         }))
@@ -164,16 +167,16 @@ impl Query for PeerService {
 
     async fn series(&self, request: Request<wire::SeriesRequest>) -> Result<Response<Self::SeriesStream>, Status> {
         let request = request.into_inner();
-        let (selected, cancel) = self.open(request.selection).await?;
+        let (selected, read) = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
-        Ok(stream_blocking(cancel, move |sender| send_series(&selected, limit, sender)))
+        Ok(Response::new(read.stream(move || series_frames(selected, limit))))
     }
 
     async fn labels(&self, request: Request<wire::LabelsRequest>) -> Result<Response<wire::LabelsAnswer>, Status> {
         let request = request.into_inner();
-        let (selected, _cancel) = self.open(request.selection).await?;
+        let (selected, read) = self.open(request.selection).await?;
         let limit = limit_of(request.limit);
-        let job = spawn_blocking(move || {
+        let job = read.run(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
             let found = select_until(&matchers, &deadline, |matchers| {
                 if request.with_counts {
@@ -184,41 +187,43 @@ impl Query for PeerService {
             });
             let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = found.map_err(status)?;
             check_label_bytes(texts.iter().map(|text| text.len()).sum())?;
-            Ok(Response::new(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts }))
+            Ok(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts })
         });
-        job.await.map_err(|error| Status::internal(error.to_string()))?
+        job.await.map(Response::new)
     }
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {
-        let (selected, _cancel) = self.open(request.into_inner().selection).await?;
-        let job = spawn_blocking(move || {
+        let (selected, read) = self.open(request.into_inner().selection).await?;
+        let job = read.run(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            select_until(&matchers, &deadline, |matchers| replica.count(matchers, start_ms, end_ms))
+            select_until(&matchers, &deadline, |matchers| replica.count(matchers, start_ms, end_ms)).map_err(status)
         });
-        let series = job.await.map_err(|error| Status::internal(error.to_string()))?.map_err(status)?;
-        Ok(Response::new(wire::CountAnswer { series }))
+        Ok(Response::new(wire::CountAnswer { series: job.await? }))
     }
 
     async fn exemplars(&self, request: Request<wire::ExemplarsRequest>) -> Result<Response<wire::ExemplarsAnswer>, Status> {
         let request = request.into_inner();
-        let (Selected { replica, start_ms, end_ms, deadline, .. }, _cancel) = self.open(request.selection).await?;
+        let (Selected { replica, start_ms, end_ms, deadline, .. }, read) = self.open(request.selection).await?;
         let selectors = request.selectors;
-        let job = spawn_blocking(move || {
+        let job = read.run(move || {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
             let found =
                 select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
             let found = found.map_err(status)?.into_iter();
-            Ok::<_, Status>(found.map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect())
+            let series = found.map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect();
+            Ok(wire::ExemplarsAnswer { series })
         });
-        let series = job.await.map_err(|error| Status::internal(error.to_string()))??;
-        Ok(Response::new(wire::ExemplarsAnswer { series }))
+        job.await.map(Response::new)
     }
 
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataAnswer>, Status> {
-        let request = request.into_inner();
-        let (Selected { replica, .. }, _) = self.open(request.selection).await?;
-        let entries = replica.metadata(request.metric.as_deref()).into_iter().map(metadata_to_wire).collect();
-        Ok(Response::new(wire::MetadataAnswer { entries }))
+        let wire::MetadataRequest { selection, metric } = request.into_inner();
+        let (Selected { replica, .. }, read) = self.open(selection).await?;
+        let job = read.run(move || {
+            let entries = replica.metadata(metric.as_deref()).into_iter().map(metadata_to_wire).collect();
+            Ok(wire::MetadataAnswer { entries })
+        });
+        job.await.map(Response::new)
     }
 
     async fn lookup(&self, request: Request<wire::LookupRequest>) -> Result<Response<wire::LookupAnswer>, Status> {
@@ -242,8 +247,8 @@ fn limit_of(limit: u64) -> usize {
     usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX)
 }
 
-/// Runs `send` on a blocking thread and streams what it sends. `cancel` lives until the caller has read everything or disconnected.
-fn stream_blocking<T, F>(cancel: Cancel, send: F) -> Response<FrameStream<T>>
+/// Runs `send` on a blocking thread and streams what it sends. `read` lives until the caller has read everything or disconnected.
+fn stream_blocking<T, F>(read: PeerRead, send: F) -> Response<FrameStream<T>>
 where
     T: Send + 'static,
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
@@ -255,86 +260,80 @@ where
         }
     });
     Response::new(Box::pin(ReceiverStream::new(receiver).inspect(move |_| {
-        let _alive = &cancel;
+        let _alive = &read;
     })))
 }
 
-fn send_samples(
+fn sample_frames(
     selected: Selected,
     request: &wire::SamplesRequest,
     metrics: Arc<SelfMetrics>,
-    sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
-) -> Result<(), Status> {
+) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
     let hints = SelectHints { step_ms: request.step_ms, range_ms: request.range_ms, ..SelectHints::default() };
     let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&hints, usize::MAX), &deadline, metrics).map_err(status)?;
-    let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-    let mut encoder = Encoder::new();
-    let mut frame = wire::SamplesFrame::default();
-    let mut frame_bytes = 0;
-    while let Some(id) = cursor.next_into(&mut timestamps, &mut values).map_err(status)? {
-        let Some(labels) = canonical_labels(cursor.shard(), id) else { continue };
-        let mut histograms = Vec::new();
-        if !cursor.histograms().is_empty() {
-            let samples = histograms::take_out(cursor.histograms(), &mut timestamps, &mut values);
-            storage::histogram::chunk::encode(&mut encoder, start_ms, &samples, &mut histograms);
-        }
-        let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
-        let rollups = encode_rollups(&mut encoder, start_ms, cursor.buckets());
-        frame_bytes += labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
-        frame.series.push(wire::SeriesSamples { labels, chunks, histograms: histograms.into(), rollups });
-        if frame.thinned.is_empty() {
-            frame.thinned = cursor.thinned().iter().map(thinned_to_proto).collect();
-        }
-        if frame_bytes >= FRAME_BYTES {
-            frame_bytes = 0;
-            if sender.blocking_send(Ok(std::mem::take(&mut frame))).is_err() {
-                return Ok(());
-            }
+    Ok(Box::new(move || {
+        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+        let mut encoder = Encoder::new();
+        let mut frame = wire::SamplesFrame::default();
+        let mut frame_bytes = 0;
+        while let Some(id) = cursor.next_into(&mut timestamps, &mut values).map_err(status)? {
             deadline.check("reading samples").map_err(status)?;
+            let Some(labels) = canonical_labels(cursor.shard(), id) else { continue };
+            let mut histograms = Vec::new();
+            if !cursor.histograms().is_empty() {
+                let samples = histograms::take_out(cursor.histograms(), &mut timestamps, &mut values);
+                storage::histogram::chunk::encode(&mut encoder, start_ms, &samples, &mut histograms);
+            }
+            let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
+            let rollups = encode_rollups(&mut encoder, start_ms, cursor.buckets());
+            frame_bytes += labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
+            frame.series.push(wire::SeriesSamples { labels, chunks, histograms: histograms.into(), rollups });
+            if frame.thinned.is_empty() {
+                frame.thinned = cursor.thinned().iter().map(thinned_to_proto).collect();
+            }
+            if frame_bytes >= FRAME_BYTES {
+                return Ok((frame, false));
+            }
         }
-    }
-    frame.is_last = true;
-    let _ = sender.blocking_send(Ok(frame));
-    Ok(())
+        frame.is_last = true;
+        Ok((frame, true))
+    }))
 }
 
-/// As `send_samples`, in the order of the labels.
-fn send_by_labels(
+/// As `sample_frames`, in the order of the labels.
+fn frames_by_labels(
     selected: Selected,
     selectors: &[wire::MatcherSet],
     metrics: Arc<SelfMetrics>,
-    sender: &mpsc::Sender<Result<wire::SamplesFrame, Status>>,
-) -> Result<(), Status> {
+) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
     let selectors = match selectors {
         [] => vec![matchers],
         sets => sets.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<_, _>>().map_err(status)?,
     };
     let mut cursor = OrderedCursor::open(&replica, &selectors, (start_ms, end_ms), &deadline, metrics).map_err(status)?;
-    let mut encoder = Encoder::new();
-    let mut frame = wire::SamplesFrame::default();
-    let mut frame_bytes = 0;
-    while let Some(StoredSeries { labels, timestamps, values, histograms }) = cursor.next().map_err(status)? {
-        let labels: Bytes = labels_to_canonical(&labels).into();
-        let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
-        let mut encoded = Vec::new();
-        if !histograms.is_empty() {
-            storage::histogram::chunk::encode(&mut encoder, start_ms, &histograms, &mut encoded);
-        }
-        frame_bytes += labels.len() + encoded.len() + chunks.iter().map(Bytes::len).sum::<usize>();
-        frame.series.push(wire::SeriesSamples { labels, chunks, histograms: encoded.into(), rollups: Vec::new() });
-        if frame_bytes >= FRAME_BYTES {
-            frame_bytes = 0;
-            if sender.blocking_send(Ok(std::mem::take(&mut frame))).is_err() {
-                return Ok(());
-            }
+    Ok(Box::new(move || {
+        let mut encoder = Encoder::new();
+        let mut frame = wire::SamplesFrame::default();
+        let mut frame_bytes = 0;
+        while let Some(StoredSeries { labels, timestamps, values, histograms }) = cursor.next().map_err(status)? {
             deadline.check("reading whole series").map_err(status)?;
+            let labels: Bytes = labels_to_canonical(&labels).into();
+            let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
+            let mut encoded = Vec::new();
+            if !histograms.is_empty() {
+                storage::histogram::chunk::encode(&mut encoder, start_ms, &histograms, &mut encoded);
+            }
+            frame_bytes += labels.len() + encoded.len() + chunks.iter().map(Bytes::len).sum::<usize>();
+            frame.series.push(wire::SeriesSamples { labels, chunks, histograms: encoded.into(), rollups: Vec::new() });
+            if frame_bytes >= FRAME_BYTES {
+                return Ok((frame, false));
+            }
         }
-    }
-    frame.is_last = true;
-    let _ = sender.blocking_send(Ok(frame));
-    Ok(())
+        frame.is_last = true;
+        Ok((frame, true))
+    }))
 }
 
 fn thinned_to_proto(thinned: &Thinned) -> wire::Thinned {
@@ -363,27 +362,25 @@ fn encode_chunks(encoder: &mut Encoder, base_ms: i64, timestamps: &[i64], values
         .collect()
 }
 
-fn send_series(selected: &Selected, limit: usize, sender: &mpsc::Sender<Result<wire::SeriesFrame, Status>>) -> Result<(), Status> {
-    let select = |matchers: &[Matcher]| selected.replica.select(matchers, selected.start_ms, selected.end_ms);
-    let ids = select_until(&selected.matchers, &selected.deadline, select)
+fn series_frames(selected: Selected, limit: usize) -> Result<Frames<wire::SeriesFrame>, Status> {
+    let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
+    let ids = select_until(&matchers, &deadline, |matchers| replica.select(matchers, start_ms, end_ms))
         .map_err(status)?
         .map_err(|error| Status::internal(error.to_string()))?;
-    let mut frame = wire::SeriesFrame::default();
-    let mut frame_bytes = 0;
-    for id in ids.into_iter().take(limit) {
-        let Some(labels) = canonical_labels(&selected.replica, id) else { continue };
-        frame_bytes += labels.len();
-        frame.labels.push(labels);
-        if frame_bytes >= FRAME_BYTES {
-            frame_bytes = 0;
-            if sender.blocking_send(Ok(std::mem::take(&mut frame))).is_err() {
-                return Ok(());
+    let mut ids = ids.into_iter().take(limit);
+    Ok(Box::new(move || {
+        let mut frame = wire::SeriesFrame::default();
+        let mut frame_bytes = 0;
+        for labels in ids.by_ref().filter_map(|id| canonical_labels(&replica, id)) {
+            frame_bytes += labels.len();
+            frame.labels.push(labels);
+            if frame_bytes >= FRAME_BYTES {
+                return Ok((frame, false));
             }
         }
-    }
-    frame.is_last = true;
-    let _ = sender.blocking_send(Ok(frame));
-    Ok(())
+        frame.is_last = true;
+        Ok((frame, true))
+    }))
 }
 
 /// `None` when the series was removed meanwhile.
@@ -399,15 +396,6 @@ fn barrier_status(error: &ReadError) -> Status {
     Status::unavailable(error.to_string())
 }
 
-fn status(error: SourceError) -> Status {
-    match error {
-        SourceError::Unavailable(text) => Status::unavailable(text),
-        SourceError::Timeout(text) => Status::deadline_exceeded(text),
-        SourceError::Canceled(text) => Status::cancelled(text),
-        SourceError::Failed(text) | SourceError::TooLarge(text) => Status::internal(text),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
@@ -416,6 +404,7 @@ mod tests {
     use storage::{HashKey, MemoryDisk, RollupRetention};
 
     use super::*;
+    use crate::query::admission::Cancel;
 
     #[test]
     fn a_peer_reads_the_rollups_that_a_local_replica_would() {
@@ -442,9 +431,9 @@ mod tests {
         let buckets = |step_ms: i64, range_ms: i64| {
             let (matchers, deadline) = (vec![Matcher::equal("__name__", "up")], cancel.deadline(Instant::now() + Duration::from_secs(600)));
             let selected = Selected { replica: Arc::clone(&replica), matchers, start_ms, end_ms, deadline };
-            let (sender, mut frames) = mpsc::channel(FRAMES_WAITING);
-            send_samples(selected, &wire::SamplesRequest { step_ms, range_ms, ..Default::default() }, Arc::default(), &sender).unwrap();
-            let (frame, mut buckets) = (frames.try_recv().unwrap().unwrap(), Vec::new());
+            let request = wire::SamplesRequest { step_ms, range_ms, ..Default::default() };
+            let mut frames = sample_frames(selected, &request, Arc::default()).unwrap();
+            let (frame, mut buckets) = (frames().unwrap().0, Vec::new());
             for record in &frame.series[0].rollups {
                 storage::rollup::decode(record, start_ms, &mut buckets).unwrap();
             }
@@ -452,5 +441,12 @@ mod tests {
         };
         assert!(buckets(0, DAY_MS) < buckets(0, 0));
         assert_eq!((buckets(DAY_MS, 0), buckets(DAY_MS, 60_000)), (buckets(0, DAY_MS), buckets(0, 0)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_evaluation_that_gets_no_slot_is_left_to_the_caller() {
+        let slots = FairSemaphore::new(1, usize::MAX);
+        let _unread = evaluation_slot(&slots, 7).await.expect("free");
+        assert_eq!(evaluation_slot(&slots, 7).await.err().map(|failure| failure.code()), Some(tonic::Code::Unimplemented));
     }
 }

@@ -288,9 +288,8 @@ impl Runner {
             stats: query.stats,
             text,
         };
-        let mut source = self.source(replicas, query.consistency, work.deadline.clone());
+        let mut source = self.source(replicas, query.consistency, &work.admitted, work.deadline.clone());
         source.conditions = query.conditions.clone();
-        source.client = work.admitted.queue_id();
         source.progress = Arc::clone(&work.progress);
         let (engine, inline_engine) = (Arc::clone(&self.engine), Arc::clone(&self.inline_engine));
         let name = self.inline.hash((&query.text, times.lengths_ms()));
@@ -320,7 +319,7 @@ impl Runner {
     }
 
     /// The data a query sees.
-    pub fn source(&self, replicas: Replicas, consistency: Consistency, deadline: QueryDeadline) -> ClusterSource {
+    pub fn source(&self, replicas: Replicas, consistency: Consistency, admitted: &Admitted, deadline: QueryDeadline) -> ClusterSource {
         ClusterSource {
             replicas,
             peers: self.peers.clone(),
@@ -330,7 +329,7 @@ impl Runner {
             oldest_ms: self.oldest_ms(),
             deadline,
             conditions: Vec::new(),
-            client: 0,
+            client: admitted.queue_id(),
             progress: Arc::default(),
             series_bytes_max: usize::MAX,
         }

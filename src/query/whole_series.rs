@@ -48,7 +48,7 @@ impl Runner {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         Ok(WholeSeries {
-            source: self.source(replicas, consistency, QueryDeadline::at(deadline)),
+            source: self.source(replicas, consistency, &admitted, QueryDeadline::at(deadline)),
             warnings,
             admitted,
             turn: OnceLock::new(),
@@ -90,7 +90,7 @@ impl WholeSeries {
                         self.hold(bytes, deadline)?;
                         cursors.push(Cursor::Local(Box::new(cursor)));
                     }
-                    None => cursors.extend(self.remote(shard, selectors, start_ms, end_ms)?),
+                    None => cursors.extend(self.remote(shard, selectors, (start_ms, end_ms), deadline)?),
                 }
             }
         }
@@ -98,7 +98,13 @@ impl WholeSeries {
     }
 
     /// `None` without selectors.
-    fn remote(&self, shard: ShardId, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Option<Cursor>, QueryFailure> {
+    fn remote(
+        &self,
+        shard: ShardId,
+        selectors: &[Vec<Matcher>],
+        (start_ms, end_ms): (i64, i64),
+        deadline: &QueryDeadline,
+    ) -> Result<Option<Cursor>, QueryFailure> {
         if selectors.len() > REMOTE_SELECTORS_MAX {
             return Err(QueryFailure::BadQuery(format!(
                 "more than {REMOTE_SELECTORS_MAX} different selectors; ask for them one after the other"
@@ -110,7 +116,7 @@ impl WholeSeries {
         let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
         let several = if others.is_empty() { &[] } else { selectors };
         let sets = several.iter().map(|selector| MatcherSet { matchers: matchers_to_wire(selector) }).collect();
-        Ok(Some(Cursor::Remote(RemoteCursor::open_by_labels(&source.peers, &source.runtime, selection, sets), several.to_vec())))
+        Ok(Some(Cursor::Remote(RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets), several.to_vec())))
     }
 }
 

@@ -172,7 +172,7 @@ impl LabelLookup<'_> {
         for selector in &self.scope.selectors {
             self.check()?;
             let request = wire::SeriesRequest { selection: Some(self.selection(selector, shard)), limit: wire_limit(limit) };
-            let series = self.ask_peers(shard, |mut client| {
+            let series = self.source.ask_peers(shard, |mut client| {
                 let request = request.clone();
                 async move { collect_series(client.series(request).await?.into_inner()).await }
             })?;

@@ -42,8 +42,8 @@ impl Runner {
         let deadline = admitted.deadline();
         let (replicas, warnings) = self.read_barrier(consistency, deadline).await?;
         let cancel = Cancel::default();
-        let mut source = self.source(replicas, consistency, cancel.deadline(deadline));
-        (source.client, source.series_bytes_max) = (admitted.queue_id(), self.memory_bytes_max());
+        let mut source = self.source(replicas, consistency, &admitted, cancel.deadline(deadline));
+        source.series_bytes_max = self.memory_bytes_max();
         let job = spawn_blocking(move || {
             let _held = admitted;
             scan(&source, matchers, window)

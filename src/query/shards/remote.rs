@@ -1,5 +1,6 @@
 //! Series of a shard that another node holds, streamed over gRPC into the engine's buffer. The engine is synchronous and runs on a blocking
 //! thread, so frames come through a channel that a task of the runtime fills; the channel's capacity applies backpressure to a fast peer.
+//! That task ends the call at the query's deadline, when its client has disconnected, and when the engine stops reading.
 
 use std::time::Instant;
 
@@ -16,12 +17,15 @@ use tokio::sync::mpsc;
 use tonic::{Code, Response, Status, Streaming};
 
 use crate::peers::Peers;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_canonical;
 use crate::query::shards::histograms;
 use crate::query::shards::local::SERIES_BYTES_MAX;
 
 /// Frames of about 256 KiB each that wait for the engine.
 const FRAMES_WAITING: usize = 4;
+/// Completes "query timed out while …".
+pub const WAITING_FOR_PEER: &str = "waiting for another node";
 
 type Frame = Result<wire::SamplesFrame, Status>;
 
@@ -40,20 +44,45 @@ pub struct RemoteCursor {
 
 impl RemoteCursor {
     /// Sends the request in the background; the first `next` waits for the first frame.
-    pub fn open(peers: &Peers, runtime: &Handle, selection: wire::Selection, hints: &SelectHints) -> RemoteCursor {
+    pub fn open(
+        peers: &Peers,
+        runtime: &Handle,
+        deadline: &QueryDeadline,
+        selection: wire::Selection,
+        hints: &SelectHints,
+    ) -> RemoteCursor {
         let request = wire::SamplesRequest { step_ms: hints.step_ms, range_ms: hints.range_ms, ..Default::default() };
-        RemoteCursor::ask(peers, runtime, selection, request)
+        RemoteCursor::ask(peers, runtime, deadline, selection, request)
     }
 
     /// The same with the series of any of `selectors`, in the order of their labels.
-    pub fn open_by_labels(peers: &Peers, runtime: &Handle, selection: wire::Selection, selectors: Vec<wire::MatcherSet>) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, selection, wire::SamplesRequest { by_labels: true, selectors, ..Default::default() })
+    pub fn open_by_labels(
+        peers: &Peers,
+        runtime: &Handle,
+        deadline: &QueryDeadline,
+        selection: wire::Selection,
+        selectors: Vec<wire::MatcherSet>,
+    ) -> RemoteCursor {
+        RemoteCursor::ask(peers, runtime, deadline, selection, wire::SamplesRequest { by_labels: true, selectors, ..Default::default() })
     }
 
-    fn ask(peers: &Peers, runtime: &Handle, selection: wire::Selection, request: wire::SamplesRequest) -> RemoteCursor {
+    fn ask(
+        peers: &Peers,
+        runtime: &Handle,
+        deadline: &QueryDeadline,
+        selection: wire::Selection,
+        request: wire::SamplesRequest,
+    ) -> RemoteCursor {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
         let cursor = RemoteCursor::over(selection.shard, selection.start_ms, frames);
-        runtime.spawn(pump(peers.clone(), selection, request, sender));
+        let (peers, deadline) = (peers.clone(), deadline.clone());
+        runtime.spawn(async move {
+            let answer = peers.ask(selection.shard, |mut client| {
+                let request = wire::SamplesRequest { selection: Some(selection.clone()), ..request.clone() };
+                async move { client.samples(request).await }
+            });
+            pump(answer, &deadline, sender).await;
+        });
         cursor
     }
 
@@ -146,30 +175,33 @@ impl SeriesCursor for RemoteCursor {
     }
 }
 
-/// Tries the nodes that hold the shard, and forwards the frames of the one that responds.
-async fn pump(peers: Peers, selection: wire::Selection, request: wire::SamplesRequest, sender: mpsc::Sender<Frame>) {
-    let answer = peers.ask(selection.shard, |mut client| {
-        let request = wire::SamplesRequest { selection: Some(selection.clone()), ..request.clone() };
-        async move { client.samples(request).await }
-    });
-    pass_on(answer.await, &sender).await;
+/// Forwards the frames of a call while the query needs them. Dropping the call resets its stream, which cancels the work on the peer.
+async fn pump<T>(
+    answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+    deadline: &QueryDeadline,
+    sender: mpsc::Sender<Result<T, Status>>,
+) {
+    let passed = tokio::select! {
+        passed = deadline.wait_for(WAITING_FOR_PEER, pass_on(answer, &sender)) => passed,
+        () = sender.closed() => return,
+    };
+    if let Err(failure) = passed.unwrap_or_else(|stopped| Err(status(stopped))) {
+        let _ = sender.send(Err(failure)).await;
+    }
 }
 
 /// Forwards frames until the stream ends or the engine stops reading. The reader checks whether the stream was complete.
-async fn pass_on<T>(answer: Result<Response<Streaming<T>>, Status>, sender: &mpsc::Sender<Result<T, Status>>) {
-    let mut stream = match answer {
-        Ok(answer) => answer.into_inner(),
-        Err(status) => {
-            let _ = sender.send(Err(status)).await;
-            return;
-        }
-    };
-    while let Some(frame) = stream.message().await.transpose() {
-        let is_last = frame.is_err();
-        if sender.send(frame).await.is_err() || is_last {
-            return;
+async fn pass_on<T>(
+    answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+    sender: &mpsc::Sender<Result<T, Status>>,
+) -> Result<(), Status> {
+    let mut stream = answer.await?.into_inner();
+    while let Some(frame) = stream.message().await? {
+        if sender.send(Ok(frame)).await.is_err() {
+            break;
         }
     }
+    Ok(())
 }
 
 /// The frames of a peer that evaluates a part of the query.
@@ -180,15 +212,21 @@ pub struct RemoteFrames {
 
 impl RemoteFrames {
     /// Sends the request in the background.
-    pub fn open(peers: &Peers, runtime: &Handle, shard: ShardId, question: wire::EvaluateRequest) -> RemoteFrames {
+    pub fn open(
+        peers: &Peers,
+        runtime: &Handle,
+        deadline: &QueryDeadline,
+        shard: ShardId,
+        question: wire::EvaluateRequest,
+    ) -> RemoteFrames {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
-        let peers = peers.clone();
+        let (peers, deadline) = (peers.clone(), deadline.clone());
         runtime.spawn(async move {
             let answer = peers.ask(shard, |mut client| {
                 let question = question.clone();
                 async move { client.evaluate(question).await }
             });
-            pass_on(answer.await, &sender).await;
+            pump(answer, &deadline, sender).await;
         });
         RemoteFrames { shard, frames }
     }
@@ -224,9 +262,24 @@ pub fn source_error(shard: ShardId, status: &Status) -> SourceError {
     }
 }
 
+/// The inverse of [`source_error`].
+pub fn status(error: SourceError) -> Status {
+    match error {
+        SourceError::Unavailable(text) => Status::unavailable(text),
+        SourceError::Timeout(text) => Status::deadline_exceeded(text),
+        SourceError::Canceled(text) => Status::cancelled(text),
+        SourceError::Failed(text) | SourceError::TooLarge(text) => Status::internal(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+
     use super::*;
+    use crate::query::admission::Cancel;
 
     fn answer(frames: Vec<wire::SamplesFrame>) -> Result<usize, SourceError> {
         let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
@@ -268,5 +321,30 @@ mod tests {
         assert_eq!(decode(usize::MAX, None), Ok(1000));
         assert!(matches!(decode(50_000, None), Err(SourceError::TooLarge(_))));
         assert!(matches!(decode(usize::MAX, Some(50_000)), Err(SourceError::TooLarge(_))));
+    }
+
+    #[tokio::test]
+    async fn a_call_to_a_silent_peer_ends_with_the_deadline_the_client_or_the_reader() {
+        let call = |deadline: QueryDeadline| {
+            let (sender, frames) = mpsc::channel::<Frame>(FRAMES_WAITING);
+            (Box::pin(async move { pump(std::future::pending(), &deadline, sender).await }), frames)
+        };
+        let code = |frame: Option<Frame>| frame.and_then(Result::err).map(|failure| failure.code());
+        let (cancel, far) = (Cancel::default(), Instant::now() + Duration::from_secs(3600));
+
+        let (late, mut frames) = call(cancel.deadline(Instant::now() + Duration::from_millis(10)));
+        late.await;
+        assert_eq!(code(frames.recv().await), Some(Code::DeadlineExceeded));
+
+        let (mut unread, frames) = call(cancel.deadline(far));
+        assert!(unread.as_mut().now_or_never().is_none());
+        drop(frames);
+        assert!(unread.now_or_never().is_some());
+
+        let (mut abandoned, mut frames) = call(cancel.deadline(far));
+        assert!(abandoned.as_mut().now_or_never().is_none());
+        drop(cancel);
+        abandoned.await;
+        assert_eq!(code(frames.recv().await), Some(Code::Cancelled));
     }
 }

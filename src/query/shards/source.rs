@@ -11,15 +11,16 @@ use promql::subplan::Subplan;
 use proto::query as wire;
 use storage::labels::ShardId;
 use tokio::runtime::Handle;
+use tonic::Status;
 
 use crate::config::Consistency;
-use crate::peers::Peers;
+use crate::peers::{PeerClient, Peers};
 use crate::query::admission::QueryDeadline;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
 use crate::query::shards::convert::{matchers_to_wire, subplan_to_wire};
 use crate::query::shards::local::LocalCursor;
-use crate::query::shards::remote::{RemoteCursor, RemoteFrames, deadline_ms};
+use crate::query::shards::remote::{RemoteCursor, RemoteFrames, WAITING_FOR_PEER, deadline_ms, source_error};
 use crate::self_metrics::SelfMetrics;
 
 /// All shards, seen by one query.
@@ -86,7 +87,16 @@ impl ClusterSource {
     fn remote<'a>(&self, shard: ShardId, request: &SelectRequest, start_ms: i64) -> Cursor<'a> {
         let matchers = matchers_to_wire(&[&request.matchers[..], &self.conditions].concat());
         let selection = self.selection(shard, matchers, start_ms, request.end_ms);
-        Box::new(RemoteCursor::open(&self.peers, &self.runtime, selection, &request.hints).at_most(self.series_bytes_max))
+        Box::new(RemoteCursor::open(&self.peers, &self.runtime, &self.deadline, selection, &request.hints).at_most(self.series_bytes_max))
+    }
+
+    /// Calls [`Peers::ask`], and blocks until the answer arrives or the read must stop.
+    pub fn ask_peers<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, SourceError>
+    where
+        F: Future<Output = Result<A, Status>>,
+    {
+        let answer = self.runtime.block_on(self.deadline.wait_for(WAITING_FOR_PEER, self.peers.ask(shard, question)))?;
+        answer.map_err(|status| source_error(shard, &status))
     }
 
     /// The request to a peer about one shard.
@@ -124,7 +134,7 @@ impl<'a> RemotePart<'a> {
         shard: ShardId,
         question: wire::EvaluateRequest,
     ) -> RemotePart<'a> {
-        let frames = RemoteFrames::open(&source.peers, &source.runtime, shard, question);
+        let frames = RemoteFrames::open(&source.peers, &source.runtime, &source.deadline, shard, question);
         RemotePart { source, request, start_ms, shard, frames }
     }
 }

@@ -1,0 +1,158 @@
+//! Bounds the work that this node does for the reads of other nodes.
+//!
+//! The caller's slot does not bound it: that is free as soon as the caller gives up, while reading one series cannot be interrupted. So the
+//! work takes a slot here too. It holds the slot and a thread only while it computes, never while it waits for the caller. A caller reads its
+//! streams in any order, so an unread stream would otherwise block the one that the caller waits for.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::Stream;
+use tokio::runtime::Handle;
+use tonic::Status;
+
+use crate::fairness::FairSemaphore;
+use crate::query::admission::{Cancel, QueryDeadline};
+use crate::query::shards::remote::status;
+use crate::system::blocking::spawn_blocking;
+
+pub type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Each call returns the next frame, and whether it is the last.
+pub type Frames<T> = Box<dyn FnMut() -> Result<(T, bool), Status> + Send>;
+
+/// One call of another node. Dropping it cancels its deadline.
+pub struct PeerRead {
+    slots: Arc<FairSemaphore<u64>>,
+    pub client: u64,
+    pub deadline: QueryDeadline,
+    _cancel: Cancel,
+}
+
+impl PeerRead {
+    pub fn new(slots: Arc<FairSemaphore<u64>>, client: u64, deadline: Instant) -> PeerRead {
+        let cancel = Cancel::default();
+        PeerRead { slots, client, deadline: cancel.deadline(deadline), _cancel: cancel }
+    }
+
+    /// Runs `work` on a blocking thread when a slot is free. The slot is held until the work ends, even if the caller has gone.
+    pub async fn run<T, W>(&self, work: W) -> Result<T, Status>
+    where
+        T: Send + 'static,
+        W: FnOnce() -> Result<T, Status> + Send + 'static,
+    {
+        let slot = tokio::time::timeout_at(self.deadline.at.into(), self.slots.acquire(self.client)).await;
+        let slot = slot.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
+        let slot = slot.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
+        let deadline = self.deadline.clone();
+        let job = spawn_blocking(move || {
+            let _slot = slot;
+            deadline.check("reading for another node").map_err(status)?;
+            work()
+        });
+        job.await.map_err(|error| Status::internal(error.to_string()))?
+    }
+
+    /// Streams the frames that `open` returns. Each is computed in [`Self::run`], when the connection has room for it.
+    pub fn stream<T, F>(self, open: F) -> FrameStream<T>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> Result<Frames<T>, Status> + Send + 'static,
+    {
+        let open: Open<T> = Box::new(open);
+        Box::pin(futures::stream::try_unfold((self, Some(open)), |(read, open)| async move {
+            let Some(open) = open else { return Ok::<_, Status>(None) };
+            let (frame, rest) = read.run(move || next_frame(open)).await?;
+            Ok(Some((frame, (read, rest))))
+        }))
+    }
+}
+
+/// Returns the frames that are left.
+type Open<T> = Box<dyn FnOnce() -> Result<Frames<T>, Status> + Send>;
+
+fn next_frame<T: 'static>(open: Open<T>) -> Result<(T, Option<Open<T>>), Status> {
+    let mut frames = open()?;
+    let (frame, is_last) = frames()?;
+    if is_last {
+        return Ok((frame, None));
+    }
+    let unread = Unread(Some(frames));
+    let rest: Open<T> = Box::new(move || unread.resume());
+    Ok((frame, Some(rest)))
+}
+
+/// Frames that are freed on a blocking thread: they may hold the labels of millions of series, and streams are dropped on the threads that
+/// carry heartbeats.
+struct Unread<T: 'static>(Option<Frames<T>>);
+
+impl<T: 'static> Unread<T> {
+    fn resume(mut self) -> Result<Frames<T>, Status> {
+        self.0.take().ok_or_else(|| Status::internal("the frames were read before"))
+    }
+}
+
+impl<T: 'static> Drop for Unread<T> {
+    fn drop(&mut self) {
+        if let Some(frames) = self.0.take()
+            && Handle::try_current().is_ok()
+        {
+            drop(spawn_blocking(move || drop(frames)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::{FutureExt, StreamExt};
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    fn read(slots: &Arc<FairSemaphore<u64>>) -> PeerRead {
+        PeerRead::new(Arc::clone(slots), 7, Instant::now() + Duration::from_secs(60))
+    }
+
+    fn count_to(last: u32) -> Result<Frames<u32>, Status> {
+        let mut number = 0;
+        Ok(Box::new(move || {
+            number += 1;
+            Ok((number, number == last))
+        }))
+    }
+
+    #[tokio::test]
+    async fn unread_streams_hold_no_slot_and_no_thread() {
+        let slots = FairSemaphore::new(1, usize::MAX);
+        // More than tokio has blocking threads.
+        let mut streams: Vec<_> = (0..600).map(|_| read(&slots).stream(|| count_to(100))).collect();
+        for stream in &mut streams {
+            assert_eq!(stream.next().await.and_then(Result::ok), Some(1));
+        }
+        let numbers: Vec<_> = read(&slots).stream(|| count_to(3)).map(Result::ok).collect().await;
+        assert_eq!(numbers, [Some(1), Some(2), Some(3)]);
+    }
+
+    #[tokio::test]
+    async fn abandoned_work_is_canceled_and_keeps_its_slot_until_it_ends() {
+        let slots = FairSemaphore::new(1, usize::MAX);
+        let ((began, has_begun), (end, may_end)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+        let abandoned = read(&slots);
+        let deadline = abandoned.deadline.clone();
+        let mut stream = abandoned.stream(move || {
+            let _ = began.send(());
+            let _ = may_end.blocking_recv();
+            count_to(2)
+        });
+        assert!(stream.next().now_or_never().is_none());
+        has_begun.await.expect("it has a slot");
+        drop(stream);
+        assert!(deadline.check("testing").is_err());
+        assert!(slots.acquire(7).now_or_never().is_none());
+        drop(end);
+        assert!(read(&slots).run(|| Ok(())).await.is_ok());
+    }
+}
