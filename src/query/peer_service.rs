@@ -45,8 +45,6 @@ const FRAME_BYTES: usize = 256 * 1024;
 const FRAMES_WAITING: usize = 4;
 /// A failover takes one to two seconds, so waiting longer for a quorum does not help.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an evaluation waits for a slot; see [`evaluation_slot`].
-const EVALUATION_WAIT: Duration = Duration::from_secs(2);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 
@@ -120,9 +118,10 @@ where
 }
 
 /// An evaluation keeps its slot while its result is unread, because it keeps its memory. Its caller may be waiting for another evaluation
-/// that needs a slot. So the wait is short, and ends with `Unimplemented`, upon which the caller reads the samples and evaluates them itself.
-async fn evaluation_slot(slots: &Arc<FairSemaphore<u64>>, client: u64) -> Result<Permit<u64>, Status> {
-    let slot = tokio::time::timeout(EVALUATION_WAIT, slots.acquire(client)).await;
+/// that needs a slot. So after a quarter of the query's time the wait ends with `Unimplemented`, upon which the caller reads the samples and
+/// evaluates them itself. That costs much more, so it must not happen in an ordinary queue.
+async fn evaluation_slot(slots: &Arc<FairSemaphore<u64>>, client: u64, deadline: Instant) -> Result<Permit<u64>, Status> {
+    let slot = tokio::time::timeout(deadline.saturating_duration_since(Instant::now()) / 4, slots.acquire(client)).await;
     slot.ok().and_then(Result::ok).ok_or_else(|| Status::unimplemented("no slot is free to evaluate a part of a query (query.concurrency)"))
 }
 
@@ -156,7 +155,7 @@ impl Query for PeerService {
         let subplan = subplan_from_wire(&request).ok_or_else(|| Status::unimplemented("pieces of queries of another version"))?;
         let (Selected { replica, start_ms, deadline, .. }, read) = self.open(request.selection.take()).await?;
         let conditions = compile(&read, std::mem::take(&mut request.conditions), conditions_from_wire).await?;
-        let slot = evaluation_slot(&self.evaluations, read.client).await?;
+        let slot = evaluation_slot(&self.evaluations, read.client, deadline.at).await?;
         let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
         let engine = Arc::clone(&self.engine);
         Ok(stream_blocking(read, move |sender| {
@@ -445,8 +444,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_evaluation_that_gets_no_slot_is_left_to_the_caller() {
-        let slots = FairSemaphore::new(1, usize::MAX);
-        let _unread = evaluation_slot(&slots, 7).await.expect("free");
-        assert_eq!(evaluation_slot(&slots, 7).await.err().map(|failure| failure.code()), Some(tonic::Code::Unimplemented));
+        let (slots, deadline) = (FairSemaphore::new(1, usize::MAX), Instant::now() + Duration::from_secs(120));
+        let _unread = evaluation_slot(&slots, 7, deadline).await.expect("free");
+        assert_eq!(evaluation_slot(&slots, 7, deadline).await.err().map(|failure| failure.code()), Some(tonic::Code::Unimplemented));
     }
 }
