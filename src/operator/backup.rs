@@ -110,6 +110,10 @@ impl Backup {
                 let _ = run.place.unfinished(&name).map(std::fs::remove_file);
                 failures.add(&date(day), &error);
                 failures.stop_if_down(cluster, consistency).await?;
+                // Otherwise every further day would be exported in vain.
+                let written = run.manifest.write(&run.place).await;
+                written
+                    .with_context(|| format!("nothing can be written to {}, so the days after {} were not tried", self.place, date(day)))?;
             }
         }
         failures.finish(&format!("{} day(s) were not backed up; all others were", failures.count()))

@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
 
 use crate::admin_client::{ApiRequest, ClusterClient};
+use crate::clock;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -50,7 +51,9 @@ impl Failures {
 
 /// A read that selects nothing. A strong one needs a majority for every shard.
 pub fn probe(consistency: &str) -> ApiRequest {
-    ApiRequest::get(format!("/api/v1/export?match[]=tern_backup_probe&start=0&end=0&consistency={consistency}"))
+    // A server may refuse times outside its retention.
+    let now = clock::now_ms() / 1000;
+    ApiRequest::get(format!("/api/v1/export?match[]=tern_backup_probe&start={now}&end={now}&consistency={consistency}"))
 }
 
 /// Retries a request, because a node may fail in the middle of a response. Each attempt begins with another node.

@@ -68,7 +68,8 @@ async fn restore(
     let checksum = manifest::checksum(&file)?;
     ensure!(
         entry.is_none_or(|entry| entry.crc32c == checksum),
-        "its {samples} samples were stored, but the manifest describes another file, so some may be missing. Look for a newer copy"
+        "its {samples} samples were stored, but the manifest describes another file. If a backup ran meanwhile or was \
+         interrupted, the file is only newer. Otherwise samples may be missing: look for a newer copy"
     );
     Ok(samples)
 }
