@@ -8,7 +8,7 @@
 use model::labels::METRIC_NAME;
 use model::matcher::MatchOp;
 use promql::ast::{Expr, Extension, TimeSpan, VectorSelector};
-use promql::engine::{Engine, QueryError, QueryOptions, QueryOutput};
+use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
 use promql::function_signatures::Function;
 use promql::operator::{AggregateOp, BinaryOp};
 use promql::source::Source;
@@ -30,9 +30,13 @@ pub fn evaluate_range(
     let mut output: Option<QueryOutput> = None;
     // A stack of the remaining ranges, with the earliest on top.
     let mut ranges = vec![(start_ms, end_ms)];
-    let mut phase = "";
+    let (mut phase, mut result_bytes) = ("", 0);
+    let bytes_max = engine.options().memory_bytes_max;
     while let Some((start_ms, end_ms)) = ranges.pop() {
-        let part = engine.range(source, expression, start_ms, end_ms, step_ms, options);
+        // The result so far counts too. A quarter is always left, so that the last parts are not tiny.
+        let memory_bytes_max = (bytes_max - result_bytes).max(bytes_max / 4);
+        let part = Engine::new(EngineOptions { memory_bytes_max, ..engine.options().clone() })
+            .range(source, expression, start_ms, end_ms, step_ms, options);
         let more_steps = (end_ms - start_ms) / step_ms.max(1);
         if let Err(QueryError::TooMuchMemory(found)) = part
             && more_steps > 0
@@ -45,19 +49,27 @@ pub fn evaluate_range(
         }
         let part = part?;
         let Some(before) = &mut output else {
+            if !ranges.is_empty() {
+                result_bytes = value_bytes(&part.value).min(bytes_max);
+            }
             output = Some(part);
             continue;
         };
         if let (Value::Matrix(series), Value::Matrix(later)) = (&mut before.value, part.value) {
             *series = concat(std::mem::take(series), later);
-            if series.iter().map(bytes_of).sum::<usize>() > engine.options().memory_bytes_max {
-                return Err(QueryError::TooMuchMemory(phase));
-            }
+        }
+        result_bytes = value_bytes(&before.value);
+        if result_bytes > bytes_max {
+            return Err(QueryError::TooMuchMemory(phase));
         }
         before.annotations.merge(part.annotations);
         before.stats.add_later_steps(part.stats);
     }
     output.ok_or_else(|| QueryError::Execution("nothing was evaluated".to_owned()))
+}
+
+fn value_bytes(value: &Value) -> usize {
+    if let Value::Matrix(series) = value { series.iter().map(bytes_of).sum() } else { 0 }
 }
 
 /// Approximate memory of one series of a result.
