@@ -80,14 +80,17 @@ impl WholeSeries {
     ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
-        let (mut cursors, mut bytes) = (Vec::new(), 0);
+        let (mut cursors, mut bytes) = (Vec::new(), 0_usize);
         if start_ms <= end_ms {
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
                     Some(replica) => {
-                        let cursor = OrderedCursor::open(replica, selectors, (start_ms, end_ms), deadline, Arc::clone(&source.metrics))?;
-                        bytes += cursor.label_bytes();
-                        self.hold(bytes, deadline)?;
+                        let count = |more: usize| {
+                            bytes += more;
+                            self.hold(bytes, deadline)
+                        };
+                        let metrics = Arc::clone(&source.metrics);
+                        let cursor = OrderedCursor::open_counted(replica, selectors, (start_ms, end_ms), deadline, metrics, count)?;
                         cursors.push(Cursor::Local(Box::new(cursor)));
                     }
                     None => cursors.extend(self.remote(shard, selectors, (start_ms, end_ms), deadline)?),

@@ -67,17 +67,32 @@ impl OrderedCursor {
     pub fn open(
         shard: &Shard,
         selectors: &[Vec<Matcher>],
-        (start_ms, end_ms): (i64, i64),
+        range: (i64, i64),
         deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
     ) -> Result<OrderedCursor, SourceError> {
+        OrderedCursor::open_counted(shard, selectors, range, deadline, metrics, |_| Ok(()))
+    }
+
+    /// Like [`Self::open`], and calls `count` with the memory of each batch of labels before it collects the next. `count` may block.
+    pub fn open_counted<E: From<SourceError>>(
+        shard: &Shard,
+        selectors: &[Vec<Matcher>],
+        (start_ms, end_ms): (i64, i64),
+        deadline: &QueryDeadline,
+        metrics: Arc<SelfMetrics>,
+        mut count: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<OrderedCursor, E> {
         let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
         let mut waiting = Vec::with_capacity(selected.len());
         for ids in selected.chunks(LABELS_AT_ONCE) {
             deadline.check("collecting labels")?;
+            let mut bytes = 0;
             for (id, labels) in shard.labels_of(ids) {
+                bytes += size_of::<Waiting>() + size_of_val(labels.as_slice());
                 waiting.push(Waiting { labels, rank: waiting.len(), id });
             }
+            count(bytes)?;
         }
         waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
         Ok(OrderedCursor {
@@ -90,11 +105,6 @@ impl OrderedCursor {
             samples_read: 0,
             metrics,
         })
-    }
-
-    /// The memory of the series that are still to be read.
-    pub fn label_bytes(&self) -> usize {
-        self.waiting.iter().map(|series| size_of::<Waiting>() + series.labels.iter().map(size_of_val).sum::<usize>()).sum()
     }
 
     /// The next series that has samples in the range, or the next piece of the last one.
@@ -257,6 +267,30 @@ mod tests {
         engine.roll_up(0, &|| true).unwrap();
         assert!(shard.has_rollups_since(range.0));
         assert_eq!(read_times(), times);
+    }
+
+    #[test]
+    fn labels_are_counted_while_they_are_collected() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, time_ms) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS);
+        let mut samples = BatchBuilder::new(ConflictPolicy::Reject);
+        for number in 0..=LABELS_AT_ONCE {
+            let (number, mut labels) = (number.to_string(), Vec::new());
+            storage::labels::canonicalize(&mut vec![("__name__", "many"), ("number", number.as_str())], &mut labels).unwrap();
+            let series = samples.define(&labels);
+            samples.push_defined(series, time_ms, 1.0);
+        }
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
+        let (selectors, mut counted) = ([vec![Matcher::equal("__name__", "many")]], Vec::new());
+        let count = |bytes: usize| {
+            counted.push(bytes);
+            Ok::<(), SourceError>(())
+        };
+        OrderedCursor::open_counted(&shard, &selectors, (time_ms, time_ms), &deadline, Arc::default(), count).unwrap();
+        let series_bytes = size_of::<Waiting>() + 2 * size_of::<model::labels::Label>();
+        assert_eq!(counted, [LABELS_AT_ONCE * series_bytes, series_bytes]);
     }
 
     #[test]
