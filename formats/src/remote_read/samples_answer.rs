@@ -110,6 +110,10 @@ impl SamplesAnswer {
             result.blocks.push(block);
         }
         result.plain.drain(..whole);
+        if all {
+            // It has room for the query's largest series, and only compressed bytes are counted.
+            result.plain = Vec::new();
+        }
         result.message_bytes += whole as u64;
         Ok(())
     }
@@ -146,4 +150,20 @@ fn pack_block(encoder: &mut snap::raw::Encoder, plain: &[u8]) -> Bytes {
     let size_bytes = packed.iter().position(|&byte| byte < 0x80).map_or(0, |last| last + 1);
     // `packed` has room for the worst case, and only lengths are counted.
     Bytes::copy_from_slice(&packed[size_bytes..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finished_query_keeps_only_compressed_bytes() {
+        let mut answer = SamplesAnswer::new(AnswerLimits { samples: usize::MAX, bytes: usize::MAX });
+        let series = StoredSeries { timestamps: (0..10_000).collect(), values: vec![1.0; 10_000], ..StoredSeries::default() };
+        for _ in 0..3 {
+            answer.begin_query().expect("no limit");
+            answer.add(&series, &Labels::default()).expect("no limit");
+        }
+        assert_eq!(answer.results.iter().map(|result| result.plain.capacity() > 0).collect::<Vec<_>>(), [false, false, true]);
+    }
 }
