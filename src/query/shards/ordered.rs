@@ -2,14 +2,15 @@
 //! allows merging shards and selectors one series at a time.
 //!
 //! Series are stored in another order, and seeking to each one would read every block many times. So a cursor takes the next few series by
-//! labels, reads them in disk order, and returns them in label order. It keeps in memory the labels of the selection (their strings are
-//! shared with the index) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
+//! labels, reads them in disk order, and returns them in label order. It keeps in memory the labels of the selection (each distinct one
+//! once) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use formats::stored_series::StoredSeries;
-use model::labels::Labels;
+use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use model::rollup::RollupBucket;
 use promql::source::SourceError;
@@ -34,10 +35,42 @@ const LABELS_AT_ONCE: usize = 4096;
 
 /// A selected series that has not been read.
 struct Waiting {
-    labels: Labels,
+    /// Its part of [`SelectedLabels::places`].
+    labels: Range<usize>,
     /// The position in disk order.
     rank: usize,
     id: SeriesId,
+}
+
+/// The labels of all selected series. A label takes four bytes for each series that has it; as [`Labels`] it would take 32.
+#[derive(Default)]
+struct SelectedLabels {
+    distinct: Vec<Label>,
+    /// Positions in `distinct`, series after series.
+    places: Vec<u32>,
+}
+
+impl SelectedLabels {
+    /// `known` has the position of each label by the addresses of its strings, which the index holds once.
+    fn push(&mut self, labels: &Labels, known: &mut HashMap<(usize, usize), u32>) -> Range<usize> {
+        let start = self.places.len();
+        for label in labels.as_slice() {
+            let place = known.entry((label.name.as_ptr().addr(), label.value.as_ptr().addr())).or_insert_with(|| {
+                self.distinct.push(label.clone());
+                self.distinct.len() as u32 - 1
+            });
+            self.places.push(*place);
+        }
+        start..self.places.len()
+    }
+
+    fn of(&self, series: &Waiting) -> impl Iterator<Item = &Label> {
+        self.places[series.labels.clone()].iter().map(|place| &self.distinct[*place as usize])
+    }
+
+    fn bytes(&self) -> usize {
+        size_of_val(self.distinct.as_slice()) + size_of_val(self.places.as_slice())
+    }
 }
 
 /// A series of the current batch.
@@ -55,6 +88,7 @@ pub struct OrderedCursor {
     end_ms: i64,
     /// Sorted by labels.
     waiting: VecDeque<Waiting>,
+    labels: SelectedLabels,
     ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
@@ -85,21 +119,22 @@ impl OrderedCursor {
     ) -> Result<OrderedCursor, E> {
         let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
         let mut waiting = Vec::with_capacity(selected.len());
+        let (mut labels, mut known) = (SelectedLabels::default(), HashMap::new());
         for ids in selected.chunks(LABELS_AT_ONCE) {
             deadline.check("collecting labels")?;
-            let mut bytes = 0;
-            for (id, labels) in shard.labels_of(ids) {
-                bytes += size_of::<Waiting>() + size_of_val(labels.as_slice());
-                waiting.push(Waiting { labels, rank: waiting.len(), id });
+            let bytes_before = labels.bytes();
+            for (id, own) in shard.labels_of(ids) {
+                waiting.push(Waiting { labels: labels.push(&own, &mut known), rank: waiting.len(), id });
             }
-            count(bytes)?;
+            count(ids.len() * size_of::<Waiting>() + labels.bytes() - bytes_before)?;
         }
-        waiting.sort_unstable_by(|left, right| left.labels.cmp(&right.labels));
+        waiting.sort_unstable_by(|left, right| labels.of(left).cmp(labels.of(right)));
         Ok(OrderedCursor {
             reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
             start_ms,
             end_ms,
             waiting: waiting.into(),
+            labels,
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
             samples_read: 0,
@@ -144,7 +179,7 @@ impl OrderedCursor {
                 self.take = next_take(done, bytes);
                 return Ok(());
             }
-            let (labels, id) = (self.waiting[at].labels.clone(), self.waiting[at].id);
+            let (labels, id) = (Labels::from_sorted(self.labels.of(&self.waiting[at]).cloned().collect()), self.waiting[at].id);
             batch[at] = match self.read(&labels, id, range) {
                 Err(StorageError::SeriesTooLarge(_)) => Ready::Piece(labels, id, range),
                 read => Ready::Read(read.map_err(read_failed)?),
@@ -289,8 +324,9 @@ mod tests {
             Ok::<(), SourceError>(())
         };
         OrderedCursor::open_counted(&shard, &selectors, (time_ms, time_ms), &deadline, Arc::default(), count).unwrap();
-        let series_bytes = size_of::<Waiting>() + 2 * size_of::<model::labels::Label>();
-        assert_eq!(counted, [LABELS_AT_ONCE * series_bytes, series_bytes]);
+        // The name is held once, and each number.
+        let series_bytes = size_of::<Waiting>() + 2 * size_of::<u32>() + size_of::<Label>();
+        assert_eq!(counted, [LABELS_AT_ONCE * series_bytes + size_of::<Label>(), series_bytes]);
     }
 
     #[test]
