@@ -259,7 +259,10 @@ impl Owner {
 
     async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
-        if outcome.has_changes || self.has_uncommitted_changes || is_old {
+        // Without an evaluation, only a commit shows that this node still owns the group. If it was cut off, the next owner may have
+        // resolved these alerts, and they would fire again.
+        let is_resending = !outcome.is_complete && !outcome.alerts.is_empty();
+        if outcome.has_changes || self.has_uncommitted_changes || is_old || is_resending {
             self.has_uncommitted_changes = true;
             match self.commit().await {
                 Ok(()) => {
@@ -282,7 +285,8 @@ impl Owner {
                 }
             }
         }
-        self.send_alerts(slot_ms, outcome.alerts).await;
+        // Counts as older than a complete evaluation of the same slot, which the next owner may send first.
+        self.send_alerts(slot_ms - i64::from(is_resending), outcome.alerts).await;
         Ok(())
     }
 
@@ -303,11 +307,11 @@ impl Owner {
         Ok(())
     }
 
-    async fn send_alerts(&mut self, slot_ms: i64, alerts: Vec<OutgoingAlert>) {
+    async fn send_alerts(&mut self, evaluated_ms: i64, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
         }
-        let alerts = alerts.into_iter().map(|alert| posted(alert, slot_ms)).collect();
+        let alerts = alerts.into_iter().map(|alert| posted(alert, evaluated_ms)).collect();
         let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
         if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {
             tracing::warn!(
