@@ -21,8 +21,8 @@ async fn expect_number(client: &Client, query: &str, expected: Option<f64>) -> T
 async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -> TestResult {
     let mut cluster = Cluster::start_with(TERN, 3, &["--cluster-replication-factor", "1"]).await?;
     let client = cluster.client(1);
-    // So many that each shard has some.
-    let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms(), 1)).collect();
+    // So many that each shard has some. They are older than the group's first slot: if its owner dies, that is the last committed one.
+    let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms() - 10_000, 1)).collect();
     expect_status(&client.ingest(&Value::Array(sources)).await?, 204);
     let group = "{name: g, interval: 1s, rules: [{record: ended, expr: source}]}".to_owned();
     expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
