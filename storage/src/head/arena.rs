@@ -116,7 +116,7 @@ impl Arena {
         if number == NONE || self.block(number).last_ms() < timestamp_ms {
             return None;
         }
-        self.block(number).samples().find(|(time, _)| *time == timestamp_ms).map(|(_, bits)| bits)
+        self.block(number).find(timestamp_ms)
     }
 
     /// Removes the samples of `start_ms..=end_ms` from a chain; returns how many there were.

@@ -227,6 +227,23 @@ impl Block {
         }
     }
 
+    /// The bits of the value at exactly this time. Every sample of a write that is retried is looked up so.
+    pub fn find(&self, timestamp_ms: i64) -> Option<u64> {
+        // Clearing the buffers takes as long as decoding.
+        match self.count {
+            0..=16 => self.find_among::<16>(timestamp_ms),
+            17..=64 => self.find_among::<64>(timestamp_ms),
+            _ => self.find_among::<{ u8::MAX as usize }>(timestamp_ms),
+        }
+    }
+
+    fn find_among<const COUNT_MAX: usize>(&self, timestamp_ms: i64) -> Option<u64> {
+        let count = usize::from(self.count);
+        let (mut times, mut values) = ([0; COUNT_MAX], [0.0; COUNT_MAX]);
+        self.decode(&mut times[..count], &mut values[..count]);
+        times[..count].iter().rposition(|time| *time == timestamp_ms).map(|at| values[at].to_bits())
+    }
+
     /// All samples, in order.
     pub fn samples(&self) -> impl Iterator<Item = (i64, u64)> {
         let count = usize::from(self.count);
