@@ -28,6 +28,8 @@ const SLOPE_REACH: i64 = 1 << 44;
 /// Encodes sequences. Holds buffers only.
 #[derive(Default)]
 pub(super) struct Encoder {
+    /// See [`super::Encoder::fast`].
+    pub(super) is_fast: bool,
     /// Differences of neighbours, divided by the gcd; the first is that of elements 1 and 0.
     differences: Vec<i64>,
     residuals: Vec<i64>,
@@ -40,12 +42,17 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Appends `elements` (at least two) but the first to `out`.
     pub(super) fn encode(&mut self, elements: &[i64], out: &mut Vec<u8>) {
-        let divisor = self.take_differences(elements);
-        let predictor = self.choose_predictor();
-        self.fill_residuals(predictor);
-        let plan = self.planner.plan(&self.residuals);
-        plan.mapping.apply_to_all(&self.residuals, &mut self.numbers);
-        collect_exceptions(&self.numbers, plan, &mut self.exceptions);
+        let divisor = vectorized!(self.take_differences(elements));
+        let (predictor, plan) = if self.is_fast {
+            (Predictor::Previous, self.planner.guess(&self.differences, &mut self.numbers))
+        } else {
+            let predictor = self.choose_predictor();
+            self.fill_residuals(predictor);
+            let plan = self.planner.plan(&self.residuals);
+            plan.mapping.apply_to_all(&self.residuals, &mut self.numbers);
+            (predictor, plan)
+        };
+        vectorized!(collect_exceptions(&self.numbers, plan, &mut self.exceptions));
         let shape = out.len();
         out.push(predictor.to_bits());
         let mut flags = 0;
@@ -78,11 +85,12 @@ impl Encoder {
         }
         out[shape] |= flags;
         for (block, numbers) in self.numbers.chunks(BLOCK).enumerate() {
-            bits::pack(numbers, plan.width_of(block), out);
+            vectorized!(bits::pack(numbers, plan.width_of(block), out));
         }
     }
 
     /// Fills the differences and returns their gcd.
+    #[inline(always)]
     fn take_differences(&mut self, elements: &[i64]) -> u64 {
         self.differences.clear();
         self.differences.extend(elements.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])));
@@ -143,12 +151,13 @@ impl Encoder {
 }
 
 /// The greatest common divisor of all `differences`; 0 when all are 0, 1 where dividing would not pay.
+#[inline(always)]
 fn common_divisor(differences: &[i64]) -> u64 {
     let shift = differences.iter().fold(0, |all, difference| all | difference).trailing_zeros() % i64::BITS;
     let mut divisor = 0u64;
     for difference in differences {
         let size = difference.unsigned_abs() >> shift;
-        if divisor == 0 || !size.is_multiple_of(divisor) {
+        if size != 0 && size != divisor && !size.is_multiple_of(divisor) {
             divisor = gcd(divisor, size);
             if divisor == 1 {
                 break;
@@ -158,11 +167,19 @@ fn common_divisor(differences: &[i64]) -> u64 {
     if divisor << shift > i64::MAX as u64 { 1 } else { divisor << shift }
 }
 
+/// Stein's algorithm: a division of 64 bits takes as long as ten of its steps.
+#[inline(always)]
 fn gcd(mut left: u64, mut right: u64) -> u64 {
-    while right != 0 {
-        (left, right) = (right, left % right);
+    if left == 0 || right == 0 {
+        return left | right;
     }
-    left
+    let shift = (left | right).trailing_zeros();
+    left >>= left.trailing_zeros();
+    while right != 0 {
+        right >>= right.trailing_zeros();
+        (left, right) = (left.min(right), left.abs_diff(right));
+    }
+    left << shift
 }
 
 /// The slope that leads to `sum` after `steps`, or 0 when it is out of reach.
@@ -176,6 +193,7 @@ fn on_slope(slope: i64, index: usize) -> i64 {
 }
 
 /// Positions and upper bits of the residuals that do not fit their block's width.
+#[inline(always)]
 fn collect_exceptions(numbers: &[u64], plan: &Plan, exceptions: &mut Exceptions) {
     exceptions.clear();
     for (block, numbers) in numbers.chunks(BLOCK).enumerate() {

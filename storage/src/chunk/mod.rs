@@ -68,6 +68,13 @@ impl Encoder {
         Self::default()
     }
 
+    /// An encoder that does not search for the smallest form. For chunks that are soon encoded again; the format is the same.
+    pub fn fast() -> Self {
+        let mut encoder = Self::default();
+        encoder.integers.is_fast = true;
+        encoder
+    }
+
     /// Appends a chunk of 1 to [`SAMPLES_MAX`] samples to `out`, with its timestamps.
     ///
     /// # Panics

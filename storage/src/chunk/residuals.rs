@@ -95,10 +95,7 @@ impl Planner {
             return &self.best;
         }
         let (median, low) = self.typical(residuals);
-        // The median is one of the residuals, and no outlier.
-        let least_from =
-            |from: i64| vectorized!(residuals.iter().fold(median, |least, &it| least.min(if it >= from { it } else { median })));
-        let (least, low) = (least_from(i64::MIN), least_from(low));
+        let (least, low) = vectorized!((least_from(residuals, i64::MIN, median), least_from(residuals, low, median)));
         self.consider(residuals, Mapping::Around(0));
         if median != 0 {
             self.consider(residuals, Mapping::Around(median));
@@ -107,6 +104,26 @@ impl Planner {
         if low != least {
             self.consider(residuals, Mapping::Above(low));
         }
+        &self.best
+    }
+
+    /// A plan with one width, from a look at five of the `residuals` (at least one). Fills `numbers` with the mapped residuals.
+    pub(super) fn guess(&mut self, residuals: &[i64], numbers: &mut Vec<u64>) -> &Plan {
+        let mut some: [i64; 5] = std::array::from_fn(|part| residuals[residuals.len() * (2 * part + 1) / 10]);
+        for (left, right) in SORTING_NETWORK {
+            (some[left], some[right]) = (some[left].min(some[right]), some[left].max(some[right]));
+        }
+        let [_, lower, median, upper, _] = some;
+        // Anything below is an outlier, such as a counter reset.
+        let low = lower.saturating_sub(upper.saturating_sub(lower).saturating_mul(32));
+        let (mapping, (width, bits)) = vectorized!({
+            let mapping = if lower == upper { Mapping::Around(median) } else { Mapping::Above(least_from(residuals, low, median)) };
+            mapping.apply_to_all(residuals, numbers);
+            (mapping, cheapest(numbers, FRAME_BITS))
+        });
+        (self.best.mapping, self.best.uniform, self.best.bits) = (mapping, true, bits);
+        self.best.widths.clear();
+        self.best.widths.push(width);
         &self.best
     }
 
@@ -131,6 +148,15 @@ impl Planner {
         }
     }
 }
+
+/// The least residual that is not below `from`. The median is one of them.
+#[inline(always)]
+fn least_from(residuals: &[i64], from: i64, median: i64) -> i64 {
+    residuals.iter().fold(median, |least, &it| least.min(if it >= from { it } else { median }))
+}
+
+/// Sorts five numbers without a branch.
+const SORTING_NETWORK: [(usize, usize); 9] = [(0, 3), (1, 4), (0, 2), (1, 3), (0, 1), (2, 4), (1, 2), (3, 4), (2, 3)];
 
 /// Bits of the frame around exceptions.
 pub(super) const FRAME_BITS: u32 = 24;

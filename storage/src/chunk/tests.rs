@@ -151,6 +151,14 @@ proptest! {
     }
 
     #[test]
+    fn samples_come_back_from_the_fast_encoder((timestamps, values) in samples()) {
+        let (mut bytes, mut read_timestamps, mut read_values) = (vec![], vec![], vec![]);
+        Encoder::fast().encode(0, &timestamps, &values, &mut Hint::default(), &mut bytes);
+        ChunkView::parse(&bytes, 0).unwrap().decode_into(&mut read_timestamps, &mut read_values).unwrap();
+        prop_assert_eq!((read_timestamps, bits(&read_values)), (timestamps, bits(&values)));
+    }
+
+    #[test]
     fn samples_of_a_range_come_back(
         (timestamps, values) in samples(),
         places: [prop::sample::Index; 2],
@@ -243,6 +251,24 @@ fn typical_series_are_small() {
     assert!(values_bytes(&steady) <= 14, "{}", values_bytes(&steady));
     assert!(values_bytes(&stale) <= 16, "{}", values_bytes(&stale));
     assert!(values_bytes(&pages) <= 480 / 2 + 20, "{}", values_bytes(&pages));
+}
+
+#[test]
+fn the_fast_encoder_is_not_misled_by_a_reset_or_by_rare_changes() {
+    let increase = |index: u32| f64::from(1000 + (index * 7919) % 61);
+    let counter =
+        |step: &dyn Fn(f64, u32) -> f64| (0..480).scan(1e12, |value, index| Some(std::mem::replace(value, step(*value, index)))).collect();
+    let bytes = |values: Vec<f64>| {
+        let mut out = vec![];
+        Encoder::fast().encode_shared(0, &values, &mut Hint::default(), &mut out);
+        out.len()
+    };
+    for place in 0..480 {
+        let with_reset = bytes(counter(&|value, index| if index == place { 0.0 } else { value + increase(index) }));
+        assert!(with_reset <= 480 * 6 / 8 + 48, "{with_reset} bytes for increases of six bits, and a reset at {place}");
+        let rare = bytes(counter(&|value, index| if index % 101 == place % 101 { value - increase(index) } else { value }));
+        assert!(rare <= 48, "{rare} bytes for five changes, one at {place}");
+    }
 }
 
 #[test]

@@ -56,8 +56,9 @@ impl Kind {
 fn regular_interval(timestamps: &[i64]) -> Option<i64> {
     let [first, second, ..] = timestamps else { return Some(0) };
     let interval = second.checked_sub(*first).filter(|interval| *interval >= 0)?;
-    let regular = timestamps.windows(2).all(|pair| pair[1].wrapping_sub(pair[0]) == interval);
-    regular.then_some(interval)
+    let pairs = timestamps.iter().zip(&timestamps[1..]);
+    let deviations = vectorized!(pairs.fold(0, |all, (time, next)| all | (next.wrapping_sub(*time) ^ interval)));
+    (deviations == 0).then_some(interval)
 }
 
 /// Appends `timestamps` (at least one) as `kind`.

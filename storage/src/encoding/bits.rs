@@ -25,6 +25,7 @@ pub const fn mask(width: u32) -> u64 {
 }
 
 /// Appends the lowest `width` bits of each of up to 64 `values`.
+#[inline(always)]
 pub fn pack(values: &[u64], width: u32, out: &mut Vec<u8>) {
     debug_assert!(values.len() <= BLOCK && width <= 64, "{} values of {width} bits", values.len());
     if width == 0 {

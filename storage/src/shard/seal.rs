@@ -81,7 +81,8 @@ impl Frozen {
         for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
             state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
         }
-        let mut encoder = Encoder::new();
+        // A past day is encoded again when its tables are merged.
+        let mut encoder = Encoder::fast();
         let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
         sealing.uncommitted.clear();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
