@@ -27,6 +27,8 @@ pub(crate) struct SegmentBuilder {
     /// The labels of the previous series: where each begins in its bytes, and its position in the segment.
     before: Vec<(usize, u16)>,
     before_bytes: Vec<u8>,
+    /// A buffer that takes turns with `before`.
+    spare: Vec<(usize, u16)>,
     counts: Vec<u16>,
     series_labels: Vec<u16>,
     metrics: Vec<MetricId>,
@@ -51,9 +53,9 @@ impl SegmentBuilder {
     }
 
     fn push_hashed(&mut self, hash: SeriesHash, metric: MetricId, canonical: &[u8]) -> Result<()> {
-        let before = std::mem::take(&mut self.before);
-        let bytes_before = std::mem::replace(&mut self.before_bytes, canonical.to_vec());
-        let mut now = Vec::with_capacity(before.len());
+        let (before, mut bytes_before) = (std::mem::take(&mut self.before), std::mem::take(&mut self.before_bytes));
+        let mut now = std::mem::take(&mut self.spare);
+        now.clear();
         let mut at = 0;
         while at < canonical.len() {
             // Neighbours share most labels, at the same positions.
@@ -73,7 +75,8 @@ impl SegmentBuilder {
             at += length;
         }
         let count = now.len();
-        self.before = now;
+        canonical.clone_into(&mut bytes_before);
+        (self.before, self.before_bytes, self.spare) = (now, bytes_before, before);
         self.counts.push(count as u16);
         self.metrics.push(metric);
         self.hashes.push(hash);

@@ -182,13 +182,14 @@ impl TableKey {
     }
 
     /// The key of a chunk.
-    pub fn chunk(&self, kind: ChunkKind, place: ChunkPosition) -> Vec<u8> {
-        let mut key = Vec::with_capacity(TABLE_PREFIX_BYTES + 11);
-        key.extend_from_slice(&self.prefix());
-        key.push(kind.to_byte());
-        key.extend_from_slice(&place.metric.to_be_bytes());
-        key.extend_from_slice(&place.series.to_be_bytes());
-        key.extend_from_slice(&place.part.to_be_bytes());
+    pub fn chunk(&self, kind: ChunkKind, place: ChunkPosition) -> [u8; TABLE_PREFIX_BYTES + 11] {
+        let mut key = [0; TABLE_PREFIX_BYTES + 11];
+        let (prefix, rest) = key.split_at_mut(TABLE_PREFIX_BYTES);
+        prefix.copy_from_slice(&self.prefix());
+        rest[0] = kind.to_byte();
+        rest[1..5].copy_from_slice(&place.metric.to_be_bytes());
+        rest[5..9].copy_from_slice(&place.series.to_be_bytes());
+        rest[9..].copy_from_slice(&place.part.to_be_bytes());
         key
     }
 }
@@ -272,7 +273,7 @@ mod tests {
         assert!(tables.is_sorted_by_key(TableKey::prefix));
         for table in tables {
             let place = ChunkPosition { metric: 1, series: 2, part: 3 };
-            let [floats, histograms] = [ChunkKind::Floats, ChunkKind::Histograms].map(|kind| table.chunk(kind, place));
+            let [floats, histograms] = [ChunkKind::Floats, ChunkKind::Histograms].map(|kind| table.chunk(kind, place).to_vec());
             assert_eq!(TableKey::parse(&floats).unwrap(), table);
             assert_eq!(TableEntry::parse(&floats).unwrap(), TableEntry::Chunk(ChunkKind::Floats, place));
             assert_eq!(TableEntry::parse(&histograms).unwrap(), TableEntry::Chunk(ChunkKind::Histograms, place));

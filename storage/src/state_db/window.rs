@@ -45,7 +45,7 @@ impl Entries for TableChunks<'_> {
     }
 
     fn key(&self, place: ChunkPosition) -> Vec<u8> {
-        self.table.key.chunk(self.kind, place)
+        self.table.key.chunk(self.kind, place).to_vec()
     }
 
     fn end(&self) -> Vec<u8> {
