@@ -26,8 +26,8 @@ use crate::fault::{DATABASE, Result, StorageError, TABLE_FILE};
 type RocksDb = DBWithThreadMode<MultiThreaded>;
 
 const MIB: usize = 1 << 20;
-/// Level-0 files of the log before RocksDB compacts them. Every lookup checks all of them.
-const LOG_FILES_UNMERGED: i32 = 16;
+/// Level-0 files of the log before RocksDB compacts them: more than three shards write between two seals. Every lookup checks all of them.
+const LOG_FILES_UNMERGED: i32 = 32;
 
 /// An open RocksDB instance.
 pub(crate) struct Instance {
