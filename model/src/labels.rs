@@ -140,9 +140,16 @@ impl Labels {
 
     /// The set with `name` set to `value`; an empty value removes the label.
     pub fn with(&self, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Self {
-        let mut builder = LabelsBuilder::from_labels(self);
-        builder.set(name, value);
-        builder.build()
+        let label = Label::new(name, value);
+        let (before, rest) = self.0.split_at(self.0.partition_point(|other| other.name < label.name));
+        let after = if rest.first().is_some_and(|other| other.name == label.name) { &rest[1..] } else { rest };
+        let label = (!label.value.is_empty()).then_some(label);
+        Self(before.iter().cloned().chain(label).chain(after.iter().cloned()).collect())
+    }
+
+    /// The set with each of `labels` set in turn, as by [`Self::with`].
+    pub fn with_all(&self, labels: impl IntoIterator<Item = Label>) -> Self {
+        self.iter().cloned().chain(labels).collect()
     }
 
     #[inline]
@@ -220,71 +227,6 @@ pub fn is_classic_label_name(name: &str) -> bool {
     !bytes.is_empty() && !bytes[0].is_ascii_digit() && bytes.iter().all(|&byte| byte == b'_' || byte.is_ascii_alphanumeric())
 }
 
-/// Changes a label set step by step.
-#[derive(Clone, Debug, Default)]
-pub struct LabelsBuilder {
-    /// Sorted by name.
-    labels: Vec<Label>,
-}
-
-impl LabelsBuilder {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    pub fn from_labels(labels: &Labels) -> Self {
-        Self { labels: labels.as_slice().to_vec() }
-    }
-
-    /// Starts over from `labels`, keeping the allocation.
-    pub fn reset(&mut self, labels: &Labels) {
-        self.labels.clear();
-        self.labels.extend_from_slice(labels.as_slice());
-    }
-
-    /// Sets `name` to `value`; an empty value removes the label.
-    pub fn set(&mut self, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> &mut Self {
-        let label = Label { name: name.into(), value: value.into() };
-        match self.position(&label.name) {
-            Ok(at) if label.value.is_empty() => {
-                self.labels.remove(at);
-            }
-            Ok(at) => self.labels[at] = label,
-            Err(_) if label.value.is_empty() => {}
-            Err(at) => self.labels.insert(at, label),
-        }
-        self
-    }
-
-    /// Removes `name` if it is present.
-    pub fn remove(&mut self, name: &str) -> &mut Self {
-        if let Ok(at) = self.position(name) {
-            self.labels.remove(at);
-        }
-        self
-    }
-
-    /// Keeps only the labels for which `keep` returns true.
-    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) -> &mut Self {
-        self.labels.retain(|label| keep(&label.name));
-        self
-    }
-
-    /// The value of `name`, empty when there is none.
-    pub fn get(&self, name: &str) -> &str {
-        self.position(name).map_or("", |at| &self.labels[at].value)
-    }
-
-    /// The resulting label set.
-    pub fn build(&self) -> Labels {
-        Labels::from_sorted(self.labels.clone())
-    }
-
-    fn position(&self, name: &str) -> Result<usize, usize> {
-        self.labels.binary_search_by(|label| (*label.name).cmp(name))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -302,10 +244,11 @@ mod tests {
     }
 
     #[test]
-    fn builder_keeps_the_order() {
-        let mut builder = LabelsBuilder::from_labels(&Labels::from_pairs([("b", "1"), ("d", "1")]));
-        builder.set("c", "2").set("a", "3").set("b", "").remove("missing");
-        assert_eq!(builder.build(), Labels::from_pairs([("a", "3"), ("c", "2"), ("d", "1")]));
+    fn changes_keep_the_order() {
+        let (labels, changes) = (Labels::from_pairs([("b", "1"), ("d", "1")]), [("c", "1"), ("a", "3"), ("b", ""), ("c", "2"), ("x", "")]);
+        let expected = Labels::from_pairs([("a", "3"), ("c", "2"), ("d", "1")]);
+        assert_eq!(labels.with_all(changes.map(|(name, value)| Label::new(name, value))), expected);
+        assert_eq!(changes.into_iter().fold(labels, |labels, (name, value)| labels.with(name, value)), expected);
     }
 
     #[test]

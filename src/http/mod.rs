@@ -35,7 +35,7 @@ pub use admin::health::reload_files;
 pub use admin::node_facts::publish_node_facts;
 pub use admission::Lanes;
 use formats::otlp::replicas::StartTimes;
-use model::labels::{Labels, LabelsBuilder};
+use model::labels::Labels;
 use raft::{Node, RateLimitedLog};
 pub use routes::{below, router, starting_router};
 use storage::{Engine, LogDb};
@@ -104,10 +104,7 @@ impl App {
     /// precedence.
     pub fn bulk_read_settings(&self) -> BulkReadSettings {
         let config = Arc::clone(&self.scraper.watch_configuration().borrow().1);
-        let mut labels = LabelsBuilder::from_labels(&Labels::from_pairs(&config.global.external_labels));
-        for label in &self.settings.bulk_read.external_labels {
-            labels.set(label.name.clone(), label.value.clone());
-        }
-        BulkReadSettings { external_labels: labels.build(), ..self.settings.bulk_read.clone() }
+        let labels = Labels::from_pairs(&config.global.external_labels).with_all(self.settings.bulk_read.external_labels.iter().cloned());
+        BulkReadSettings { external_labels: labels, ..self.settings.bulk_read.clone() }
     }
 }

@@ -11,7 +11,7 @@ use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
 use model::histogram::FloatHistogram;
-use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER_BITS, SampleValue};
 use promql::value::Sample;
 use storage::Histogram;
@@ -156,9 +156,7 @@ fn record_replaced<'s>(writer: &Writer, mut replaced: impl Iterator<Item = &'s S
 
 /// A sample's labels for messages, without `__notify__`, which may be a secret URL.
 fn shown(sample: &Sample) -> Labels {
-    let mut labels = LabelsBuilder::from_labels(&sample.labels);
-    labels.remove(NOTIFY_LABEL);
-    labels.build()
+    sample.labels.without(NOTIFY_LABEL)
 }
 
 fn is_marker(sample: &Sample) -> bool {

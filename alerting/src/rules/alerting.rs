@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Label, Labels, METRIC_NAME};
 use model::sample::SampleValue;
 use promql::value::Sample;
 
@@ -166,18 +166,17 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeB
             let text = expand(template, &data, &context);
             scale.add(pair_bytes(name, &text)).map(|()| text)
         };
-        let mut labels = LabelsBuilder::from_labels(&sample.labels);
-        labels.remove(METRIC_NAME);
-        // Otherwise any client that writes a series could make the server call an address of its choice.
-        labels.remove(NOTIFY_LABEL);
+        // Without `NOTIFY_LABEL`, or any client that writes a series could make the server call an address of its choice.
+        let mut labels: Vec<Label> =
+            sample.labels.iter().filter(|label| ![METRIC_NAME, NOTIFY_LABEL].contains(&&*label.name)).cloned().collect();
         for (name, template) in &rule.labels {
-            labels.set(name.clone(), expanded(name, template)?);
+            labels.push(Label::new(name.clone(), expanded(name, template)?));
         }
-        labels.set(ALERT_NAME, rule.definition.name.as_str());
+        labels.push(Label::new(ALERT_NAME, rule.definition.name.as_str()));
         let annotations = rule.annotations.iter().map(|(name, template)| Ok((name.to_string(), expanded(name, template)?)));
         let annotations = annotations.collect::<Result<Texts, String>>()?;
         let finding = Finding { value: sample.value.float().unwrap_or_default(), annotations };
-        if findings.insert(labels.build(), finding).is_some() {
+        if findings.insert(Labels::from_vec(labels), finding).is_some() {
             return Err("vector contains metrics with the same labelset after applying alert labels".to_owned());
         }
     }
@@ -277,9 +276,7 @@ fn samples(old: &[Alert], new: &[Alert], time_ms: i64) -> Vec<Sample> {
 }
 
 pub(super) fn state_series(alert: &Alert, state: AlertState) -> Labels {
-    let mut labels = LabelsBuilder::from_labels(&alert.labels);
-    labels.set(METRIC_NAME, STATE_SERIES).set(STATE_LABEL, state.name());
-    labels.build()
+    alert.labels.with_all([Label::new(METRIC_NAME, STATE_SERIES), Label::new(STATE_LABEL, state.name())])
 }
 
 pub(super) fn for_series(alert: &Alert) -> Labels {

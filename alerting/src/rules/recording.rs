@@ -1,6 +1,6 @@
 //! Recording rules: write the result under a new name, and stale markers for series that have vanished.
 
-use model::labels::{Label, Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Label, Labels, METRIC_NAME};
 use promql::value::Sample;
 
 use super::group::Rule;
@@ -13,7 +13,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(own).collect();
     let recorded = |sample: Sample| {
         slot.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
-        Ok(Sample { labels: relabelled(&sample.labels, &given), time_ms, value: sample.value })
+        Ok(Sample { labels: sample.labels.with_all(given.iter().cloned()), time_ms, value: sample.value })
     };
     let samples = vector.into_iter().map(recorded).collect::<Result<Vec<Sample>, String>>()?;
     let mut series: Vec<Labels> = samples.iter().map(|sample| sample.labels.clone()).collect();
@@ -32,12 +32,4 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
 /// Short strings are shared among series. Long ones are charged to each series, because each is written with all its labels.
 fn label_bytes(label: &Label) -> usize {
     size_of::<Label>().max(label.name.len() + label.value.len())
-}
-
-fn relabelled(labels: &Labels, given: &[Label]) -> Labels {
-    let mut builder = LabelsBuilder::from_labels(labels);
-    for label in given {
-        builder.set(label.name.clone(), label.value.clone());
-    }
-    builder.build()
 }

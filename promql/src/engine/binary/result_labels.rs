@@ -1,6 +1,6 @@
 //! The labels of the result of two matched series.
 
-use model::labels::{Labels, LabelsBuilder};
+use model::labels::{Label, Labels};
 
 use super::super::column::is_metadata;
 use super::element::changes_meaning;
@@ -18,16 +18,15 @@ pub enum NameRemoval {
 /// `many` is the series of the side that may have several; of one-to-one matches, the left one.
 pub fn result_labels(operation: &VectorVector, many: &Labels, one: &Labels, removal: NameRemoval) -> Labels {
     let matching = &operation.matching;
-    let mut builder = LabelsBuilder::from_labels(many);
-    if changes_meaning(operation.op) || (operation.return_bool && removal == NameRemoval::Now) {
-        builder.retain(|name| !is_metadata(name));
+    let drops_metadata = changes_meaning(operation.op) || (operation.return_bool && removal == NameRemoval::Now);
+    let listed = |name: &str| matching.labels.iter().any(|label| &**label == name);
+    let is_kept = |name: &str| {
+        !(drops_metadata && is_metadata(name))
+            && (matching.cardinality != Cardinality::OneToOne || listed(name) == (matching.mode == MatchingMode::On))
+    };
+    if matching.include.is_empty() {
+        return many.filter(is_kept);
     }
-    if matching.cardinality == Cardinality::OneToOne {
-        let listed = |name: &str| matching.labels.iter().any(|label| &**label == name);
-        builder.retain(|name| listed(name) == (matching.mode == MatchingMode::On));
-    }
-    for name in &matching.include {
-        builder.set(name.clone(), one.get_shared(name).cloned().unwrap_or_default());
-    }
-    builder.build()
+    let included = matching.include.iter().map(|name| Label::new(name.clone(), one.get_shared(name).cloned().unwrap_or_default()));
+    many.iter().filter(|label| is_kept(&label.name)).cloned().chain(included).collect()
 }

@@ -2,23 +2,19 @@
 
 use std::collections::HashSet;
 
-use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Label, Labels, METRIC_NAME};
 use model::matcher::{MatchOp, Matcher};
 
 use super::super::column::{ABSENT, Column};
 
 /// The labels that these matchers fix by equality. A later matcher for the same name removes the label.
 pub fn labels_of_matchers(matchers: &[Matcher]) -> Labels {
-    let mut builder = LabelsBuilder::new();
     let mut seen = HashSet::new();
-    for matcher in matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME) {
-        if matcher.op == MatchOp::Equal && seen.insert(&matcher.name) {
-            builder.set(matcher.name.clone(), matcher.value.clone());
-        } else {
-            builder.remove(&matcher.name);
-        }
-    }
-    builder.build()
+    let labels = matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME).map(|matcher| {
+        let is_fixed = matcher.op == MatchOp::Equal && seen.insert(&matcher.name);
+        Label::new(matcher.name.clone(), if is_fixed { matcher.value.clone() } else { "".into() })
+    });
+    labels.collect()
 }
 
 /// One at every step at which none of `present` was marked.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use model::labels::{Labels, LabelsBuilder, METRIC_NAME};
+use model::labels::{Label, Labels, METRIC_NAME};
 use model::matcher::{MatchOp, Matcher};
 
 use super::super::budget::Budget;
@@ -116,25 +116,20 @@ impl InfoQuery {
     }
 
     fn enriched(&self, labels: &Labels, infos: &[&Labels]) -> Result<Labels, QueryError> {
-        let mut added = LabelsBuilder::new();
+        let mut added: BTreeMap<&str, &Label> = BTreeMap::new();
         for label in infos.iter().flat_map(|info| info.iter()).filter(|label| &*label.name != METRIC_NAME) {
             let wanted = self.label_matchers.is_empty() || self.label_matchers.iter().any(|matcher| matcher.name == label.name);
             if !wanted {
                 continue;
             }
-            let known = added.get(&label.name);
-            if !known.is_empty() && known != &*label.value {
+            if added.get(&*label.name).is_some_and(|known| known.value != label.value) {
                 return Err(QueryError::execution(format!("conflicting label: {}", label.name)));
             }
             if !labels.has(&label.name) {
-                added.set(label.name.clone(), label.value.clone());
+                added.insert(&label.name, label);
             }
         }
-        let mut builder = LabelsBuilder::from_labels(labels);
-        for label in &added.build() {
-            builder.set(label.name.clone(), label.value.clone());
-        }
-        Ok(builder.build())
+        Ok(labels.with_all(added.into_values().cloned()))
     }
 
     /// Two info series of the same name for the same target, with samples of the same time.
