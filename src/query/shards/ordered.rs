@@ -5,18 +5,17 @@
 //! labels, reads them in disk order, and returns them in label order. It keeps in memory the labels of the selection (each distinct one
 //! once) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
 
-use std::collections::{HashMap, HashSet, VecDeque};
-use std::ops::Range;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use formats::stored_series::StoredSeries;
-use model::labels::{Label, Labels};
+use model::labels::Labels;
 use model::matcher::Matcher;
 use model::rollup::RollupBucket;
 use promql::source::SourceError;
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
-use storage::{Reader, Shard, StorageError};
+use storage::{LabelTable, Reader, Shard, StorageError};
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
@@ -33,46 +32,6 @@ const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 4096;
 
-/// A selected series that has not been read.
-struct Waiting {
-    /// Its part of [`SelectedLabels::places`].
-    labels: Range<usize>,
-    /// The position in disk order.
-    rank: usize,
-    id: SeriesId,
-}
-
-/// The labels of all selected series. A label takes four bytes for each series that has it; as [`Labels`] it would take 32.
-#[derive(Default)]
-struct SelectedLabels {
-    distinct: Vec<Label>,
-    /// Positions in `distinct`, series after series.
-    places: Vec<u32>,
-}
-
-impl SelectedLabels {
-    /// `known` has the position of each label by the addresses of its strings, which the index holds once.
-    fn push(&mut self, labels: &Labels, known: &mut HashMap<(usize, usize), u32>) -> Range<usize> {
-        let start = self.places.len();
-        for label in labels.as_slice() {
-            let place = known.entry((label.name.as_ptr().addr(), label.value.as_ptr().addr())).or_insert_with(|| {
-                self.distinct.push(label.clone());
-                self.distinct.len() as u32 - 1
-            });
-            self.places.push(*place);
-        }
-        start..self.places.len()
-    }
-
-    fn of(&self, series: &Waiting) -> impl Iterator<Item = &Label> {
-        self.places[series.labels.clone()].iter().map(|place| &self.distinct[*place as usize])
-    }
-
-    fn bytes(&self) -> usize {
-        size_of_val(self.distinct.as_slice()) + size_of_val(self.places.as_slice())
-    }
-}
-
 /// A series of the current batch.
 #[derive(Clone)]
 enum Ready {
@@ -86,9 +45,10 @@ pub struct OrderedCursor {
     reader: Reader,
     start_ms: i64,
     end_ms: i64,
-    /// Sorted by labels.
-    waiting: VecDeque<Waiting>,
-    labels: SelectedLabels,
+    /// The series that have not been read, sorted by labels, as positions in `selected`.
+    waiting: VecDeque<u32>,
+    /// In disk order.
+    selected: LabelTable,
     ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
@@ -117,24 +77,22 @@ impl OrderedCursor {
         metrics: Arc<SelfMetrics>,
         mut count: impl FnMut(usize) -> Result<(), E>,
     ) -> Result<OrderedCursor, E> {
-        let selected = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
-        let mut waiting = Vec::with_capacity(selected.len());
-        let (mut labels, mut known) = (SelectedLabels::default(), HashMap::new());
-        for ids in selected.chunks(LABELS_AT_ONCE) {
+        let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
+        let mut hold = |bytes: usize| -> Result<(), E> {
             deadline.check("collecting labels")?;
-            let bytes_before = labels.bytes();
-            for (id, own) in shard.labels_of(ids) {
-                waiting.push(Waiting { labels: labels.push(&own, &mut known), rank: waiting.len(), id });
-            }
-            count(ids.len() * size_of::<Waiting>() + labels.bytes() - bytes_before)?;
-        }
-        waiting.sort_unstable_by(|left, right| labels.of(left).cmp(labels.of(right)));
+            count(bytes)
+        };
+        // For `waiting`.
+        hold(ids.len() * size_of::<u32>())?;
+        let selected = LabelTable::join(ids.chunks(LABELS_AT_ONCE).map(|ids| shard.label_table(ids)), hold)?;
+        let mut waiting: Vec<u32> = (0..selected.ids.len() as u32).collect();
+        waiting.sort_unstable_by(|left, right| selected.compare(*left as usize, *right as usize));
         Ok(OrderedCursor {
             reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
             start_ms,
             end_ms,
             waiting: waiting.into(),
-            labels,
+            selected,
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
             samples_read: 0,
@@ -172,14 +130,15 @@ impl OrderedCursor {
     fn read_ahead(&mut self) -> Result<(), SourceError> {
         let (count, range) = (self.take.min(self.waiting.len()), (self.start_ms, self.end_ms));
         let mut disk_order: Vec<usize> = (0..count).collect();
-        disk_order.sort_unstable_by_key(|at| self.waiting[*at].rank);
+        disk_order.sort_unstable_by_key(|at| self.waiting[*at]);
         let (mut batch, mut bytes) = (vec![Ready::Read(StoredSeries::default()); count], 0);
         for (done, at) in disk_order.into_iter().enumerate() {
             if bytes > AHEAD_BYTES_MAX {
                 self.take = next_take(done, bytes);
                 return Ok(());
             }
-            let (labels, id) = (Labels::from_sorted(self.labels.of(&self.waiting[at]).cloned().collect()), self.waiting[at].id);
+            let position = self.waiting[at] as usize;
+            let (labels, id) = (self.selected.labels_at(position), self.selected.ids[position]);
             batch[at] = match self.read(&labels, id, range) {
                 Err(StorageError::SeriesTooLarge(_)) => Ready::Piece(labels, id, range),
                 read => Ready::Read(read.map_err(read_failed)?),
@@ -325,8 +284,9 @@ mod tests {
         };
         OrderedCursor::open_counted(&shard, &selectors, (time_ms, time_ms), &deadline, Arc::default(), count).unwrap();
         // The name is held once, and each number.
-        let series_bytes = size_of::<Waiting>() + 2 * size_of::<u32>() + size_of::<Label>();
-        assert_eq!(counted, [LABELS_AT_ONCE * series_bytes + size_of::<Label>(), series_bytes]);
+        let label_bytes = size_of::<(Arc<str>, Arc<str>)>();
+        let series_bytes = size_of::<usize>() + size_of::<SeriesId>() + 2 * size_of::<u32>() + label_bytes;
+        assert_eq!(counted, [(LABELS_AT_ONCE + 1) * size_of::<u32>(), LABELS_AT_ONCE * series_bytes + label_bytes, series_bytes]);
     }
 
     #[test]

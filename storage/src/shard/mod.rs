@@ -201,13 +201,6 @@ impl Shard {
         Some(take(&mut labels))
     }
 
-    /// The labels of many series under one lock; series that do not exist are left out.
-    pub fn labels_of(&self, series: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
-        let state = self.state();
-        let index = state.series.index();
-        series.iter().filter_map(|&id| Some((id, index.labels(id)?))).collect()
-    }
-
     /// The labels of many series under one lock, with each distinct label stored once; series that do not exist are left out.
     pub fn label_table(&self, series: &[SeriesId]) -> LabelTable {
         self.state().series.index().label_table(series)
