@@ -284,7 +284,8 @@ query:
 
 # ---- Reads of whole series: remote read, federation, export ----
 bulk_read:
-  # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time.
+  # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time. The
+  # labels of all reads, including those for other nodes, may take a quarter of a node's memory; a read that needs more gets 503.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
+use promql::source::SourceError;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
 use tokio::sync::mpsc::{Receiver, channel};
@@ -36,6 +37,8 @@ const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
 const LEAD_MS_MAX: i64 = 600_000;
 /// Without a log, samples are sent in spans of this many milliseconds. With [`LEAD_MS_MAX`] it is less than that hour.
 const SPAN_MS: i64 = 1_800_000;
+/// The pause before a span is selected again, if exports have taken the memory for its labels.
+const MEMORY_PAUSE: Duration = Duration::from_secs(10);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends one shard to one endpoint.
@@ -249,11 +252,18 @@ impl Sender {
         let ((sender, requests), samples_max) = (channel(1), self.endpoint.request_samples());
         let reading = spawn_blocking(move || {
             for span_ms in (start_ms..=replica.newest_ms().unwrap_or(i64::MIN)).step_by(SPAN_MS as usize) {
-                ensure!(!sender.is_closed(), "the sender has stopped");
                 let range = (span_ms, span_ms.saturating_add(SPAN_MS - 1));
-                // It only bounds the selection of the series.
-                let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(3600));
-                let mut cursor = OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics))?;
+                let mut cursor = loop {
+                    ensure!(!sender.is_closed(), "the sender has stopped");
+                    // It only bounds the selection of the series.
+                    let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(3600));
+                    match OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics)) {
+                        // After a failure, all earlier spans would be sent again.
+                        Err(SourceError::Unavailable(reason)) => tracing::warn!(reason, "remote write: waiting to read older samples"),
+                        opened => break opened?,
+                    }
+                    std::thread::sleep(MEMORY_PAUSE);
+                };
                 let (mut samples, mut size) = (Vec::new(), RequestSize::default());
                 while let Some(series) = cursor.next()? {
                     for sample in relabeling.samples_of(series) {

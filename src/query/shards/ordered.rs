@@ -6,7 +6,7 @@
 //! once) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use formats::stored_series::StoredSeries;
 use model::labels::Labels;
@@ -17,10 +17,12 @@ use storage::labels::SeriesId;
 use storage::rollup::Resolution;
 use storage::{LabelTable, Reader, Shard, StorageError};
 
+use crate::fairness::{FairBudget, Lease};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
 use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
+use crate::system::process_stats::memory_limit_bytes;
 
 /// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
@@ -31,6 +33,14 @@ const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 4096;
+
+/// For the labels of all cursors: those of clients, of other nodes and of remote write. It grows with the machine, as the limit on series
+/// does, because a backup selects all series. A cursor that does not fit fails. If it waited, reads that hold memory on several nodes could
+/// wait for each other.
+static LABEL_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| {
+    let bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 4);
+    FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use for labels")
+});
 
 /// A series of the current batch.
 #[derive(Clone)]
@@ -49,6 +59,7 @@ pub struct OrderedCursor {
     waiting: VecDeque<u32>,
     /// In disk order.
     selected: LabelTable,
+    _memory: Lease,
     ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
@@ -57,7 +68,7 @@ pub struct OrderedCursor {
 }
 
 impl OrderedCursor {
-    /// The series of any selector, each once. Both ends of the range are inclusive.
+    /// The series of any selector, each once. Both ends of the range are inclusive. `Unavailable` if there is no memory for their labels.
     pub fn open(
         shard: &Shard,
         selectors: &[Vec<Matcher>],
@@ -72,14 +83,28 @@ impl OrderedCursor {
     pub fn open_counted<E: From<SourceError>>(
         shard: &Shard,
         selectors: &[Vec<Matcher>],
+        range: (i64, i64),
+        deadline: &QueryDeadline,
+        metrics: Arc<SelfMetrics>,
+        count: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<OrderedCursor, E> {
+        OrderedCursor::open_within(&LABEL_MEMORY, shard, selectors, range, deadline, metrics, count)
+    }
+
+    fn open_within<E: From<SourceError>>(
+        budget: &Arc<FairBudget>,
+        shard: &Shard,
+        selectors: &[Vec<Matcher>],
         (start_ms, end_ms): (i64, i64),
         deadline: &QueryDeadline,
         metrics: Arc<SelfMetrics>,
         mut count: impl FnMut(usize) -> Result<(), E>,
     ) -> Result<OrderedCursor, E> {
         let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
+        let mut memory = budget.share().lease();
         let mut hold = |bytes: usize| -> Result<(), E> {
             deadline.check("collecting labels")?;
+            memory.grow(bytes).map_err(|full| SourceError::Unavailable(format!("{full}; select fewer series, or try again later")))?;
             count(bytes)
         };
         // For `waiting`.
@@ -93,6 +118,7 @@ impl OrderedCursor {
             end_ms,
             waiting: waiting.into(),
             selected,
+            _memory: memory,
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
             samples_read: 0,
@@ -264,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_counted_while_they_are_collected() {
+    fn labels_are_counted_while_they_are_collected_and_all_cursors_share_a_limit() {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
         engine.set_hash_key(HashKey([7; 16])).unwrap();
         let (shard, time_ms) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS);
@@ -287,6 +313,16 @@ mod tests {
         let label_bytes = size_of::<(Arc<str>, Arc<str>)>();
         let series_bytes = size_of::<usize>() + size_of::<SeriesId>() + 2 * size_of::<u32>() + label_bytes;
         assert_eq!(counted, [(LABELS_AT_ONCE + 1) * size_of::<u32>(), LABELS_AT_ONCE * series_bytes + label_bytes, series_bytes]);
+
+        let bytes: usize = counted.iter().sum();
+        let budget = FairBudget::new(2 * bytes, "the test's budget");
+        let no_wait = |_: usize| Ok::<(), SourceError>(());
+        let open = || OrderedCursor::open_within(&budget, &shard, &selectors, (time_ms, time_ms), &deadline, Arc::default(), no_wait);
+        let first = open().unwrap();
+        assert!(matches!(open(), Err(SourceError::Unavailable(_))));
+        assert_eq!(budget.used(), bytes);
+        drop(first);
+        assert!(open().is_ok());
     }
 
     #[test]
