@@ -3,7 +3,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use alerting::manager::matcher::{AlertMatcher, PatternBudget, parse_matcher};
+use alerting::manager::matcher::{PatternBudget, parse_matcher};
+use model::matcher::Matcher;
 
 use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
@@ -29,7 +30,7 @@ pub async fn read_on_blocking_thread<T: Send + 'static>(
 }
 
 /// Parses the API's `filter` parameters, one matcher each.
-pub async fn read_matchers(texts: Vec<String>) -> Result<Vec<AlertMatcher>, String> {
+pub async fn read_matchers(texts: Vec<String>) -> Result<Vec<Matcher>, String> {
     if texts.is_empty() {
         return Ok(Vec::new());
     }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use model::matcher::Matcher;
+
 use super::config::Config;
 use super::config::route::{GroupBy, Route};
 use super::labels::{LabelSet, label_set_text};
-use super::matcher::{AlertMatcher, all_match, matchers_text};
+use super::matcher::{all_match, matchers_text};
 
 const GROUP_WAIT_MS: i64 = 30_000;
 const GROUP_INTERVAL_MS: i64 = 300_000;
@@ -30,7 +32,7 @@ pub struct Node {
     pub active_time_intervals: Vec<String>,
     /// Route labels: templates that are rendered over the group.
     pub labels: LabelSet,
-    matchers: Vec<AlertMatcher>,
+    matchers: Vec<Matcher>,
     continues: bool,
     children: Vec<usize>,
 }
@@ -66,7 +68,7 @@ impl RoutingTree {
         for receiver in &config.receivers {
             let route = Route {
                 receiver: receiver.name.clone(),
-                matchers: vec![AlertMatcher::equal(NOTIFY_LABEL, &receiver.name)],
+                matchers: vec![Matcher::equal(NOTIFY_LABEL, receiver.name.as_str())],
                 ..Route::default()
             };
             let parent = tree.nodes[0].clone();

@@ -3,7 +3,7 @@
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::Write;
 use alerting::manager::labels::LabelSet;
-use alerting::manager::matcher::{all_match, parse_matchers};
+use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
 use alerting::manager::{Batch, Sender};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ fn post(world: &mut World, sender: Sender, alerts: impl IntoIterator<Item = Post
 }
 
 fn silence(world: &mut World, sender: &str, matchers: &str, ends: &str, comment: &str) -> (u16, Value) {
-    let matchers = parse_matchers(matchers).unwrap();
+    let matchers = matchers_json(&parse_matchers(matchers).unwrap());
     let body = json!({"matchers": matchers, "startsAt": "2027-01-01T00:00:00Z", "endsAt": ends, "createdBy": "a", "comment": comment});
     world.call(sender, "POST", "/silences", &body)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use alerting::manager::matcher::parse_matcher;
+use alerting::manager::matcher::{matchers_json, parse_matcher};
 use serde_json::{Value, json};
 
 use super::has::has;
@@ -82,9 +82,9 @@ impl Ids {
 
     /// The body of `POST /api/v2/silences`.
     pub fn posted_silence(&self, silence: &Value, start_ms: i64) -> Value {
-        let matcher = |text: &Value| serde_json::to_value(parse_matcher(text.as_str().unwrap()).unwrap()).unwrap();
+        let matcher = |text: &Value| parse_matcher(text.as_str().unwrap()).unwrap();
         let mut posted = json!({
-            "matchers": silence["matchers"].as_array().unwrap().iter().map(matcher).collect::<Vec<_>>(),
+            "matchers": matchers_json(&silence["matchers"].as_array().unwrap().iter().map(matcher).collect::<Vec<_>>()),
             "startsAt": time_text(start_ms, &silence["start"]),
             "endsAt": time_text(start_ms, &silence["end"]),
             "createdBy": "test",

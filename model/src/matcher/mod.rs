@@ -1,5 +1,6 @@
 //! Label matchers. Regular expressions match the whole value, and the dot matches newlines, as in Prometheus 3.
 
+mod cost;
 mod deadline;
 mod pattern;
 
@@ -13,6 +14,7 @@ use go_regex::{AnchoredRegex, RegexError};
 
 use crate::labels::write_label_name;
 use crate::quote::quote;
+pub use cost::{PREFIX_BYTES_MAX, PatternCost};
 pub use deadline::RegexDeadline;
 use pattern::Pattern;
 pub use pattern::Shape;
@@ -91,7 +93,7 @@ impl Matcher {
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
         let value = value.into();
         let regex = op.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose()?;
-        let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: OnceLock::new() }));
+        let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: OnceLock::new(), cost: OnceLock::new() }));
         Ok(Self { name: name.into(), op, value, pattern, deadline: None })
     }
 
@@ -103,6 +105,11 @@ impl Matcher {
     /// The compiled pattern of a regular expression matcher.
     pub fn regex(&self) -> Option<&AnchoredRegex> {
         self.pattern.as_ref().map(|pattern| &pattern.regex)
+    }
+
+    /// What its regular expression costs. The first call parses the pattern again.
+    pub fn cost(&self) -> Option<&PatternCost> {
+        self.pattern.as_ref().map(|pattern| pattern.cost.get_or_init(|| PatternCost::of(&pattern.regex)))
     }
 
     /// Whether a label with this value (empty: no such label) passes.
@@ -191,7 +198,7 @@ impl Matcher {
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
             let regex = AnchoredRegex::for_matching("").ok();
-            let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: Shape::Literals(literals).into() }));
+            let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: Shape::Literals(literals).into(), cost: OnceLock::new() }));
             plain.push(Self { op: MatchOp::Regex, pattern, ..group[0].clone() });
         }
         plain

@@ -7,6 +7,8 @@ use go_regex::AnchoredRegex;
 use regex_syntax::hir::Hir;
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
 
+use super::cost::PatternCost;
+
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
 /// The memory of these literals: this much, and so much more for each byte of the pattern.
@@ -19,6 +21,8 @@ pub(super) struct Pattern {
     pub regex: AnchoredRegex,
     /// Computed when an index first asks for it.
     pub shape: OnceLock<Shape>,
+    /// Computed when a caller first asks for it.
+    pub cost: OnceLock<PatternCost>,
 }
 
 /// Which values a pattern can accept, as far as the index can seek for them.
@@ -42,7 +46,10 @@ impl Pattern {
             Some(Shape::Everything) => true,
             Some(Shape::NonEmpty) => !value.is_empty(),
             Some(Shape::Literals(literals)) => literals.binary_search_by(|literal| literal.as_str().cmp(value)).is_ok(),
-            Some(Shape::Prefixes(_) | Shape::Opaque) | None => self.regex.is_match(value),
+            Some(Shape::Prefixes(_) | Shape::Opaque) | None => {
+                // Callers do not charge for a value without the prefix, so it must not reach the automaton.
+                self.cost.get().is_none_or(|cost| value.as_bytes().starts_with(&cost.prefix)) && self.regex.is_match(value)
+            }
         }
     }
 

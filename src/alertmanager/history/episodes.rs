@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use alerting::manager::api::{TOO_MUCH_WORK, filter_work};
-use alerting::manager::matcher::{AlertMatcher, all_match_within};
+use alerting::manager::matcher::all_match_within;
+use model::matcher::Matcher;
 
 use super::event::{Attempt, Destination, Event, NotifiedAlerts, documents};
 
@@ -32,7 +33,7 @@ pub struct HistoryQuery {
     /// The time range that episodes must overlap, inclusive.
     pub start_ms: i64,
     pub end_ms: i64,
-    pub matchers: Vec<AlertMatcher>,
+    pub matchers: Vec<Matcher>,
     pub limit: usize,
 }
 

@@ -1,11 +1,12 @@
 //! Replies of the API, and parsing of its parameters.
 
+use model::matcher::{MatchOp, Matcher};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, MatchOp, PatternBudget, TooMuchWork, Work, all_match, parse_matcher};
+use crate::manager::matcher::{PatternBudget, TooMuchWork, Work, all_match, new_matcher, parse_matcher};
 
 /// Limit on the size of a reply. The alerts of a full manager fit, unless each is in several groups.
 const BODY_BYTES_MAX: usize = 160 << 20;
@@ -81,11 +82,11 @@ impl std::io::Write for BoundedBytes {
 /// be slow.
 pub struct Parameters {
     pairs: Pairs,
-    filter: Result<Vec<AlertMatcher>, String>,
+    filter: Result<Vec<Matcher>, String>,
     /// Filters receivers by name.
-    receiver: Result<Option<AlertMatcher>, String>,
+    receiver: Result<Option<Matcher>, String>,
     /// Filters receivers by label.
-    receiver_matchers: Result<Vec<AlertMatcher>, String>,
+    receiver_matchers: Result<Vec<Matcher>, String>,
 }
 
 struct Pairs(Vec<(String, String)>);
@@ -115,7 +116,7 @@ impl Parameters {
         };
         let (filter, receiver_matchers) = (matchers("filter"), matchers("receiver_matchers"));
         let receiver = pairs.all("receiver").last().filter(|pattern| !pattern.is_empty());
-        let receiver = receiver.map(|text| patterns.compile(text, || AlertMatcher::new("", MatchOp::Regex, text))).transpose();
+        let receiver = receiver.map(|text| patterns.compile(text, || new_matcher("", MatchOp::Regex, text))).transpose();
         Parameters { pairs, filter, receiver, receiver_matchers }
     }
 
@@ -126,7 +127,7 @@ impl Parameters {
     }
 
     /// The `filter` matchers: an alert must match them, and a silence must contain them.
-    pub fn filter(&self) -> Result<&[AlertMatcher], Reply> {
+    pub fn filter(&self) -> Result<&[Matcher], Reply> {
         self.filter.as_deref().map_err(|error| Reply::refusal(400, error))
     }
 
@@ -140,8 +141,8 @@ impl Parameters {
 }
 
 pub struct ReceiverFilter<'p> {
-    name: Option<&'p AlertMatcher>,
-    matchers: &'p [AlertMatcher],
+    name: Option<&'p Matcher>,
+    matchers: &'p [Matcher],
 }
 
 impl ReceiverFilter<'_> {
@@ -158,7 +159,7 @@ mod tests {
     fn parameters_are_read_as_clients_send_them() {
         let parameters = Parameters::parse("filter=a%3D%22b+c%22&filter=d%3De&active=false&silenced=1&receiver=");
         assert_eq!(parameters.filter().unwrap().len(), 2);
-        assert_eq!(parameters.filter().unwrap()[0].value, "b c");
+        assert_eq!(&*parameters.filter().unwrap()[0].value, "b c");
         assert!(!parameters.flag("active") && parameters.flag("silenced") && parameters.flag("inhibited"));
         assert!(parameters.receivers().unwrap().takes("any", &LabelSet::new()), "an empty receiver is as absent");
         let parameters = Parameters::parse("receiver=(");

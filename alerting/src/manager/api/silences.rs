@@ -1,9 +1,10 @@
 //! `/silences` and `/silence/ID`.
 
+use model::matcher::MatchOp;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::manager::matcher::{AlertMatcher, MatchOp, PatternBudget};
+use crate::manager::matcher::{PatternBudget, matchers_json, new_matcher};
 use crate::manager::room::Sender;
 use crate::manager::silence::{Silence, SilenceError, is_uuid};
 use crate::manager::snapshot::Snapshot;
@@ -26,7 +27,7 @@ fn silence_json(silence: &Silence, now_ms: i64) -> Value {
         "id": silence.id,
         "status": {"state": silence.state(now_ms).name()},
         "updatedAt": time_text(silence.updated_ms),
-        "matchers": silence.matchers,
+        "matchers": matchers_json(&silence.matchers),
         "startsAt": time_text(silence.starts_ms),
         "endsAt": time_text(silence.ends_ms),
         "createdBy": silence.created_by,
@@ -82,7 +83,7 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
             let value = super::schema::quoted(value);
             Reply::refusal(400, format!("invalid silence: invalid label matcher: invalid regular expression {value}: {error}"))
         };
-        matchers.push(patterns.compile(if is_regex { value } else { "" }, || AlertMatcher::new(name, operator, value)).map_err(refuse)?);
+        matchers.push(patterns.compile(if is_regex { value } else { "" }, || new_matcher(name, operator, value)).map_err(refuse)?);
     }
     Ok(Silence {
         id: given.text("id")?.unwrap_or_default().to_owned(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::labels::is_classic_label_name;
+use model::matcher::{MatchOp, Matcher};
 use serde_yaml_ng::{Mapping, Value};
 use yaml::section::Fields;
 use yaml::setting::Context;
@@ -11,7 +12,7 @@ use yaml::{Node, Position, YamlError};
 use super::setting::{DurationMs, Setting};
 use crate::duration::duration_ms;
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, MatchOp, parse_matchers};
+use crate::manager::matcher::{matcher_text, new_matcher, parse_matchers};
 use crate::manager::time_interval::{InclusiveRange, Location, MinuteRange, TimeInterval, minute_text, weekday_name};
 
 /// By which labels the alerts of a route are grouped.
@@ -30,7 +31,7 @@ pub struct Route {
     pub receiver: String,
     pub group_by: Option<GroupBy>,
     /// From `match`, `match_re` and `matchers`, sorted.
-    pub matchers: Vec<AlertMatcher>,
+    pub matchers: Vec<Matcher>,
     pub mute_time_intervals: Vec<String>,
     pub active_time_intervals: Vec<String>,
     pub continues: bool,
@@ -142,7 +143,7 @@ fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
 }
 
 /// Reads and sorts the matchers from a map of values, a map of regular expressions and a list.
-fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str; 3]) -> Result<Vec<AlertMatcher>, YamlError> {
+fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str; 3]) -> Result<Vec<Matcher>, YamlError> {
     let mut matchers = Vec::new();
     for (field, operator) in [(values, MatchOp::Equal), (expressions, MatchOp::Regex)] {
         for (key, value) in fields.take(field).map_or(Ok(&[][..]), Node::map)? {
@@ -159,26 +160,27 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
     for node in fields.take(list).map_or(Ok(&[][..]), Node::list)? {
         matchers.extend(parse_matchers(node.text()?).map_err(|message| node.error(message))?);
     }
-    matchers.sort_by(AlertMatcher::order);
+    // The order in which they appear in group keys.
+    matchers.sort_by(|left, right| (&left.name, &left.value, left.op).cmp(&(&right.name, &right.value, right.op)));
     Ok(matchers)
 }
 
 /// Alertmanager stores a `match_re` expression anchored. That text is part of group keys, by which services identify incidents.
-fn old_matcher(name: &str, operator: MatchOp, value: &str) -> Result<AlertMatcher, String> {
-    let written = AlertMatcher::new(name, operator, value)?;
-    if operator.is_regex() { AlertMatcher::new(name, operator, format!("^(?:{value})$")) } else { Ok(written) }
+fn old_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher, String> {
+    let written = new_matcher(name, operator, value)?;
+    if operator.is_regex() { new_matcher(name, operator, &format!("^(?:{value})$")) } else { Ok(written) }
 }
 
-fn print_matchers(matchers: &[AlertMatcher]) -> Option<Value> {
-    (!matchers.is_empty()).then(|| Value::Sequence(matchers.iter().map(|matcher| matcher.to_string().into()).collect()))
+fn print_matchers(matchers: &[Matcher]) -> Option<Value> {
+    (!matchers.is_empty()).then(|| Value::Sequence(matchers.iter().map(|matcher| matcher_text(matcher).into()).collect()))
 }
 
 /// One of `inhibit_rules`: while a source alert fires, target alerts with the same values for the `equal` labels are muted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InhibitRule {
     pub name: String,
-    pub source_matchers: Vec<AlertMatcher>,
-    pub target_matchers: Vec<AlertMatcher>,
+    pub source_matchers: Vec<Matcher>,
+    pub target_matchers: Vec<Matcher>,
     pub equal: Vec<String>,
 }
 

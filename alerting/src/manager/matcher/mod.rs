@@ -1,4 +1,4 @@
-//! Matchers of routes, inhibition rules, silences and filters.
+//! Matchers of routes, inhibition rules, silences and filters: their text, their JSON and their cost.
 //!
 //! Alertmanager has two syntaxes. The classic one takes ASCII names and nearly any unquoted value; the UTF-8 one
 //! takes any name. Both are tried: if only one succeeds its result counts, and if the results differ the classic one
@@ -8,18 +8,13 @@ mod classic;
 mod utf8;
 mod work;
 
-use std::cmp::Ordering;
-use std::fmt;
-use std::sync::Arc;
-
-use go_regex::AnchoredRegex;
-pub use model::matcher::MatchOp;
+use model::matcher::{MatchOp, Matcher, PREFIX_BYTES_MAX};
 use model::quote::quote;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub use self::work::{PREFIX_BYTES_MAX, TooMuchWork, Work};
+pub use self::work::{TooMuchWork, Work};
 
-use self::work::{AnalyzedRegex, compile_bytes};
+use self::work::compile_bytes;
 use super::labels::{LabelSet, value};
 
 /// The cost of checking one label, in steps of [`Work`].
@@ -27,19 +22,6 @@ const MATCHER_STEPS: usize = 16;
 
 /// Memory for the patterns of one request.
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
-
-/// One condition on the value of a label. A missing label has the value "".
-///
-/// Not [`model::matcher::Matcher`], because its JSON and its text in group keys are Alertmanager's, and its cost is counted in steps of
-/// [`Work`] instead of by a clock.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(try_from = "PlainMatcher", into = "PlainMatcher")]
-pub struct AlertMatcher {
-    pub name: String,
-    pub operator: MatchOp,
-    pub value: String,
-    pattern: Option<Arc<AnalyzedRegex>>,
-}
 
 /// A matcher as the API and the store spell it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -61,113 +43,86 @@ impl PlainMatcher {
     fn new(name: impl Into<String>, operator: MatchOp, value: String) -> Self {
         Self { name: name.into(), value, is_regex: operator.is_regex(), is_equal: operator.is_equal() }
     }
-}
 
-impl TryFrom<PlainMatcher> for AlertMatcher {
-    type Error = String;
-
-    fn try_from(plain: PlainMatcher) -> Result<Self, String> {
-        AlertMatcher::new(plain.name, MatchOp::new(plain.is_equal, plain.is_regex), plain.value)
+    fn compile(self) -> Result<Matcher, String> {
+        new_matcher(&self.name, MatchOp::new(self.is_equal, self.is_regex), &self.value)
     }
 }
 
-impl From<AlertMatcher> for PlainMatcher {
-    fn from(matcher: AlertMatcher) -> Self {
-        PlainMatcher::new(matcher.name, matcher.operator, matcher.value)
+/// Writes matchers as the API and the store spell them.
+pub fn serialize<S: Serializer>(matchers: &[Matcher], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(matchers.iter().map(|matcher| PlainMatcher::new(&*matcher.name, matcher.op, matcher.value.to_string())))
+}
+
+/// The inverse of [`serialize`].
+pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Matcher>, D::Error> {
+    Vec::<PlainMatcher>::deserialize(deserializer)?.into_iter().map(|plain| plain.compile().map_err(serde::de::Error::custom)).collect()
+}
+
+/// [`serialize`] to a JSON value.
+pub fn matchers_json(matchers: &[Matcher]) -> serde_json::Value {
+    serialize(matchers, serde_json::value::Serializer).unwrap_or_default()
+}
+
+/// Creates a matcher and computes its cost, so that matching does not have to. The errors are those of Go's `regexp`.
+pub fn new_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher, String> {
+    let matcher = Matcher::new(operator, name, value).map_err(|error| error.to_string())?;
+    matcher.cost();
+    Ok(matcher)
+}
+
+/// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
+pub fn pattern_bytes(matcher: &Matcher) -> usize {
+    matcher.regex().map_or(0, |regex| regex.memory_bytes() + compile_bytes(&matcher.value))
+}
+
+/// The steps per byte of a value for its regular expression; 0 without one.
+pub fn steps_per_byte(matcher: &Matcher) -> usize {
+    matcher.cost().map_or(0, |cost| cost.steps_per_byte)
+}
+
+/// The steps that it takes regardless of the value.
+pub fn fixed_steps(matcher: &Matcher) -> usize {
+    MATCHER_STEPS + (matcher.name.len() + matcher.value.len()) / 16
+}
+
+/// A prefix of every value that it matches, and a substring of every value that its regular expression matches, of at most
+/// [`PREFIX_BYTES_MAX`] bytes each.
+pub fn prefix_and_infix(matcher: &Matcher) -> (&[u8], &[u8]) {
+    match (matcher.cost(), matcher.op.is_equal()) {
+        (_, false) => (&[], &[]),
+        (Some(cost), true) => (&cost.prefix, &cost.infix),
+        (None, true) => (&matcher.value.as_bytes()[..matcher.value.len().min(PREFIX_BYTES_MAX)], &[]),
     }
 }
 
-impl PartialEq for AlertMatcher {
-    fn eq(&self, other: &Self) -> bool {
-        (&self.name, self.operator, &self.value) == (&other.name, other.operator, &other.value)
-    }
+fn steps(matcher: &Matcher, value: &str) -> usize {
+    let running = matcher.cost().filter(|cost| value.as_bytes().starts_with(&cost.prefix));
+    fixed_steps(matcher).saturating_add(running.map_or(0, |cost| value.len().saturating_mul(cost.steps_per_byte)))
 }
 
-impl AlertMatcher {
-    /// Creates a matcher. The errors are those of Go's `regexp`.
-    pub fn new(name: impl Into<String>, operator: MatchOp, value: impl Into<String>) -> Result<Self, String> {
-        let (name, value) = (name.into(), value.into());
-        let regex = operator.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose().map_err(|error| error.to_string())?;
-        Ok(Self { name, operator, value, pattern: regex.map(|regex| Arc::new(AnalyzedRegex::new(regex))) })
+/// A matcher as Alertmanager prints it. Its `Display` is PromQL, which quotes more names and escapes more characters.
+pub fn matcher_text(matcher: &Matcher) -> String {
+    let Matcher { name, op, value, .. } = matcher;
+    if name.contains(utf8::is_reserved) {
+        return format!("{}{op}{}", quote(name), quote(value));
     }
-
-    /// A matcher for one exact value.
-    pub fn equal(name: impl Into<String>, value: impl Into<String>) -> Self {
-        Self { name: name.into(), operator: MatchOp::Equal, value: value.into(), pattern: None }
-    }
-
-    pub fn matches(&self, value: &str) -> bool {
-        let hit = match &self.pattern {
-            Some(pattern) => value.as_bytes().starts_with(&pattern.prefix) && pattern.regex.is_match(value),
-            None => self.value == value,
-        };
-        hit == self.operator.is_equal()
-    }
-
-    /// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
-    pub fn pattern_bytes(&self) -> usize {
-        self.pattern.as_ref().map_or(0, |pattern| pattern.regex.memory_bytes() + compile_bytes(&self.value))
-    }
-
-    /// The steps per byte of a value for its regular expression; 0 without one.
-    pub fn steps_per_byte(&self) -> usize {
-        self.pattern.as_ref().map_or(0, |pattern| pattern.steps_per_byte)
-    }
-
-    /// The steps that it takes regardless of the value.
-    pub fn fixed_steps(&self) -> usize {
-        MATCHER_STEPS + (self.name.len() + self.value.len()) / 16
-    }
-
-    /// A prefix of every value that it matches, of at most [`PREFIX_BYTES_MAX`] bytes.
-    pub fn prefix(&self) -> &[u8] {
-        match (&self.pattern, self.operator.is_equal()) {
-            (_, false) => &[],
-            (Some(pattern), true) => &pattern.prefix,
-            (None, true) => &self.value.as_bytes()[..self.value.len().min(PREFIX_BYTES_MAX)],
-        }
-    }
-
-    /// A substring of every value that its regular expression matches, of at most [`PREFIX_BYTES_MAX`] bytes.
-    pub fn infix(&self) -> &[u8] {
-        self.pattern.as_ref().filter(|_| self.operator.is_equal()).map_or(&[], |pattern| &pattern.infix)
-    }
-
-    fn steps(&self, value: &str) -> usize {
-        let runs = self.pattern.as_ref().is_some_and(|pattern| value.as_bytes().starts_with(&pattern.prefix));
-        self.fixed_steps().saturating_add(if runs { value.len().saturating_mul(self.steps_per_byte()) } else { 0 })
-    }
-
-    /// The order in which matchers appear in group keys: by name, then value, then operator.
-    pub fn order(left: &Self, right: &Self) -> Ordering {
-        (&left.name, &left.value, left.operator).cmp(&(&right.name, &right.value, right.operator))
-    }
-}
-
-impl fmt::Display for AlertMatcher {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operator = self.operator.as_str();
-        if self.name.contains(utf8::is_reserved) {
-            return write!(out, "{}{operator}{}", quote(&self.name), quote(&self.value));
-        }
-        let value = self.value.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\"");
-        write!(out, "{}{operator}\"{value}\"", self.name)
-    }
+    format!("{name}{op}\"{}\"", value.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\""))
 }
 
 /// Whether every matcher matches. An empty list matches everything.
-pub fn all_match(matchers: &[AlertMatcher], labels: &LabelSet) -> bool {
+pub fn all_match(matchers: &[Matcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(value(labels, &matcher.name)))
 }
 
 /// [`all_match`] for client-supplied matchers. Fails before a matcher would exceed the remaining steps. Matchers without a regular
 /// expression run first.
-pub fn all_match_within(matchers: &[AlertMatcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
+pub fn all_match_within(matchers: &[Matcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
     work.spend(matchers.len())?;
-    let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.pattern.is_some() == wanted);
+    let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.op.is_regex() == wanted);
     for matcher in with_pattern(false).chain(with_pattern(true)) {
         let value = value(labels, &matcher.name);
-        work.spend(matcher.steps(value))?;
+        work.spend(steps(matcher, value))?;
         if !matcher.matches(value) {
             return Ok(false);
         }
@@ -176,18 +131,18 @@ pub fn all_match_within(matchers: &[AlertMatcher], labels: &LabelSet, work: &mut
 }
 
 /// `{a="b",c=~"d"}`, as it appears in group keys.
-pub fn matchers_text(matchers: &[AlertMatcher]) -> String {
-    let texts: Vec<String> = matchers.iter().map(AlertMatcher::to_string).collect();
+pub fn matchers_text(matchers: &[Matcher]) -> String {
+    let texts: Vec<String> = matchers.iter().map(matcher_text).collect();
     format!("{{{}}}", texts.join(","))
 }
 
 /// Reads a list of matchers as a configuration gives them: separated by commas, in braces or not.
-pub fn parse_matchers(input: &str) -> Result<Vec<AlertMatcher>, String> {
+pub fn parse_matchers(input: &str) -> Result<Vec<Matcher>, String> {
     choose(utf8::parse(input), classic::parse_list(input))
 }
 
 /// Reads one matcher, as a filter of the API gives it. Braces are rejected.
-pub fn parse_matcher(input: &str) -> Result<AlertMatcher, String> {
+pub fn parse_matcher(input: &str) -> Result<Matcher, String> {
     if input.starts_with('{') || input.ends_with('}') {
         return Err(format!("unexpected open or close brace: {input}"));
     }
@@ -201,8 +156,8 @@ pub fn parse_matcher(input: &str) -> Result<AlertMatcher, String> {
 }
 
 /// The classic meaning wins if both syntaxes parse. Regular expressions are compiled only for the one that is used.
-fn choose(utf8: Result<Vec<PlainMatcher>, String>, classic: Result<Vec<PlainMatcher>, String>) -> Result<Vec<AlertMatcher>, String> {
-    let compile = |matchers: Vec<PlainMatcher>| matchers.into_iter().map(AlertMatcher::try_from).collect::<Result<Vec<_>, _>>();
+fn choose(utf8: Result<Vec<PlainMatcher>, String>, classic: Result<Vec<PlainMatcher>, String>) -> Result<Vec<Matcher>, String> {
+    let compile = |matchers: Vec<PlainMatcher>| matchers.into_iter().map(PlainMatcher::compile).collect::<Result<Vec<_>, _>>();
     classic.and_then(compile).or_else(|error| utf8.and_then(compile).map_err(|_| error))
 }
 
@@ -212,10 +167,10 @@ pub struct PatternBudget(usize);
 
 impl PatternBudget {
     /// Compiles a matcher with `make` and charges it to the budget. Fails if there are too many patterns or they are too large.
-    pub fn compile(&mut self, text: &str, make: impl FnOnce() -> Result<AlertMatcher, String>) -> Result<AlertMatcher, String> {
+    pub fn compile(&mut self, text: &str, make: impl FnOnce() -> Result<Matcher, String>) -> Result<Matcher, String> {
         self.spend(compile_bytes(text))?;
         let matcher = make()?;
-        self.spend(matcher.pattern.as_ref().map_or(0, |pattern| pattern.regex.memory_bytes()))?;
+        self.spend(matcher.regex().map_or(0, |regex| regex.memory_bytes()))?;
         Ok(matcher)
     }
 
@@ -260,7 +215,7 @@ mod tests {
     fn the_classic_meaning_wins() {
         // UTF-8 would unquote `\d` to an error or another text; the classic syntax keeps the backslash.
         assert_eq!(parse_matchers(r#"a=~"\d+""#).map(|matchers| matchers[0].matches("42")), Ok(true));
-        assert_eq!(parse_matchers(r"a=b\nc").map(|matchers| matchers[0].value.clone()), Ok("b\nc".to_owned()));
+        assert_eq!(parse_matchers(r"a=b\nc").map(|matchers| matchers[0].value.to_string()), Ok("b\nc".to_owned()));
     }
 
     #[test]
@@ -296,7 +251,7 @@ mod tests {
     proptest! {
         #[test]
         fn printed_matchers_mean_the_same(name in "[a-zäß🙂 ,=\"{}]{1,6}", value in any::<String>(), is_equal in any::<bool>()) {
-            let matcher = AlertMatcher::new(name, MatchOp::new(is_equal, false), value).unwrap();
+            let matcher = new_matcher(&name, MatchOp::new(is_equal, false), &value).unwrap();
             prop_assert_eq!(parse_matchers(&matchers_text(std::slice::from_ref(&matcher))), Ok(vec![matcher]));
         }
 
@@ -308,10 +263,12 @@ mod tests {
 
     #[test]
     fn matchers_survive_the_store() {
-        let matcher = AlertMatcher::new("a", MatchOp::NotRegex, "b|c").unwrap();
-        let text = serde_json::to_string(&matcher).unwrap();
-        assert_eq!(text, r#"{"name":"a","value":"b|c","isRegex":true,"isEqual":false}"#);
-        assert_eq!(serde_json::from_str::<AlertMatcher>(&text).unwrap(), matcher);
-        assert!(serde_json::from_str::<AlertMatcher>(r#"{"name":"a","value":"(","isRegex":true}"#).is_err());
+        let matchers = [new_matcher("a", MatchOp::NotRegex, "b|c").unwrap()];
+        let mut text = Vec::new();
+        serialize(&matchers, &mut serde_json::Serializer::new(&mut text)).unwrap();
+        assert_eq!(text, br#"[{"name":"a","value":"b|c","isRegex":true,"isEqual":false}]"#);
+        let read = |text: &[u8]| deserialize(&mut serde_json::Deserializer::from_slice(text));
+        assert_eq!(read(&text).unwrap(), matchers);
+        assert!(read(br#"[{"name":"a","value":"(","isRegex":true}]"#).is_err());
     }
 }

@@ -8,9 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use model::matcher::{Matcher, PREFIX_BYTES_MAX};
+
 use super::{Silence, SilenceState};
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{AlertMatcher, PREFIX_BYTES_MAX, TooMuchWork, Work, all_match_within};
+use crate::manager::matcher::{TooMuchWork, Work, all_match_within, prefix_and_infix};
 
 const TRIGRAM_BYTES: usize = 3;
 /// The cost of one trigram lookup, in steps of [`Work`].
@@ -167,8 +169,9 @@ impl Silences {
 }
 
 /// Index keys for a matcher, each of which finds all values that it matches. An empty prefix finds every value.
-fn keys_of(matcher: &AlertMatcher) -> impl Iterator<Item = IndexKey> {
-    let key = |part, bytes: &[u8]| IndexKey { name: matcher.name.clone(), part, bytes: bytes.to_vec() };
-    let trigrams = matcher.infix().windows(TRIGRAM_BYTES).filter(|_| matcher.prefix().is_empty());
-    std::iter::once(key(Part::Prefix, matcher.prefix())).chain(trigrams.map(move |trigram| key(Part::Trigram, trigram)))
+fn keys_of(matcher: &Matcher) -> impl Iterator<Item = IndexKey> {
+    let key = |part, bytes: &[u8]| IndexKey { name: matcher.name.to_string(), part, bytes: bytes.to_vec() };
+    let (prefix, infix) = prefix_and_infix(matcher);
+    let trigrams = infix.windows(TRIGRAM_BYTES).filter(move |_| prefix.is_empty());
+    std::iter::once(key(Part::Prefix, prefix)).chain(trigrams.map(move |trigram| key(Part::Trigram, trigram)))
 }

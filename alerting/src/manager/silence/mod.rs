@@ -2,12 +2,13 @@
 
 mod index;
 
+use model::matcher::Matcher;
 use serde::{Deserialize, Serialize};
 
 pub use self::index::{Silences, Slots};
 
 use super::labels::{LabelSet, json_bytes, pairs_bytes};
-use super::matcher::AlertMatcher;
+use super::matcher::{fixed_steps, pattern_bytes, steps_per_byte};
 use super::room::{Claim, Sender};
 
 /// How long an expired silence is kept, in milliseconds.
@@ -38,7 +39,8 @@ pub struct Silence {
     /// A UUID; empty while the silence is new.
     pub id: String,
     /// All must match.
-    pub matchers: Vec<AlertMatcher>,
+    #[serde(with = "super::matcher")]
+    pub matchers: Vec<Matcher>,
     pub starts_ms: i64,
     pub ends_ms: i64,
     pub updated_ms: i64,
@@ -97,15 +99,15 @@ impl Silence {
 
     /// Its charge against [`SILENCES_BYTES_MAX`] at `now_ms`.
     pub(super) fn bytes(&self, now_ms: i64) -> usize {
-        let sum = |of: fn(&AlertMatcher) -> usize| self.matchers.iter().map(of).fold(0, usize::saturating_add);
+        let sum = |of: fn(&Matcher) -> usize| self.matchers.iter().map(of).fold(0, usize::saturating_add);
         let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
         let matchers = sum(|matcher| json_bytes(&matcher.name) + json_bytes(&matcher.value) + MATCHER_BYTES);
         let text = matchers + pairs_bytes(&self.annotations) + json_bytes(&self.comment) + json_bytes(&self.created_by);
-        let kept = sum(AlertMatcher::pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
+        let kept = sum(pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
         if self.ends_ms <= now_ms {
             return kept;
         }
-        let steps = part(sum(AlertMatcher::fixed_steps), FIXED_STEPS_MAX).max(part(sum(AlertMatcher::steps_per_byte), STEPS_PER_BYTE_MAX));
+        let steps = part(sum(fixed_steps), FIXED_STEPS_MAX).max(part(sum(steps_per_byte), STEPS_PER_BYTE_MAX));
         kept.max(steps).max(part(1, UNEXPIRED_MAX))
     }
 
@@ -132,7 +134,7 @@ impl Silence {
             return refuse("invalid silence: invalid label matcher: invalid label name \"\"");
         }
         // As in Alertmanager, a matcher that excludes something is enough: `env!="production"`.
-        if self.matchers.iter().all(|matcher| matcher.operator.is_equal() && matcher.matches("")) {
+        if self.matchers.iter().all(|matcher| matcher.op.is_equal() && matcher.matches("")) {
             return refuse("invalid silence: at least one matcher must not match the empty string");
         }
         if self.bytes(now_ms) > SILENCES_BYTES_MAX / 4 {

@@ -1,0 +1,174 @@
+//! What a regular expression costs, for callers that charge for a match before it runs instead of reading a clock.
+//!
+//! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
+
+use go_regex::AnchoredRegex;
+use regex_syntax::hir::{Hir, HirKind};
+
+/// The longest prefix that is kept of a pattern or a value, in bytes.
+pub const PREFIX_BYTES_MAX: usize = 64;
+/// A repetition with at most this many optional repeats does not count as a loop.
+const SHORT_REPETITION: u32 = 8;
+/// More optional parts in a row count as a loop together.
+const OPTIONAL_PARTS_MAX: usize = 32;
+/// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
+const SHORT_LITERAL_BYTES: usize = 128;
+
+/// The results of a static analysis of a regular expression.
+#[derive(Debug)]
+pub struct PatternCost {
+    /// Every value that matches begins with these bytes.
+    pub prefix: Vec<u8>,
+    /// Every value that matches contains these bytes.
+    pub infix: Vec<u8>,
+    /// An estimate of the worst case; 1 for usual patterns.
+    pub steps_per_byte: usize,
+}
+
+impl PatternCost {
+    pub(super) fn of(regex: &AnchoredRegex) -> PatternCost {
+        let tree = regex.tree().unwrap_or_else(Hir::empty);
+        let prefix = prefix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
+        let infix = infix(&tree).iter().copied().take(PREFIX_BYTES_MAX).collect();
+        // With n positions that can be active together, the automaton has up to 2^n states. When they outgrow its cache, the library
+        // follows every position for every byte.
+        let without_flag = case_sensitive(regex);
+        let shape = without_flag.as_ref().unwrap_or(&tree);
+        let has_loop = &mut (optional_parts(shape) > OPTIONAL_PARTS_MAX);
+        let mut positions = half_positions(shape, has_loop) / 2;
+        // After a loop all positions of a literal that repeats itself can be active together.
+        let (longest, all) = literal_bytes(shape);
+        if *has_loop && longest > SHORT_LITERAL_BYTES {
+            positions = positions.saturating_add(all);
+        }
+        let states = 1 << positions.saturating_sub(6).min(20);
+        let for_size = regex.pattern().len() / 512 + regex.memory_bytes() / (128 << 10);
+        PatternCost { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size }
+    }
+}
+
+/// A fully case-insensitive pattern has as many states as its case-sensitive form, in which letters are literals.
+fn case_sensitive(regex: &AnchoredRegex) -> Option<Hir> {
+    let rest = regex.pattern().strip_prefix("(?i)").filter(|rest| rest.split("(?").skip(1).all(|group| group.starts_with(':')))?;
+    AnchoredRegex::for_matching(&rest.to_lowercase()).ok()?.tree()
+}
+
+/// The bytes of literals on the longest path through a pattern, and on all paths.
+fn literal_bytes(tree: &Hir) -> (usize, usize) {
+    let parts = tree.kind().subs().iter().map(literal_bytes);
+    match tree.kind() {
+        HirKind::Literal(literal) => (literal.0.len(), literal.0.len()),
+        HirKind::Alternation(_) => parts.fold((0, 0), |sum, part| (sum.0.max(part.0), sum.1 + part.1)),
+        _ => parts.fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1)),
+    }
+}
+
+/// How often a path through the pattern can choose between a shorter and a longer match, apart from loops.
+fn optional_parts(tree: &Hir) -> usize {
+    let parts = tree.kind().subs().iter().map(optional_parts);
+    match tree.kind() {
+        HirKind::Alternation(_) => {
+            parts.max().unwrap_or(0).saturating_add(usize::from(tree.properties().minimum_len() != tree.properties().maximum_len()))
+        }
+        HirKind::Repetition(repetition) => {
+            let rounds = repetition.max.unwrap_or(repetition.min);
+            parts.sum::<usize>().saturating_mul(rounds as usize).saturating_add((rounds - repetition.min).min(SHORT_REPETITION) as usize)
+        }
+        _ => parts.fold(0, usize::saturating_add),
+    }
+}
+
+fn prefix(tree: &Hir) -> &[u8] {
+    match tree.kind() {
+        HirKind::Literal(literal) => &literal.0,
+        HirKind::Capture(group) => prefix(&group.sub),
+        HirKind::Concat(parts) => parts.iter().find(|part| !matches!(part.kind(), HirKind::Look(_))).map_or(&[], prefix),
+        _ => &[],
+    }
+}
+
+fn infix(tree: &Hir) -> &[u8] {
+    match tree.kind() {
+        HirKind::Literal(literal) => &literal.0,
+        HirKind::Capture(group) => infix(&group.sub),
+        HirKind::Concat(parts) => parts.iter().map(infix).max_by_key(|literal| literal.len()).unwrap_or_default(),
+        _ => &[],
+    }
+}
+
+/// Counts, in halves, the positions in and after the first loop at which a pattern accepts more than one string. Positions before that loop
+/// are passed once, however long the value, and literals are counted separately. A loop stays active once entered, and counts half.
+fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
+    match tree.kind() {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Literal(_) => 0,
+        HirKind::Class(_) => 2 * usize::from(*after_loop),
+        HirKind::Capture(group) => half_positions(&group.sub, after_loop),
+        HirKind::Concat(parts) => parts.iter().map(|part| half_positions(part, after_loop)).fold(0, usize::saturating_add),
+        HirKind::Repetition(repetition) => {
+            *after_loop |= repetition.max.is_none_or(|max| max - repetition.min > SHORT_REPETITION);
+            let rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+            if repetition.max.is_none() && rounds == 1 && matches!(repetition.sub.kind(), HirKind::Class(_)) {
+                return 1;
+            }
+            let of_round = half_positions(&repetition.sub, after_loop).max(usize::from(*after_loop));
+            of_round.saturating_mul(rounds)
+        }
+        HirKind::Alternation(branches) => {
+            let before = *after_loop;
+            let of_branch = |branch| {
+                let mut in_branch = before;
+                let count = half_positions(branch, &mut in_branch);
+                *after_loop |= in_branch;
+                // Branches such as `a.*|b.*` exclude each other by their first bytes.
+                if !before && !prefix(branch).is_empty() && count == 1 { 0 } else { count }
+            };
+            branches.iter().map(of_branch).fold(2 * usize::from(before), usize::saturating_add)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pattern(text: &str) -> PatternCost {
+        PatternCost::of(&AnchoredRegex::for_matching(text).unwrap())
+    }
+
+    #[test]
+    fn usual_patterns_are_cheap_and_those_with_many_states_are_not() {
+        for usual in
+            ["node-7.*", ".*disk.*", "a.*|b.*|c.*|d.*|e.*|f.*|g.*|h.*", r"10\.\d{1,3}\.\d{1,3}\.\d{1,3}:9100", "a.example|b.example"]
+        {
+            assert_eq!(pattern(usual).steps_per_byte, 1, "{usual}");
+        }
+        let words: Vec<String> = ('a'..='z').map(|letter| format!("{letter}word")).collect();
+        assert_eq!(pattern(&format!(".*({}).*", words.join("|"))).steps_per_byte, 1);
+        assert!(pattern(&format!(".*{}.*", words[..8].join(".*|.*"))).steps_per_byte < 8);
+        for usual in ["(?i).*postgres-primary-7.*", "app7-[a-z0-9]{8,10}-[a-z0-9]{5}"] {
+            assert_eq!(pattern(usual).steps_per_byte, 1, "{usual}");
+        }
+        let (run, groups) = (format!(".*{}.*", "a".repeat(1900)), format!("(?i).*{}.*", "(a)".repeat(1900)));
+        for costly in [
+            &run,
+            &groups,
+            ".*A(?i:aaaaaaaaaaaaaaaaaaaa)",
+            ".*a(ab|ba|aa){20}",
+            ".*a.{14}",
+            "[ab]*a[ab]{20}x",
+            ".{0,100}a.{20}",
+            "(.*a){30}",
+            "(?:[ab]?[ac]?){20}",
+            "(?:[ab]|[ac][ad]){40}",
+        ] {
+            assert!(pattern(costly).steps_per_byte > 100, "{costly}");
+        }
+    }
+
+    #[test]
+    fn the_prefix_is_what_every_match_begins_with() {
+        for (text, prefix) in [("node-7.*", "node-7"), ("^(ab)c*", "ab"), ("ab?", "a"), ("ab|cd", ""), ("(?i)ab", ""), (".*a", "")] {
+            assert_eq!(pattern(text).prefix, prefix.as_bytes(), "{text}");
+        }
+    }
+}
