@@ -1,5 +1,6 @@
 //! Every node's entry point to the alert manager. It runs the manager on the leader, and forwards calls to the leader elsewhere.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use arc_swap::ArcSwapOption;
 use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
 use raft::meta::kv::Kv;
-use raft::{META_GROUP, Node, PeerChannel, RateLimitedLog};
+use raft::{META_GROUP, Node, NodeId, PeerChannel, RateLimitedLog};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -45,7 +46,10 @@ const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// The same on the minority side of a partition, where no leader will be elected.
 const LEADER_WAIT_IN_MINORITY: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a call that has no response yet checks whether its node still leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a call waits for a node that still leads.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A handle to the cluster's alert manager. Cheap to clone.
 #[derive(Clone)]
@@ -183,13 +187,13 @@ impl AlertManager {
         let start = Instant::now();
         loop {
             let failure = match self.leader() {
-                Some(leader) => match tokio::time::timeout(ATTEMPT_TIMEOUT, ask(leader)).await {
-                    Ok(Ok(answer)) => return Ok(answer),
-                    Ok(Err(status)) if matches!(status.code(), Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted) => {
+                Some((id, leader)) => match while_leading(ask(leader), || self.meta_leader() == Some(id)).await {
+                    Some(Ok(answer)) => return Ok(answer),
+                    Some(Err(status)) if matches!(status.code(), Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted) => {
                         return Err(status.message().to_string());
                     }
-                    Ok(Err(status)) => status.message().to_string(),
-                    Err(_) => "the node that runs the alert manager does not answer".to_string(),
+                    Some(Err(status)) => status.message().to_string(),
+                    None => "the node that runs the alert manager does not answer".to_string(),
                 },
                 None => "no node runs the alert manager now; a majority of the nodes is needed".to_string(),
             };
@@ -201,15 +205,18 @@ impl AlertManager {
         }
     }
 
-    fn leader(&self) -> Option<Leader> {
+    fn leader(&self) -> Option<(NodeId, Leader)> {
         if let Some(leadership) = self.here() {
-            return Some(Leader::Here(leadership));
+            return Some((self.0.node.id(), Leader::Here(leadership)));
         }
-        let status = self.0.node.status();
-        let leader = status.groups.iter().find(|group| group.group == META_GROUP)?.leader.filter(|leader| *leader != self.0.node.id())?;
+        let leader = self.meta_leader().filter(|leader| *leader != self.0.node.id())?;
         let client = AlertingClient::new(self.0.node.channel(leader).ok()?);
         let client = client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Some(Leader::There(Box::new(client)))
+        Some((leader, Leader::There(Box::new(client))))
+    }
+
+    fn meta_leader(&self) -> Option<NodeId> {
+        self.0.node.status().groups.iter().find(|group| group.group == META_GROUP)?.leader
     }
 
     /// The leadership of this node, if it has one.
@@ -330,6 +337,18 @@ impl AlertManager {
     }
 }
 
+/// Waits for `call` while its node `leads`. A short timeout would abort a large batch of alerts midway, and again at each retry.
+async fn while_leading<T>(call: impl Future<Output = T>, leads: impl Fn() -> bool) -> Option<T> {
+    let (mut call, start) = (pin!(call), tokio::time::Instant::now());
+    loop {
+        match tokio::time::timeout(LEADER_CHECK_INTERVAL, call.as_mut()).await {
+            Ok(answer) => return Some(answer),
+            Err(_) if start.elapsed() < ATTEMPT_TIMEOUT && leads() => {}
+            Err(_) => return None,
+        }
+    }
+}
+
 async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<String>>, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
@@ -388,5 +407,18 @@ fn from_wire(alert: wire::Alert) -> PostedAlert {
         ends_ms: alert.ends_ms,
         generator_url: alert.generator_url,
         evaluated_ms: alert.evaluated_ms,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_call_is_aborted_only_when_the_leader_changes_or_hangs() {
+        let slow = || tokio::time::sleep(4 * LEADER_CHECK_INTERVAL);
+        assert!(while_leading(slow(), || true).await.is_some());
+        assert!(while_leading(slow(), || false).await.is_none());
+        assert!(while_leading(std::future::pending::<()>(), || true).await.is_none());
     }
 }
