@@ -14,7 +14,10 @@ use proto::query as wire;
 use proto::query::query_client::QueryClient;
 use raft::{Node, PeerChannel};
 use storage::labels::{SeriesHash, SeriesId, ShardId};
-use tonic::{Code, Status};
+use tokio::sync::Semaphore;
+use tonic::{Code, Response, Status};
+
+use crate::system::blocking::run_in_slot;
 
 /// A frame holds about 256 KiB of series, but never splits one.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -24,6 +27,16 @@ pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {
     let text = || format!("the labels of one shard take more than {} MiB; use a narrower match[] or a limit", MESSAGE_BYTES_MAX >> 20);
     if bytes <= MESSAGE_BYTES_MAX { Ok(()) } else { Err(tonic::Status::invalid_argument(text())) }
 }
+
+/// Computes the response to another node's call on a blocking thread, in one of `slots`. Calls arrive on the threads that carry heartbeats,
+/// and the caller's own slot is free again as soon as it times out.
+pub async fn answer_peer<T: Send + 'static>(
+    slots: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<Response<T>, Status> {
+    run_in_slot(slots, work).await.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+}
+
 /// If a node has not begun to answer after this time, the next one is asked as well.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 /// For this long afterwards, the slow node is asked last.

@@ -17,14 +17,14 @@ use storage::Shard;
 use storage::chunk::{Encoder, Hint, SAMPLES_MAX};
 use storage::labels::{SeriesHash, SeriesId};
 use storage::rollup::BUCKETS_MAX;
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::series_limit::SeriesLimits;
-use crate::peers::check_label_bytes;
+use crate::peers::{answer_peer, check_label_bytes};
 use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
@@ -47,6 +47,8 @@ const FRAMES_WAITING: usize = 4;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
+/// Lookups belong to writes, which must not wait for queries.
+static LOOKUPS: Semaphore = Semaphore::const_new(4);
 
 /// The gRPC query service. It is created before the node, which needs it to start; until the node is attached, it returns `Unavailable`.
 #[derive(Clone)]
@@ -229,15 +231,17 @@ impl Query for PeerService {
         let request = request.into_inner();
         let replica = self.node()?.replica_for_lookups(request.shard);
         let replica = replica.ok_or_else(|| Status::unavailable(format!("no replica of shard {} is ready here", request.shard)))?;
-        let (packed, rest) = request.hashes.as_chunks::<16>();
-        if !rest.is_empty() {
+        if !request.hashes.len().is_multiple_of(16) {
             return Err(Status::invalid_argument("hashes are 16 bytes each"));
         }
-        let hashes: Vec<SeriesHash> = packed.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
-        let mut ids: Vec<SeriesId> = Vec::with_capacity(hashes.len());
-        self.series_limits.look_up(self.node()?, &replica, self.node()?.shard_map().shard_count(), &hashes, &mut ids);
-        let ids: Bytes = ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into();
-        Ok(Response::new(wire::LookupAnswer { ids }))
+        let (node, limits) = (Arc::clone(self.node()?), Arc::clone(&self.series_limits));
+        let look_up = move || {
+            let hashes: Vec<SeriesHash> = request.hashes.as_chunks::<16>().0.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
+            let mut ids: Vec<SeriesId> = Vec::with_capacity(hashes.len());
+            limits.look_up(&node, &replica, node.shard_map().shard_count(), &hashes, &mut ids);
+            wire::LookupAnswer { ids: ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into() }
+        };
+        answer_peer(&LOOKUPS, look_up).await
     }
 }
 

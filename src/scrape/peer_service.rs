@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use proto::scrape as wire;
 use proto::scrape::scrape_server::{Scrape, ScrapeServer};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tonic::{Request, Response, Status};
 
 use super::scraper::Scraper;
 use super::sharing::leader::receive_list;
 use super::sharing::target_list::{MESSAGE_BYTES_MAX, pack};
+use crate::peers::answer_peer;
 use crate::system::blocking::spawn_blocking;
+
+/// Separate slots, so that requests for metadata do not make this node's targets look unavailable.
+static HEALTH_CALLS: Semaphore = Semaphore::const_new(2);
+static METADATA_CALLS: Semaphore = Semaphore::const_new(2);
 
 /// Registered before the scraper exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone, Default)]
@@ -54,21 +59,23 @@ impl Scrape for ScrapeService {
     }
 
     async fn health(&self, _: Request<wire::HealthRequest>) -> Result<Response<wire::HealthReply>, Status> {
-        let health = self.scraper()?.own_health().into_iter().map(|((job, hash), outcome)| wire::TargetHealth {
-            target: Some(wire::TargetId { job, hash }),
-            is_up: outcome.failure.is_none(),
-            error: outcome.failure.or(outcome.warning).unwrap_or_default(),
-            scraped_ms: outcome.began_ms,
-            duration_seconds: outcome.duration.as_secs_f64(),
-        });
-        Ok(Response::new(wire::HealthReply { targets: health.collect() }))
+        let scraper = Arc::clone(self.scraper()?);
+        let list = move || {
+            let health = scraper.own_health().into_iter().map(|((job, hash), outcome)| wire::TargetHealth {
+                target: Some(wire::TargetId { job, hash }),
+                is_up: outcome.failure.is_none(),
+                error: outcome.failure.or(outcome.warning).unwrap_or_default(),
+                scraped_ms: outcome.began_ms,
+                duration_seconds: outcome.duration.as_secs_f64(),
+            });
+            wire::HealthReply { targets: health.collect() }
+        };
+        answer_peer(&HEALTH_CALLS, list).await
     }
 
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataReply>, Status> {
         let scraper = Arc::clone(self.scraper()?);
         let request = request.into_inner();
-        let looking = spawn_blocking(move || scraper.own_metadata(&request));
-        let targets = looking.await.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(wire::MetadataReply { targets }))
+        answer_peer(&METADATA_CALLS, move || wire::MetadataReply { targets: scraper.own_metadata(&request) }).await
     }
 }

@@ -68,7 +68,12 @@ where
 /// other work can run. It counts until it ends, even if the caller is cancelled.
 pub async fn run_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     static THREADS: Semaphore = Semaphore::const_new(256);
-    let permit = THREADS.acquire().await.ok();
+    run_in_slot(&THREADS, work).await
+}
+
+/// Like [`spawn_blocking`], once one of `slots` is free. A caller that is cancelled leaves the queue, but work that has begun keeps its slot.
+pub async fn run_in_slot<T: Send + 'static>(slots: &'static Semaphore, work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    let permit = slots.acquire().await.ok();
     let work = move || {
         let _permit = permit;
         work()
@@ -104,6 +109,17 @@ mod tests {
         let (done, is_done) = oneshot::channel();
         drop(spawn_blocking(move || done.send(())));
         assert_eq!(is_done.await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn abandoned_work_keeps_its_slot_if_it_has_begun_and_is_dropped_if_not() {
+        static SLOTS: Semaphore = Semaphore::const_new(1);
+        let ((end, may_end), (ran, has_run)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
+        assert!(run_in_slot(&SLOTS, move || may_end.blocking_recv()).now_or_never().is_none());
+        assert!(run_in_slot(&SLOTS, move || ran.send(())).now_or_never().is_none());
+        assert!(has_run.await.is_err());
+        drop(end);
+        assert_eq!(run_in_slot(&SLOTS, || 7).await.ok(), Some(7));
     }
 
     #[tokio::test]
