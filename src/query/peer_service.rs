@@ -236,7 +236,8 @@ impl Query for PeerService {
         }
         let (node, limits) = (Arc::clone(self.node()?), Arc::clone(&self.series_limits));
         let look_up = move || {
-            let hashes: Vec<SeriesHash> = request.hashes.as_chunks::<16>().0.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
+            let hashes: Vec<SeriesHash> =
+                request.hashes.as_chunks::<16>().0.iter().map(|bytes| SeriesHash::from_le_bytes(*bytes)).collect();
             let mut ids: Vec<SeriesId> = Vec::with_capacity(hashes.len());
             limits.look_up(&node, &replica, node.shard_map().shard_count(), &hashes, &mut ids);
             wire::LookupAnswer { ids: ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into() }

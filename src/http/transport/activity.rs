@@ -23,6 +23,8 @@ struct State {
     head_since: Option<Instant>,
     /// When the client stopped reading.
     blocked_since: Option<Instant>,
+    /// How much more the connection may read in this turn; `None` if it takes no turns.
+    turn_bytes: Option<usize>,
 }
 
 /// The state of a connection, and how long it has lasted.
@@ -51,6 +53,7 @@ impl Activity {
             quiet_since: now,
             head_since: None,
             blocked_since: None,
+            turn_bytes: None,
         };
         Arc::new(Activity { state: Mutex::new(state) })
     }
@@ -74,11 +77,21 @@ impl Activity {
     }
 
     /// Records that bytes have arrived.
-    pub fn heard(&self) {
+    pub fn heard(&self, bytes: usize) {
         let mut state = self.state.lock();
+        state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
         if state.running == 0 && state.head_since.is_none() {
             state.head_since = Some(Instant::now());
         }
+    }
+
+    /// Lets the connection read about `bytes`. After that its reads are pending without a wakeup, so the caller must poll it again.
+    pub fn begin_turn(&self, bytes: usize) {
+        self.state.lock().turn_bytes = Some(bytes);
+    }
+
+    pub fn is_turn_over(&self) -> bool {
+        self.state.lock().turn_bytes == Some(0)
     }
 
     /// Records that the client has read nothing since `since`; `None` when it reads again.

@@ -171,7 +171,7 @@ where
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
-    if may_have_streams { streams::take_turns(&turns, peer.ip(), &turn, connection).await } else { connection.await }
+    if may_have_streams { streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, connection).await } else { connection.await }
 }
 
 async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>, rest: Option<Rest>) -> Response {

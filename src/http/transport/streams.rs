@@ -1,7 +1,8 @@
 //! Limits the resources of HTTP/2 streams: an HTTP/1 connection has one request and one response at a time, an HTTP/2 connection a hundred.
 //!
 //! Each stream is a task, and tasks run in the order in which they became ready. So a connection needs a permit to start streams, or a
-//! health check would wait behind the streams of all connections.
+//! health check would wait behind the streams of all connections. A turn reads only a few frames, because some take long to decode and
+//! start no stream.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
 //! A few responses of each connection need no room, so that clients that never read cannot shut out others.
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fairness::{Client, FairSemaphore, Permit};
+use crate::http::transport::activity::Activity;
 use crate::http::transport::read_budget::REQUEST_BYTES;
 use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 
@@ -31,20 +33,34 @@ pub const OWN_RESPONSES: usize = 4;
 
 /// How many connections may have streams that have not begun to run.
 pub const TURNS: usize = 16;
+/// How much a connection reads in one turn.
+const TURN_BYTES: usize = 16 << 10;
 
 /// The permit that a connection holds while it is polled. Each new stream keeps a clone until it begins to run.
 pub type Turn = Mutex<Option<Arc<Permit<IpAddr>>>>;
 
 /// Polls `connection` only while it holds a permit from `turns`.
-pub async fn take_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: IpAddr, turn: &Turn, connection: F) -> F::Output {
+pub async fn take_turns<F: Future>(
+    turns: &Arc<FairSemaphore<IpAddr>>,
+    address: IpAddr,
+    turn: &Turn,
+    activity: &Activity,
+    connection: F,
+) -> F::Output {
     let mut connection = pin!(connection);
     loop {
         let permit = turns.acquire(address).await;
+        if activity.is_turn_over() {
+            // With the permit, so that the runtime runs out of tasks and looks at the other sockets.
+            tokio::task::yield_now().await;
+        }
+        activity.begin_turn(TURN_BYTES);
         *turn.lock() = permit.ok().map(Arc::new);
         let polled = futures::poll!(&mut connection);
         *turn.lock() = None;
         match polled {
             Poll::Ready(output) => return output,
+            Poll::Pending if activity.is_turn_over() => {}
             Poll::Pending => futures::pending!(),
         }
     }
@@ -86,7 +102,30 @@ impl AsRef<[u8]> for CountedValue {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use tokio::io::AsyncReadExt;
+
     use super::*;
+    use crate::http::transport::timeouts::{TimedStream, Timeouts};
+
+    #[tokio::test]
+    async fn a_connection_that_always_has_bytes_reads_them_in_turns() {
+        let (activity, hour, bytes) = (Activity::begin(), Duration::from_secs(3600), vec![0_u8; 3 * TURN_BYTES]);
+        let mut stream = TimedStream::new(&bytes[..], Arc::clone(&activity), Timeouts { head: hour, idle: hour, write: hour });
+        let (turns, turn, read) = (FairSemaphore::new(1, usize::MAX), Turn::default(), AtomicUsize::new(0));
+        let connection = async {
+            while stream.read_exact(&mut [0; 1024]).await.is_ok() {
+                read.fetch_add(1024, Ordering::Relaxed);
+            }
+        };
+        let mut serving = pin!(take_turns(&turns, IpAddr::from([192, 0, 2, 7]), &turn, &activity, connection));
+        assert!(futures::poll!(&mut serving).is_pending());
+        assert_eq!(read.load(Ordering::Relaxed), TURN_BYTES);
+        serving.await;
+        assert_eq!(read.load(Ordering::Relaxed), bytes.len());
+    }
 
     #[test]
     fn a_connection_is_served_although_its_address_has_no_room_left() {

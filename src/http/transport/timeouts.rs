@@ -138,9 +138,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         let before = buffer.filled().len();
-        if let Poll::Ready(result) = Pin::new(&mut this.stream).poll_read(context, buffer) {
+        if !this.activity.is_turn_over()
+            && let Poll::Ready(result) = Pin::new(&mut this.stream).poll_read(context, buffer)
+        {
             if buffer.filled().len() > before {
-                this.activity.heard();
+                this.activity.heard(buffer.filled().len() - before);
             }
             return Poll::Ready(result);
         }
