@@ -120,7 +120,8 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
-            let stream = tokio::time::timeout(web.settings.header_timeout, tls.accept(stream)).await??;
+            let handshake = streams::handshake_in_turns(&accepted.turns, peer.ip(), tls.accept(stream));
+            let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
             serve_connection(stream, accepted, &slot, &web).await
         };
         match slot.evicted.run_until_cancelled(serving).await {

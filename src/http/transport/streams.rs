@@ -66,6 +66,22 @@ pub async fn take_turns<F: Future>(
     }
 }
 
+/// Polls a TLS handshake only while it holds a permit from `turns`. Its signature takes up to milliseconds, and costs the client nothing.
+pub async fn handshake_in_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: IpAddr, handshake: F) -> F::Output {
+    let mut handshake = pin!(handshake);
+    loop {
+        let permit = turns.acquire(address).await;
+        // As in `take_turns`. After the poll, it would swallow the handshake's wakeup.
+        tokio::task::yield_now().await;
+        let polled = futures::poll!(&mut handshake);
+        drop(permit);
+        match polled {
+            Poll::Ready(output) => return output,
+            Poll::Pending => futures::pending!(),
+        }
+    }
+}
+
 /// Reserves memory for a response, from the connection's `own` if any is left; its body must hold the result. Fails if the address has used
 /// up its share.
 pub fn count(
@@ -125,6 +141,19 @@ mod tests {
         assert_eq!(read.load(Ordering::Relaxed), TURN_BYTES);
         serving.await;
         assert_eq!(read.load(Ordering::Relaxed), bytes.len());
+    }
+
+    #[tokio::test]
+    async fn a_handshake_does_not_wait_for_all_those_of_another_address() {
+        let (turns, done) = (FairSemaphore::new(1, usize::MAX), Arc::new(AtomicUsize::new(0)));
+        let start = |host: u8| {
+            let (turns, done) = (Arc::clone(&turns), Arc::clone(&done));
+            let handshake = async move { done.fetch_add(1, Ordering::Relaxed) };
+            tokio::spawn(async move { handshake_in_turns(&turns, IpAddr::from([192, 0, 2, host]), handshake).await })
+        };
+        let _flood: Vec<_> = (0..200).map(|_| start(1)).collect();
+        let before = start(2).await.unwrap();
+        assert!(before < 100, "{before} handshakes came first");
     }
 
     #[test]
