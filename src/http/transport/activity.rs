@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,8 +24,16 @@ struct State {
     head_since: Option<Instant>,
     /// When the client stopped reading.
     blocked_since: Option<Instant>,
+    /// HTTP/2: the number of response frames that are not sent yet, and since when none was sent.
+    unsent: (usize, Instant),
     /// How much more the connection may read in this turn; `None` if it takes no turns.
     turn_bytes: Option<usize>,
+}
+
+impl State {
+    fn unread_since(&self) -> Option<Instant> {
+        (self.unsent.0 > 0).then_some(self.unsent.1)
+    }
 }
 
 /// The state of a connection, and how long it has lasted.
@@ -53,6 +62,7 @@ impl Activity {
             quiet_since: now,
             head_since: None,
             blocked_since: None,
+            unsent: (0, now),
             turn_bytes: None,
         };
         Arc::new(Activity { state: Mutex::new(state) })
@@ -101,11 +111,16 @@ impl Activity {
         state.quiet_since = Instant::now();
     }
 
+    /// Since when an HTTP/2 client has read none of the responses that wait for it. Its flow control window stops them, not the socket.
+    pub fn unread_since(&self) -> Option<Instant> {
+        self.state.lock().unread_since()
+    }
+
     pub fn phase(&self, now: Instant) -> Phase {
         let state = self.state.lock();
         let busy = now - state.busy_since;
         // hyper considers a request finished once the end of its response is buffered.
-        match (state.blocked_since, state.running) {
+        match (state.blocked_since.or(state.unread_since()), state.running) {
             (Some(since), _) => Phase::Stalled { time: now - since, busy },
             (None, 0) if !state.had_requests => Phase::New(now - state.quiet_since),
             (None, 0) => Phase::Idle {
@@ -121,12 +136,43 @@ impl Activity {
 /// A request in progress.
 pub struct Running(Arc<Activity>);
 
+impl Running {
+    /// Marks a frame of an HTTP/2 response as unsent until the connection drops it.
+    pub fn until_sent(&self, frame: Bytes) -> Bytes {
+        let mut state = self.0.state.lock();
+        if !state.has_streams {
+            return frame;
+        }
+        state.unsent = (state.unsent.0 + 1, state.unread_since().unwrap_or_else(Instant::now));
+        Bytes::from_owner(UnsentFrame { frame, activity: Arc::clone(&self.0) })
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.running -= 1;
         state.quiet_since = Instant::now();
         state.head_since = None;
+    }
+}
+
+struct UnsentFrame {
+    frame: Bytes,
+    activity: Arc<Activity>,
+}
+
+impl AsRef<[u8]> for UnsentFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
+impl Drop for UnsentFrame {
+    fn drop(&mut self) {
+        let (mut state, now) = (self.activity.state.lock(), Instant::now());
+        state.unsent = (state.unsent.0 - 1, now);
+        state.quiet_since = now;
     }
 }
 

@@ -40,7 +40,10 @@ impl Timeouts {
         match activity.phase(now) {
             Phase::New(time) | Phase::Idle { head: Some(time), .. } => now + self.head - time,
             Phase::Idle { time, head: None } => now + self.idle - time,
-            Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(LOOK_INTERVAL_MIN),
+            Phase::Stalled { .. } | Phase::Busy(_) => {
+                let next_look = now + self.idle.min(self.write).max(LOOK_INTERVAL_MIN);
+                activity.unread_since().map_or(next_look, |since| next_look.min(since + self.write))
+            }
         }
     }
 }
@@ -48,12 +51,12 @@ impl Timeouts {
 /// A response body that marks its request as running, and keeps the room for its stream, until it is sent or dropped.
 pub struct RunningBody<B, R> {
     body: B,
-    _running: (Running, R),
+    running: (Running, R),
 }
 
 impl<B, R> RunningBody<B, R> {
     pub fn new(body: B, running: (Running, R)) -> Self {
-        RunningBody { body, _running: running }
+        RunningBody { body, running }
     }
 }
 
@@ -62,7 +65,8 @@ impl<B: HttpBody<Data = Bytes> + Unpin, R: Unpin> HttpBody for RunningBody<B, R>
     type Error = B::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        polled.map_ok(|frame| frame.map_data(|data| self.running.0.until_sent(data)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -148,7 +152,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
         }
         let deadline = this.timeouts.deadline(&this.activity);
         ready!(this.read_alarm.poll(context, deadline));
-        Poll::Ready(Err(timed_out("no whole request came in time")))
+        Poll::Ready(Err(timed_out("no whole request came in time, or nobody takes the answers")))
     }
 }
 
@@ -252,6 +256,18 @@ mod tests {
         far.write_all(b"PING").await.unwrap();
         let took = given_up(&mut near).await;
         assert!(took >= TIMEOUTS.idle, "{took:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_streams_a_response_that_gets_no_window_is_given_up() {
+        let (_far, mut near, activity) = connection();
+        let mut body = RunningBody::new(axum::body::Body::from("answer"), (activity.request(true), ()));
+        let unsent = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
+        let took = tokio::time::timeout(10 * TIMEOUTS.write, given_up(&mut near)).await.expect("given up");
+        assert_eq!(took.as_secs(), TIMEOUTS.write.as_secs());
+        assert!(matches!(activity.phase(Instant::now()), Phase::Stalled { .. }));
+        drop(unsent);
+        assert!(matches!(activity.phase(Instant::now()), Phase::Busy(_)));
     }
 
     #[tokio::test(start_paused = true)]
