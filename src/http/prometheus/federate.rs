@@ -10,6 +10,7 @@ use formats::federation::family::{Newest, families, sort_by_family};
 use formats::federation::format::{Format, Page};
 use formats::federation::text::TextFormat;
 use formats::federation::{protobuf, text};
+use formats::stored_series::StoredSeries;
 
 use crate::clock;
 use crate::config::BulkReadSettings;
@@ -41,20 +42,37 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let mut head = [(header::CONTENT_TYPE, content_type)].into_response();
     answer::add_warnings(&mut head, &series.warnings);
     let written = answer::respond(read.delivery, head, move |out| {
-        let mut samples = newest(series.select(&selectors, start_ms, now_ms, &out.deadline)?, &settings, bytes_max)?;
+        let mut selected = series.select(&selectors, start_ms, now_ms, &out.deadline)?;
+        let deadline = out.deadline.clone();
+        let last_pieces = std::iter::from_fn(move || next_last_piece(&mut selected).transpose());
+        let mut samples = newest(last_pieces, &settings, bytes_max, |bytes| series.hold(bytes, &deadline))?;
         sort_by_family(&mut samples);
         write(out, &samples, format)
     });
     Ok(written.await?)
 }
 
-/// Families are sorted by name, so all samples are held until the last one is read: at most `bytes_max` of them.
-fn newest(mut selected: SeriesStream, settings: &BulkReadSettings, bytes_max: usize) -> Result<Vec<Newest>, QueryFailure> {
-    let (mut samples, mut bytes) = (Vec::new(), 0);
+/// The next series; of a large one, only its last piece.
+fn next_last_piece(selected: &mut SeriesStream) -> Result<Option<StoredSeries>, QueryFailure> {
     while let Some(series) = selected.next()? {
-        if selected.continues(&series) {
-            continue;
+        if !selected.continues(&series) {
+            return Ok(Some(series));
         }
+    }
+    Ok(None)
+}
+
+/// Families are sorted by name, so all samples are held until the last one is read: at most `bytes_max` of them. `hold` gets their memory
+/// as it grows, and may block.
+fn newest(
+    selected: impl Iterator<Item = Result<StoredSeries, QueryFailure>>,
+    settings: &BulkReadSettings,
+    bytes_max: usize,
+    mut hold: impl FnMut(usize) -> Result<(), QueryFailure>,
+) -> Result<Vec<Newest>, QueryFailure> {
+    let (mut samples, mut bytes) = (Vec::new(), 0);
+    for series in selected {
+        let series = series?;
         for sample in Newest::of(&series, &settings.external_labels) {
             bytes += sample.bytes();
             samples.push(sample);
@@ -66,6 +84,7 @@ fn newest(mut selected: SeriesStream, settings: &BulkReadSettings, bytes_max: us
                 let problem = format!("the samples take more than {bytes_max} bytes (query.memory_bytes); select fewer");
                 return Err(QueryFailure::Execution(problem));
             }
+            hold(bytes)?;
         }
     }
     Ok(samples)
@@ -97,11 +116,26 @@ mod tests {
     use formats::columns::SampleColumns;
     use formats::federation::family::NewestValue;
     use formats::text_import::decode;
-    use model::labels::Label;
+    use model::labels::{Label, Labels};
     use scraping::exposition::Escaping;
     use scraping::exposition::Format;
 
     use super::*;
+    use crate::config::{Layers, Manual};
+
+    #[test]
+    fn the_memory_of_the_samples_is_reported_as_it_grows() {
+        let settings = BulkReadSettings::read(&Layers::defaults(Manual::read())).expect("the defaults");
+        let labels = Labels::from_pairs([("__name__", "up")]);
+        let series = StoredSeries { labels, timestamps: vec![1], values: vec![1.0], histograms: Vec::new() };
+        let mut held = Vec::new();
+        let hold = |bytes: usize| {
+            held.push(bytes);
+            Ok(())
+        };
+        let samples = newest([Ok(series.clone()), Ok(series)].into_iter(), &settings, usize::MAX, hold).expect("no limit");
+        assert_eq!(held, [samples[0].bytes(), samples[0].bytes() + samples[1].bytes()]);
+    }
 
     /// Another Tern can import the output of federation without loss.
     #[test]
