@@ -1,6 +1,7 @@
 //! Label sets: sorted, cheap to clone, sharing their strings.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -47,7 +48,8 @@ impl Label {
 
 /// A set of labels.
 ///
-/// Invariants: sorted by name, no name twice, no empty value (an empty value means that the label is absent). Cloning copies one pointer.
+/// Invariants: sorted by name, no name twice, no empty value (an empty value means that the label is absent; but see
+/// [`Labels::from_map_keeping_empty`]). Cloning copies one pointer.
 /// The order of two sets is Prometheus's: label by label, name before value, and a set that is a prefix of the other comes first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(Arc<[Label]>);
@@ -83,6 +85,11 @@ impl Labels {
     /// The set of these pairs.
     pub fn from_pairs<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         Self::from_vec(pairs.into_iter().map(|(name, value)| Label::new(name.as_ref(), value.as_ref())).collect())
+    }
+
+    /// The entries of a map, even the empty ones, which templates show. Never the labels of a series.
+    pub fn from_map_keeping_empty(map: &BTreeMap<String, String>) -> Self {
+        Self(map.iter().map(|(name, value)| Label::new(name.as_str(), value.as_str())).collect())
     }
 
     /// The value of `name`, empty when there is none.

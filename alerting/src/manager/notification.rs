@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::labels::Labels;
+
 use crate::template::{self, Context, Escaping, Record, RouteLabels, SharedBudget, Templates, Time, Value};
 
 use super::alert::Alert;
@@ -155,10 +157,10 @@ impl Notification {
             .with("Status", "status", self.status())
             .with("Alerts", "alerts", alerts)
             .with("NotificationReason", "notification_reason", self.reason.text())
-            .with("GroupLabels", "groupLabels", label_set(&self.group_labels))
-            .with("CommonLabels", "commonLabels", label_set(&self.common_labels()))
-            .with("CommonAnnotations", "commonAnnotations", label_set(&self.common_annotations()))
-            .with("RouteLabels", "routeLabels", label_set(route_labels))
+            .with("GroupLabels", "groupLabels", Labels::from_map_keeping_empty(&self.group_labels))
+            .with("CommonLabels", "commonLabels", Labels::from_map_keeping_empty(&self.common_labels()))
+            .with("CommonAnnotations", "commonAnnotations", Labels::from_map_keeping_empty(&self.common_annotations()))
+            .with("RouteLabels", "routeLabels", Labels::from_map_keeping_empty(route_labels))
             .with("ExternalURL", "externalURL", self.world.external_url.clone());
         record.into()
     }
@@ -234,18 +236,14 @@ impl NotifiedAlert {
         let alert = &self.alert;
         template::TemplateAlert {
             firing: self.firing,
-            labels: label_set(&alert.labels),
-            annotations: label_set(&alert.annotations),
+            labels: Labels::from_map_keeping_empty(&alert.labels),
+            annotations: Labels::from_map_keeping_empty(&alert.annotations),
             starts_at: Time::from_millis(alert.starts_ms),
             ends_at: if self.firing { Time::ZERO } else { Time::from_millis(alert.ends_ms) },
             generator_url: alert.generator_url.as_str().into(),
             fingerprint: self.fingerprint_text().into(),
         }
     }
-}
-
-fn label_set(labels: &LabelSet) -> template::TemplateLabels {
-    template::TemplateLabels::new(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
 fn common<'a>(mut sets: impl Iterator<Item = &'a LabelSet>) -> LabelSet {

@@ -12,7 +12,7 @@ use super::state::{Alert, AlertState, RuleState};
 use super::step::{OutgoingAlert, Slot, Step, stale_markers, texts};
 use super::templates::templates;
 use super::unscraped::{Targets, UNSCRAPED};
-use crate::template::{Context, Record, Template, TemplateLabels, Value};
+use crate::template::{Context, Record, Template, Value};
 
 /// The label that holds an alert's name.
 pub const ALERT_NAME: &str = "alertname";
@@ -146,8 +146,7 @@ pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Ve
 /// The value and the expanded annotations of each series in the query's result, by the labels of its alert.
 fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeBudget<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
-    let external_labels =
-        Value::TextMap(TemplateLabels::new(slot.external_labels.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
+    let external_labels = Value::TextMap(Labels::from_map_keeping_empty(slot.external_labels));
     let mut findings = BTreeMap::new();
     for sample in vector {
         scale.add_alert(&sample.labels)?;
@@ -157,7 +156,7 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeB
             SampleValue::Histogram(histogram) => histogram.to_string().into(),
         };
         let data = Record::new()
-            .with("Labels", "Labels", Value::TextMap(TemplateLabels::from(&sample.labels)))
+            .with("Labels", "Labels", Value::TextMap(sample.labels.clone()))
             .with("ExternalLabels", "ExternalLabels", external_labels.clone())
             .with("ExternalURL", "ExternalURL", slot.external_url)
             .with("Value", "Value", value)

@@ -117,7 +117,7 @@ pub fn template_samples(value: Value) -> Result<Vec<TemplateSample>, String> {
             SampleValue::Float(value) => (*value).into(),
             SampleValue::Histogram(histogram) => histogram.to_string().into(),
         };
-        TemplateSample { labels: (&sample.labels).into(), value }
+        TemplateSample { labels: sample.labels, value }
     };
     Ok(vector(value)?.into_iter().map(sample).collect())
 }

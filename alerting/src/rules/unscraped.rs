@@ -82,7 +82,7 @@ impl Targets {
             for selector in rule.expr.selectors() {
                 let matchers: Vec<String> = selector.matchers.iter().map(ToString::to_string).collect();
                 let found = ask(&format!("group by (job) (last_over_time({{{}}}[{window_ms}ms]{now}))", matchers.join(",")))?;
-                self.selected.extend(found.iter().filter_map(|sample| sample.labels.get("job").cloned()));
+                self.selected.extend(found.iter().filter_map(|sample| sample.labels.get_shared("job").cloned()));
             }
         }
         let named = missing.iter().map(|alert| alert.labels.get("job")).filter(|job| !job.is_empty());
@@ -101,7 +101,7 @@ impl Targets {
             (Health::Steady, format!("{} and ({without_failure})", scraped(&ago(self.takeover_ms)))),
         ] {
             for sample in ask(&format!("group by (job, instance) ({query})"))? {
-                let [job, instance] = ["job", "instance"].map(|name| sample.labels.get(name).cloned().unwrap_or_default());
+                let [job, instance] = ["job", "instance"].map(|name| sample.labels.get_shared(name).cloned().unwrap_or_default());
                 jobs.entry(job).or_default().by_instance.insert(instance, health);
             }
         }

@@ -186,10 +186,10 @@ impl Work {
             Value::Alerts(alerts) => alerts.iter().try_for_each(|alert| part(0, &Value::Alert(alert.clone()))),
             Value::Alert(alert) => {
                 self.spend(2 * TIME_STEPS)?;
-                text(pair_bytes(alert.labels.pairs()) + pair_bytes(alert.annotations.pairs()) + alert.generator_url.len())
+                text(pair_bytes(alert.labels.as_slice()) + pair_bytes(alert.annotations.as_slice()) + alert.generator_url.len())
             }
-            Value::Sample(sample) => part(pair_bytes(sample.labels.pairs()), &sample.value),
-            Value::TextMap(set) | Value::LabelSet(set) => text(pair_bytes(set.pairs())),
+            Value::Sample(sample) => part(pair_bytes(sample.labels.as_slice()), &sample.value),
+            Value::TextMap(set) | Value::LabelSet(set) => text(pair_bytes(set.as_slice())),
             Value::Pairs(pairs) => text(pair_bytes(pairs)),
             Value::Pair(pair) => text(pair.name.len() + pair.value.len()),
             Value::Time(_) => self.spend(TIME_STEPS),

@@ -404,7 +404,7 @@ fn elements(value: &Value) -> Result<Box<dyn Iterator<Item = (Value, Value)> + '
         Value::Alerts(alerts) => numbered(alerts.iter().cloned().map(Value::Alert)),
         Value::Map(map) => Box::new(map.entries().iter().map(|(key, value)| (key.clone().into(), value.clone()))),
         Value::TextMap(set) | Value::LabelSet(set) => {
-            Box::new(set.pairs().iter().map(|pair| (pair.name.clone().into(), pair.value.clone().into())))
+            Box::new(set.iter().map(|pair| (pair.name.clone().into(), pair.value.clone().into())))
         }
         _ => return Err(format!("range can't iterate over {}", value.type_name())),
     })

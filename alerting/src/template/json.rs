@@ -1,9 +1,10 @@
 //! Values as JSON, in the form of Go's `encoding/json`.
 
+use model::labels::Labels;
 use model::number::plain;
 
 use super::print::{Bounded, TooLong};
-use super::value::{TemplateAlert, TemplateLabels, Value};
+use super::value::{TemplateAlert, Value};
 
 /// Why a value cannot be serialized as JSON.
 #[derive(Clone, Copy)]
@@ -69,8 +70,8 @@ fn write_alert(out: &mut Bounded, alert: &TemplateAlert) -> Result<(), JsonError
     write_object(out, members.into_iter())
 }
 
-fn write_set(out: &mut Bounded, set: &TemplateLabels) -> Result<(), JsonError> {
-    write_object(out, set.pairs().iter().map(|pair| (&*pair.name, Value::Text(pair.value.clone()))))
+fn write_set(out: &mut Bounded, set: &Labels) -> Result<(), JsonError> {
+    write_object(out, set.iter().map(|pair| (&*pair.name, Value::Text(pair.value.clone()))))
 }
 
 fn write_list(out: &mut Bounded, elements: impl Iterator<Item = Value>) -> Result<(), JsonError> {
@@ -117,7 +118,7 @@ mod tests {
 
     #[test]
     fn json_is_that_of_go() {
-        let set = TemplateLabels::new([("b", "<1>"), ("a", "x\n\"")]);
+        let set = Labels::from_pairs([("b", "<1>"), ("a", "x\n\"")]);
         let list: Value = vec![1.into(), 2.5.into(), 1e21.into(), 1e-7.into(), true.into(), Value::Nothing, set.into()].into();
         assert_eq!(write(&list, 1000).unwrap(), r#"[1,2.5,1e+21,1e-7,true,null,{"a":"x\n\"","b":"\u003c1\u003e"}]"#);
         assert!(write(&f64::NAN.into(), 100).is_err() && write(&"long".into(), 3).is_err());

@@ -1,12 +1,14 @@
 //! Evaluates `.name`: a method if the value has one of that name, otherwise a field or key.
 
-use model::labels::Label;
+use std::collections::BTreeSet;
+
+use model::labels::{Label, Labels};
 
 use super::context::Work;
 use super::functions::{integer, texts, wrong_type};
 use super::print;
 use super::time::Time;
-use super::value::{TemplateLabels, Value};
+use super::value::{Value, sorted_pairs};
 use crate::zone::Zone;
 
 const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
@@ -14,7 +16,7 @@ const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
 /// `value.name` with arguments, which only methods take.
 pub fn field(value: &Value, name: &str, arguments: &[Value], work: &Work) -> Result<Value, String> {
     let method = match value {
-        Value::LabelSet(set) if name == "String" => Some(print::pairs(&set.sorted_pairs()).into()),
+        Value::LabelSet(set) if name == "String" => Some(print::pairs(&sorted_pairs(set)).into()),
         Value::Pairs(pairs) if name == "String" => Some(print::pairs(pairs).into()),
         Value::LabelSet(set) => label_set(set, name, arguments)?,
         Value::Pairs(pairs) => pair_list(pairs, name),
@@ -40,7 +42,7 @@ pub fn field(value: &Value, name: &str, arguments: &[Value], work: &Work) -> Res
 fn member(value: &Value, name: &str) -> Result<Value, String> {
     let text = |text: &std::sync::Arc<str>| Value::Text(text.clone());
     let found = match (value, name) {
-        (Value::TextMap(set) | Value::LabelSet(set), _) => Some(set.get(name).cloned().unwrap_or_default().into()),
+        (Value::TextMap(set) | Value::LabelSet(set), _) => Some(set.get_shared(name).cloned().unwrap_or_default().into()),
         (Value::Map(map), _) => Some(map.entries().get(name).cloned().unwrap_or_default()),
         (Value::Record(record), _) => record.get(name).cloned(),
         (Value::Pair(pair), "Name") => Some(text(&pair.name)),
@@ -63,14 +65,15 @@ fn member(value: &Value, name: &str) -> Result<Value, String> {
     found.ok_or_else(|| format!("can't evaluate field {name} in type {}", value.type_name()))
 }
 
-fn label_set(set: &TemplateLabels, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
+fn label_set(set: &Labels, name: &str, arguments: &[Value]) -> Result<Option<Value>, String> {
     Ok(match name {
-        "SortedPairs" => Some(Value::Pairs(set.sorted_pairs())),
-        "Names" | "Values" => pair_list(&set.sorted_pairs(), name),
+        "SortedPairs" => Some(Value::Pairs(sorted_pairs(set))),
+        "Names" | "Values" => pair_list(&sorted_pairs(set), name),
         "Remove" => {
             let [names] = arguments else { return Err(format!("wrong number of args for Remove: want 1 got {}", arguments.len())) };
             let names = texts(names)?;
-            Some(Value::LabelSet(set.without(&names.iter().map(|name| &**name).collect::<Vec<_>>())))
+            let names: BTreeSet<&str> = names.iter().map(|name| &**name).collect();
+            Some(Value::LabelSet(set.filter(|name| !names.contains(name))))
         }
         _ => None,
     })

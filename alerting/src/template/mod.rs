@@ -26,6 +26,6 @@ pub use error::TemplateError;
 pub use functions::{Call, Function, FunctionTable, table_link};
 pub use templates::{Template, Templates};
 pub use time::{Named, Time};
-pub use value::{List, Map, Record, SafeKind, TemplateAlert, TemplateLabels, TemplateSample, Value};
+pub use value::{List, Map, Record, SafeKind, TemplateAlert, TemplateSample, Value};
 
 pub use crate::zone::Zone;

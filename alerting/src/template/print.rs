@@ -6,7 +6,7 @@ use model::labels::Label;
 use model::number::{general, general_with_precision};
 use model::quote::{quote, quote_char};
 
-use super::value::Value;
+use super::value::{Value, sorted_pairs};
 
 /// The greatest width and precision of `printf`.
 const WIDTH_MAX: usize = 10_000;
@@ -68,8 +68,8 @@ fn write_with(out: &mut Bounded, value: &Value, leaf: &dyn Fn(&Value) -> Option<
         Value::List(list) => write_list(out, "[", "]", list.elements().iter().cloned(), leaf),
         Value::Map(map) => write_entries(out, map.entries().iter().map(|(key, value)| (text(key), value.clone())), leaf),
         Value::Record(record) => write_list(out, "{", "}", record.values().cloned(), leaf),
-        Value::TextMap(set) => write_entries(out, set.pairs().iter().map(|pair| (text(&pair.name), text(&pair.value))), leaf),
-        Value::LabelSet(set) => out.push(&pairs(&set.sorted_pairs())),
+        Value::TextMap(set) => write_entries(out, set.iter().map(|pair| (text(&pair.name), text(&pair.value))), leaf),
+        Value::LabelSet(set) => out.push(&pairs(&sorted_pairs(set))),
         Value::Pair(pair) => write_list(out, "{", "}", [text(&pair.name), text(&pair.value)].into_iter(), leaf),
         Value::Pairs(list) => out.push(&pairs(list)),
         Value::Alerts(alerts) => write_list(out, "[", "]", alerts.iter().cloned().map(Value::Alert), leaf),

@@ -1,6 +1,6 @@
 //! The values of templates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::labels::{Label, Labels};
@@ -25,9 +25,9 @@ pub enum Value {
     /// Named members, as Go's structs have them: asking for another name is an error.
     Record(Arc<Record>),
     /// A string map without methods, as `$labels` in rules. A missing name gives "".
-    TextMap(TemplateLabels),
+    TextMap(Labels),
     /// A string map with the methods that notifications have: `SortedPairs`, `Names`, `Values`, `Remove`.
-    LabelSet(TemplateLabels),
+    LabelSet(Labels),
     Pair(Label),
     Pairs(Arc<[Label]>),
     Alert(Arc<TemplateAlert>),
@@ -84,7 +84,7 @@ impl Value {
             Value::Text(text) | Value::Safe(_, text) => text.len(),
             Value::List(list) => size_of_val(list.elements()),
             Value::Map(map) => map.entries().len() * 2 * size_of::<(Arc<str>, Value)>(),
-            Value::TextMap(set) | Value::LabelSet(set) => size_of_val(set.pairs()),
+            Value::TextMap(set) | Value::LabelSet(set) => size_of_val(set.as_slice()),
             Value::Pairs(pairs) => size_of_val(&**pairs),
             Value::Alerts(alerts) => size_of_val(&**alerts),
             _ => 0,
@@ -119,7 +119,7 @@ impl Value {
             Value::Text(text) | Value::Safe(_, text) => !text.is_empty(),
             Value::List(list) => !list.elements.is_empty(),
             Value::Map(map) => !map.entries.is_empty(),
-            Value::TextMap(set) | Value::LabelSet(set) => !set.0.is_empty(),
+            Value::TextMap(set) | Value::LabelSet(set) => !set.is_empty(),
             Value::Pairs(pairs) => !pairs.is_empty(),
             Value::Alerts(alerts) => !alerts.is_empty(),
             Value::Record(_) | Value::Pair(_) | Value::Alert(_) | Value::Time(_) | Value::Zone(_) | Value::Sample(_) => true,
@@ -160,19 +160,13 @@ pub enum SafeKind {
     Url,
 }
 
-/// Labels or annotations in a template: sorted, no name twice.
-///
-/// Not [`Labels`], because a template sees empty values, and not a map, because every use of a value clones it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TemplateLabels(Arc<[Label]>);
-
 /// An alert as notifications show it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TemplateAlert {
     /// Else it is resolved.
     pub firing: bool,
-    pub labels: TemplateLabels,
-    pub annotations: TemplateLabels,
+    pub labels: Labels,
+    pub annotations: Labels,
     pub starts_at: Time,
     /// [`Time::ZERO`] while it fires.
     pub ends_at: Time,
@@ -183,7 +177,7 @@ pub struct TemplateAlert {
 /// An element of a query's result.
 #[derive(Clone, Debug)]
 pub struct TemplateSample {
-    pub labels: TemplateLabels,
+    pub labels: Labels,
     /// A number, or the text of a native histogram.
     pub value: Value,
 }
@@ -224,42 +218,10 @@ impl Record {
     }
 }
 
-impl TemplateLabels {
-    /// Sorts the pairs; of a name given twice the last value wins.
-    pub fn new(pairs: impl IntoIterator<Item = (impl Into<Arc<str>>, impl Into<Arc<str>>)>) -> TemplateLabels {
-        let by_name: BTreeMap<Arc<str>, Arc<str>> = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        TemplateLabels(by_name.into_iter().map(|(name, value)| Label { name, value }).collect())
-    }
-
-    /// None when the name is missing.
-    pub fn get(&self, name: &str) -> Option<&Arc<str>> {
-        let at = self.0.binary_search_by(|pair| (*pair.name).cmp(name)).ok()?;
-        Some(&self.0[at].value)
-    }
-
-    /// Sorted by name.
-    pub fn pairs(&self) -> &[Label] {
-        &self.0
-    }
-
-    /// `alertname` first, then by name: the order in which notifications show labels.
-    pub fn sorted_pairs(&self) -> Arc<[Label]> {
-        let (first, others): (Vec<Label>, Vec<Label>) = self.0.iter().cloned().partition(|pair| &*pair.name == "alertname");
-        first.into_iter().chain(others).collect()
-    }
-
-    /// The set without some names.
-    pub fn without(&self, names: &[&str]) -> TemplateLabels {
-        let names: BTreeSet<&str> = names.iter().copied().collect();
-        TemplateLabels(self.0.iter().filter(|pair| !names.contains(&*pair.name)).cloned().collect())
-    }
-}
-
-impl From<&Labels> for TemplateLabels {
-    fn from(labels: &Labels) -> TemplateLabels {
-        // Both are sorted by name.
-        TemplateLabels(labels.as_slice().into())
-    }
+/// `alertname` first, then by name: the order in which notifications show labels.
+pub(super) fn sorted_pairs(set: &Labels) -> Arc<[Label]> {
+    let (first, others): (Vec<Label>, Vec<Label>) = set.iter().cloned().partition(|pair| &*pair.name == "alertname");
+    first.into_iter().chain(others).collect()
 }
 
 impl From<&str> for Value {
@@ -299,8 +261,8 @@ impl From<bool> for Value {
 }
 
 /// Label sets of notifications; for the plain map of rules write `Value::TextMap`.
-impl From<TemplateLabels> for Value {
-    fn from(set: TemplateLabels) -> Value {
+impl From<Labels> for Value {
+    fn from(set: Labels) -> Value {
         Value::LabelSet(set)
     }
 }

@@ -54,7 +54,7 @@ fn len(call: &Call<'_>) -> Result<Value, String> {
         Value::Text(text) | Value::Safe(_, text) => text.len(),
         Value::List(list) => list.elements().len(),
         Value::Map(map) => map.entries().len(),
-        Value::TextMap(set) | Value::LabelSet(set) => set.pairs().len(),
+        Value::TextMap(set) | Value::LabelSet(set) => set.len(),
         Value::Pairs(pairs) => pairs.len(),
         Value::Alerts(alerts) => alerts.len(),
         Value::Nothing => return Err("len of nil pointer".to_owned()),
@@ -80,7 +80,7 @@ fn element(value: &Value, key: &Value) -> Result<Value, String> {
         usize::try_from(at).ok().filter(|at| *at < length).ok_or_else(|| format!("index out of range: {at}"))
     };
     match value {
-        Value::TextMap(set) | Value::LabelSet(set) => Ok(set.get(name()?).cloned().unwrap_or_default().into()),
+        Value::TextMap(set) | Value::LabelSet(set) => Ok(set.get_shared(name()?).cloned().unwrap_or_default().into()),
         Value::Map(map) => Ok(map.entries().get(&**name()?).cloned().unwrap_or_default()),
         Value::List(list) => Ok(list.elements()[position(list.elements().len())?].clone()),
         Value::Pairs(pairs) => Ok(Value::Pair(pairs[position(pairs.len())?].clone())),

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use model::labels::Labels;
+
 use crate::template::context::{Context, Work};
-use crate::template::value::{TemplateLabels, Value};
+use crate::template::value::Value;
 
 /// A template function. Its error is reported with the position of the call.
 pub type Function = fn(&Call<'_>) -> Result<Value, String>;
@@ -76,7 +78,7 @@ pub fn texts(value: &Value) -> Result<Vec<Arc<str>>, String> {
 }
 
 /// The texts of a map or label set.
-pub fn label_set(value: &Value) -> Option<&TemplateLabels> {
+pub fn label_set(value: &Value) -> Option<&Labels> {
     match value {
         Value::TextMap(set) | Value::LabelSet(set) => Some(set),
         _ => None,

@@ -121,7 +121,7 @@ fn route_label(call: &Call<'_>) -> Result<Value, String> {
         Value::Record(data) => data.get("RouteLabels").and_then(label_set),
         _ => None,
     };
-    let Some(value) = labels.and_then(|labels| labels.get(name)) else { return Ok("".into()) };
+    let Some(value) = labels.and_then(|labels| labels.get_shared(name)) else { return Ok("".into()) };
     match call.context.route_labels {
         RouteLabels::Rendered => Ok(value.clone().into()),
         RouteLabels::Templates => Ok((call.expand)(value)?.into()),

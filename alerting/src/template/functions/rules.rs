@@ -36,7 +36,7 @@ pub const FUNCTIONS: [(&str, Function); 29] = [
         let address = text(&call.exactly::<1>()?[0])?;
         Ok(split_host_port(address).map_or(&**address, |(host, _)| host).into())
     }),
-    ("strvalue", |call| Ok(sample(&call.exactly::<1>()?[0])?.labels.get("__value__").cloned().unwrap_or_default().into())),
+    ("strvalue", |call| Ok(sample(&call.exactly::<1>()?[0])?.labels.get_shared("__value__").cloned().unwrap_or_default().into())),
     ("tableLink", |call| link(call, 1)),
     ("title", |call| Ok(title(text(&call.exactly::<1>()?[0])?, Rest::Stays).into())),
     ("toDuration", numbers::to_duration),
@@ -97,13 +97,14 @@ fn first(call: &Call<'_>) -> Result<Value, String> {
 
 fn label(call: &Call<'_>) -> Result<Value, String> {
     let [name, of] = call.exactly()?;
-    Ok(sample(of)?.labels.get(text(name)?).cloned().unwrap_or_default().into())
+    Ok(sample(of)?.labels.get_shared(text(name)?).cloned().unwrap_or_default().into())
 }
 
 fn sort_by_label(call: &Call<'_>) -> Result<Value, String> {
     let [name, list] = call.exactly()?;
     let name = text(name)?;
-    let mut sorted = samples(list)?.iter().map(|value| Ok((sample(value)?.labels.get(name), value))).collect::<Result<Vec<_>, String>>()?;
+    let mut sorted =
+        samples(list)?.iter().map(|value| Ok((sample(value)?.labels.get_shared(name), value))).collect::<Result<Vec<_>, String>>()?;
     sorted.sort_by_key(|(label, _)| label.map_or("", |label| label));
     Ok(sorted.into_iter().map(|(_, value)| value.clone()).collect::<Vec<Value>>().into())
 }
