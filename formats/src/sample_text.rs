@@ -3,9 +3,9 @@
 //! sixteen hexadecimal digits for any other NaN.
 
 use model::hex;
+use model::histogram::Histogram;
 use model::sample::STALE_MARKER_BITS;
-use storage::Histogram;
-use storage::histogram::{NORMAL_NAN_BITS, ordinary};
+use storage::histogram::{Encoded, NORMAL_NAN_BITS, ordinary};
 
 use crate::number::push_value;
 

@@ -11,6 +11,7 @@ pub mod kahan;
 pub mod time_text;
 pub mod labels;
 pub mod matcher;
+mod stale;
 pub mod histogram;
 pub mod sample;
 pub mod rollup;

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use model::histogram::Histogram;
 use storage::batch::{self, BatchBuilder, BatchReader, Columns, ConflictPolicy};
 use storage::chunk::{ChunkView, Encoder, Hint, TimesView};
+use storage::histogram::Encoded;
 use storage::histogram::chunk::{self as histogram_chunk, HistogramSample};
-use storage::{Engine, Histogram, varint};
+use storage::{Engine, varint};
 
 /// From this length on a chunk has two bytes of its checksum, else one.
 const LONG_CHUNK_BYTES: usize = 48;

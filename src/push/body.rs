@@ -8,6 +8,7 @@ use formats::compression;
 use model::labels::METRIC_NAME;
 use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
 use scraping::labels::MutableLabels;
+use storage::histogram::Encoded;
 use storage::{Metadata, MetricType};
 
 use super::failure::PushFailure;

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use formats::label_forms::{self, LabelProblem};
+use model::histogram::Histogram;
 use model::labels::METRIC_NAME;
 use model::sample::STALE_MARKER_BITS;
 use prost::Message;
 use raft::meta::kv::VALUE_BYTES_MAX;
-use storage::Histogram;
+use storage::histogram::Encoded;
 
 use super::failure::PushFailure;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::histogram::Span;
+use model::histogram::{Counts, Histogram, Span};
 use model::matcher::Matcher;
 use model::needs::Needs;
 use model::sample::{STALE_MARKER, SampleValue};
@@ -14,10 +14,10 @@ use promql::value::Value;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
-use storage::histogram::Counts;
+use storage::histogram::Encoded;
 use storage::index::DAY_MS;
 use storage::rollup::Resolution;
-use storage::{Deletion, EngineOptions, HashKey, Histogram, MemoryDisk, RollupRetention};
+use storage::{Deletion, EngineOptions, HashKey, MemoryDisk, RollupRetention};
 
 use crate::query::admission::Cancel;
 use crate::query::pushdown::ShardSource;

@@ -8,11 +8,12 @@ use std::time::Duration;
 use formats::stored_series::StoredSeries;
 use formats::write_request;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use model::histogram::Histogram;
 use model::labels::Labels;
 use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use scraping::prometheus_config::remote::RemoteWrite;
-use storage::{Histogram, Metadata};
+use storage::Metadata;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
+use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use raft::AppliedEntry;
 use scraping::relabel::{Rule, relabel};
 use storage::batch::{self, BatchReader, Columns};
+use storage::histogram::Encoded;
 use storage::labels::SeriesId;
-use storage::{Histogram, Shard, Skipped, histogram};
+use storage::{Shard, Skipped, histogram};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};

@@ -10,13 +10,11 @@ use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use futures::future::join_all;
-use model::histogram::FloatHistogram;
+use model::histogram::Histogram;
 use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER_BITS, SampleValue};
 use promql::value::Sample;
-use storage::Histogram;
 use storage::batch::ConflictPolicy;
-use storage::histogram::Counts;
 
 use crate::coordination::batcher::Batcher;
 use crate::fairness::Client;
@@ -192,7 +190,7 @@ impl WrittenSeries {
 /// Converts a histogram for storage. The difference of two histograms can have negative counts, which cannot be stored.
 fn histogram(sample: &Sample) -> Option<Result<Histogram, String>> {
     let SampleValue::Histogram(histogram) = &sample.value else { return None };
-    let histogram = to_disk(histogram).reduced();
+    let histogram = Histogram::from(&**histogram).reduced();
     let problem = histogram.validate().err().map(|problem| format!("{}: the histogram cannot be stored: {problem}", shown(sample)));
     Some(problem.map_or(Ok(histogram), Err))
 }
@@ -224,26 +222,9 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
     Ok(())
 }
 
-fn to_disk(histogram: &FloatHistogram) -> Histogram {
-    Histogram {
-        reset_hint: histogram.counter_reset_hint,
-        schema: histogram.schema,
-        zero_threshold: histogram.zero_threshold,
-        sum: histogram.sum,
-        counts: Counts::Float {
-            count: histogram.count,
-            zero_count: histogram.zero_count,
-            positive: histogram.positive_buckets.clone(),
-            negative: histogram.negative_buckets.clone(),
-        },
-        positive_spans: histogram.positive_spans.clone(),
-        negative_spans: histogram.negative_spans.clone(),
-        custom_values: histogram.custom_values.to_vec(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use model::histogram::FloatHistogram;
     use model::labels::Labels;
     use model::sample::{STALE_MARKER, is_stale};
 

@@ -38,7 +38,6 @@ pub use error::Error;
 pub use exemplar::{Exemplar, Metadata, MetricType};
 pub use fault::{Result, StorageError};
 pub use head::HeadExtent;
-pub use histogram::Histogram;
 pub use index::LabelTable;
 pub use labels::{HashKey, SeriesHash, SeriesId, ShardId};
 pub use log_db::high_water::Mark;

@@ -22,7 +22,9 @@ mod spans;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use storage::{Exemplar, Histogram, Metadata, histogram};
+use model::histogram::Histogram;
+use storage::histogram::Encoded;
+use storage::{Exemplar, Metadata, histogram};
 
 use crate::decode_error::DecodeError;
 use crate::label_forms::{self, LabelProblem};
@@ -481,7 +483,7 @@ mod tests {
             schema: 0,
             zero_threshold: 0.0,
             sum: 0.0,
-            counts: histogram::Counts::Integer { count: 0, zero_count: 0, positive: Vec::new(), negative: Vec::new() },
+            counts: model::histogram::Counts::Integer { count: 0, zero_count: 0, positive: Vec::new(), negative: Vec::new() },
             positive_spans: Vec::new(),
             negative_spans: Vec::new(),
             custom_values: Vec::new(),

@@ -2,8 +2,7 @@
 
 use std::borrow::Cow;
 
-use model::histogram::Span;
-use storage::Histogram;
+use model::histogram::{Histogram, Span};
 
 /// A side with at most this many empty spans is stored as it was sent. Client libraries and OTLP translators send one or two.
 const EMPTY_SPANS_MAX: usize = 16;
@@ -34,7 +33,8 @@ fn remove_empty(spans: &mut Vec<Span>) {
 
 #[cfg(test)]
 mod tests {
-    use storage::histogram::Counts;
+    use model::histogram::Counts;
+    use storage::histogram::Encoded;
 
     use super::*;
     use crate::columns::{SampleColumns, Staged};

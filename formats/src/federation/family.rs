@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint};
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram};
 use model::labels::{BUCKET_LABEL, Label, Labels, METRIC_NAME};
 use model::number::open_metrics;
 use model::sample::is_stale;
-use storage::Histogram;
-use storage::histogram::Counts;
 
 use crate::stored_series::StoredSeries;
 

@@ -2,10 +2,9 @@
 
 use std::io::{self, Write};
 
-use model::histogram::Span;
+use model::histogram::{Counts, Histogram, Span};
 use scraping::exposition::Escaping;
-use storage::histogram::Counts;
-use storage::{Histogram, varint};
+use storage::varint;
 
 use crate::federation::family::{Kind, Newest, NewestValue};
 use crate::federation::names::escaped;

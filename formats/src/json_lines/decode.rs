@@ -14,8 +14,8 @@
 use std::fmt;
 use std::io::Write;
 
+use model::histogram::Histogram;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use storage::Histogram;
 use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 
 use crate::columns::{RefusalCause, SampleColumns};

@@ -104,15 +104,14 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use model::histogram::{CounterResetHint, Span};
+    use model::histogram::{CounterResetHint, Counts, Histogram, Span};
     use model::sample::STALE_MARKER_BITS;
 
     use super::*;
     use crate::columns::SampleColumns;
     use crate::json_lines::decode::decode;
     use proptest::prelude::*;
-    use storage::Histogram;
-    use storage::histogram::{Counts, marker_of, ordinary};
+    use storage::histogram::{Encoded, marker_of, ordinary};
 
     fn lines(series: &StoredSeries, rows_max: usize) -> String {
         let mut out = Vec::new();

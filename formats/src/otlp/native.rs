@@ -3,9 +3,7 @@
 //! OpenTelemetry counts buckets densely, Prometheus in spans with gaps between them; and OpenTelemetry's bucket 0, (1, base], is
 //! Prometheus' bucket 1.
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
-use storage::Histogram;
-use storage::histogram::Counts;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 
 use crate::otlp::points::{Buckets, ExplicitPoint, ExponentialPoint};
 

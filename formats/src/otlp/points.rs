@@ -15,8 +15,8 @@
 //! ValueAtQuantile { double quantile = 1; double value = 2; }
 //! ```
 
+use model::histogram::BUCKETS_MAX;
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, Malformed, VARINT, tag};
-use storage::histogram::BUCKETS_MAX;
 
 use crate::decode_error::DecodeError;
 use crate::otlp::fault::Fault;

@@ -1,9 +1,9 @@
 //! The samples of one point: one series for a number or a native histogram, several for a classic histogram or a summary.
 
+use model::histogram::Histogram;
 use model::labels::METRIC_NAME;
 use model::sample::STALE_MARKER_BITS;
 use scraping::protobuf::Cursor;
-use storage::Histogram;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::columns::SampleColumns;

@@ -1,6 +1,6 @@
 //! Splits a series into chunks in time order. Floats and histograms go into separate chunks.
 
-use storage::Histogram;
+use model::histogram::Histogram;
 use storage::histogram::chunk::HistogramSample;
 
 use crate::stored_series::StoredSeries;

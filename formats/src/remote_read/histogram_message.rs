@@ -9,9 +9,7 @@
 //! BucketSpan { sint32 offset = 1; uint32 length = 2; }
 //! ```
 
-use model::histogram::CounterResetHint;
-use storage::Histogram;
-use storage::histogram::Counts;
+use model::histogram::{CounterResetHint, Counts, Histogram};
 
 use crate::remote_read::message::{
     put_differences, put_double, put_float, put_floats, put_integer, put_signed, put_spans, put_unsigned, put_whole,

@@ -1,11 +1,9 @@
 //! Native histograms in both kinds of responses, read by the test harness.
 
-use model::histogram::{CounterResetHint, Span};
+use model::histogram::{CounterResetHint, Counts, Histogram, Span};
 use model::labels::Labels;
 use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
-use storage::Histogram;
-use storage::histogram::Counts;
 use tern_jepsen::histogram_chunk::{self, Histogram as Read};
 use tern_jepsen::remote_read::{decode_frames, decode_samples, series_of_frames};
 

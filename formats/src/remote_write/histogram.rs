@@ -11,10 +11,8 @@
 //! Integer buckets are deltas: the first from zero, each other from the previous one. A histogram has float counts if its total count is a
 //! float.
 
-use model::histogram::{CounterResetHint, Span};
+use model::histogram::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, absolute_counts};
 use scraping::protobuf::{Cursor, FIXED64, LENGTH, VARINT, tag};
-use storage::Histogram;
-use storage::histogram::{BUCKETS_MAX, Counts, absolute_counts};
 
 use crate::decode_error::DecodeError;
 
@@ -182,10 +180,8 @@ fn signed(message: &mut Cursor) -> Result<i64, DecodeError> {
 pub(crate) mod messages {
     //! The meaning of a message that prost has decoded, and some valid messages.
 
-    use model::histogram::{CounterResetHint, Span};
+    use model::histogram::{CounterResetHint, Counts, Histogram, Span};
     use proptest::prelude::*;
-    use storage::Histogram;
-    use storage::histogram::Counts;
     use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram as Message};
 
     /// The histogram and its time, unless it breaks a rule.

@@ -3,6 +3,7 @@
 
 use proptest::prelude::*;
 use prost::Message;
+use storage::histogram::Encoded;
 use storage::{Exemplar, Metadata, MetricType};
 use tern_jepsen::remote_write_messages::{
     Exemplar as ExemplarV1, ExemplarV2, Histogram, Label, MetadataV2, MetricMetadata, RequestV2, Sample, TimeSeries, TimeSeriesV2,

@@ -1,10 +1,8 @@
 //! Decodes Prometheus' chunks to samples: the inverse of [`super::xor_chunk`] and [`super::histogram_chunk`], which describe the formats.
 //! Prometheus may also write them with start timestamps, floats then as XOR2. Tern only reads those, and stores no start timestamps.
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::histogram::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use model::sample::STALE_MARKER_BITS;
-use storage::Histogram;
-use storage::histogram::{BUCKETS_MAX, Counts};
 
 use crate::stored_series::StoredSeries;
 use crate::tsdb::BrokenBlock;

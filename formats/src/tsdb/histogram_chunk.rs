@@ -10,9 +10,7 @@
 //! ```
 //! All samples of a chunk have one layout. Readers assume that no counter reset lies inside a chunk.
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
-use storage::Histogram;
-use storage::histogram::Counts;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use storage::histogram::chunk::HistogramSample;
 
 use crate::tsdb::bit_writer::BitWriter;
@@ -31,7 +29,7 @@ pub const FLAG_RESET: u8 = 0x80;
 /// How many of the samples (at least one) go into one chunk.
 pub fn run_length(samples: &[HistogramSample]) -> usize {
     let Some((_, first)) = samples.first() else { return 0 };
-    let fitting = (CELLS_MAX / (bucket_count(first) + 4)).clamp(1, SAMPLES_MAX);
+    let fitting = (CELLS_MAX / (first.bucket_count() + 4)).clamp(1, SAMPLES_MAX);
     let pairs = samples.iter().zip(&samples[1..]).take(fitting - 1);
     1 + pairs.take_while(|((_, before), (_, next))| continues(before, next)).count()
 }
@@ -98,13 +96,6 @@ fn falls(before: &Histogram, next: &Histogram) -> bool {
             count < a || zero_count < b || any(c, positive) || any(d, negative)
         }
         _ => true,
-    }
-}
-
-fn bucket_count(histogram: &Histogram) -> usize {
-    match &histogram.counts {
-        Counts::Integer { positive, negative, .. } => positive.len() + negative.len(),
-        Counts::Float { positive, negative, .. } => positive.len() + negative.len(),
     }
 }
 

@@ -59,7 +59,8 @@ fn power_of_two(exponent: i32) -> f64 {
 
 /// The bucket of a coarser schema that holds bucket `index` of a finer one.
 pub fn coarser_index(index: i32, from_schema: i32, to_schema: i32) -> i32 {
-    ((index - 1) >> (from_schema - to_schema)) + 1
+    // Senders may use schemas up to 52, so the shift can exceed 32 bits.
+    (((i64::from(index) - 1) >> (from_schema - to_schema).min(62)) + 1) as i32
 }
 
 /// The bounds of schema 8 within [0.5, 1).
@@ -140,5 +141,6 @@ mod tests {
     fn coarser_buckets_hold_their_finer_ones() {
         assert_eq!([0, 1, 2, 3, 4].map(|index| coarser_index(index, 1, 0)), [0, 1, 1, 2, 2]);
         assert_eq!(coarser_index(-3, 1, 0), -1);
+        assert_eq!([i32::MIN, 0, 1, i32::MAX].map(|index| coarser_index(index, 52, 8)), [0, 0, 1, 1]);
     }
 }

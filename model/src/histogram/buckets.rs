@@ -55,6 +55,12 @@ pub fn indexes(spans: &[Span]) -> impl Iterator<Item = i32> + '_ {
     })
 }
 
+/// The number of buckets of a side.
+#[inline]
+pub fn bucket_count(spans: &[Span]) -> usize {
+    spans.iter().map(|span| span.length as usize).sum()
+}
+
 impl FloatHistogram {
     /// Buckets above zero, in ascending order. Bounds that reach into the zero bucket are not cut.
     pub fn positive(&self) -> impl Iterator<Item = Bucket> + '_ {

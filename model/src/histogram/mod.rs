@@ -1,11 +1,12 @@
-//! Native histograms with float counts, as PromQL computes with them.
+//! Native histograms: a [`Histogram`] as it is received and stored, and a [`FloatHistogram`] as PromQL computes with it.
 //!
-//! A [`FloatHistogram`] has a total count, a sum, a zero bucket and two sides of sparse buckets. A side is a list of spans
+//! Each has a total count, a sum, a zero bucket and two sides of sparse buckets. A side is a list of spans
 //! (gap, length) and one count for each bucket in them. Buckets are exponential (`schema` -4..=8) or custom
 //! (`schema` [`CUSTOM_BUCKETS_SCHEMA`], bounds in `custom_values`). The format is Prometheus' `model/histogram`.
 //!
 //! What is here, bottom up: bounds of buckets; the walk over the buckets of a side; merging of sides (resolution,
-//! zero bucket, compaction); arithmetic; detection of counter resets; quantiles and fractions; trimming; printing.
+//! zero bucket, compaction); arithmetic; detection of counter resets; quantiles and fractions; trimming; printing;
+//! [`Histogram`], its validation and its resolution.
 
 pub mod bounds;
 pub mod buckets;
@@ -17,14 +18,19 @@ mod reset;
 mod quantile;
 mod trim;
 mod display;
+mod exact;
+mod validate;
+mod reduce;
 
 use std::sync::Arc;
 
 pub use arithmetic::{Addition, IncompatibleSchemas};
 pub use bounds::{CUSTOM_BUCKETS_SCHEMA, is_exponential_schema};
 pub use buckets::Bucket;
+pub use exact::{BUCKETS_MAX, Counts, Histogram};
 pub use quantile::{FractionResult, NanNote, QuantileResult};
 pub use trim::TrimSide;
+pub use validate::{HistogramProblem, absolute_counts};
 
 /// What the writer of a histogram knew about its relation to the sample before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

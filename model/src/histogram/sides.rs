@@ -2,6 +2,8 @@
 //!
 //! Counts may carry compensations (see `kahan`): `compensation` is then as long as `counts`, otherwise empty.
 
+use std::ops::AddAssign;
+
 use super::Span;
 use super::bounds::{coarser_index, exponential_bound, is_exponential_schema};
 use super::buckets::indexes;
@@ -9,22 +11,26 @@ use crate::kahan;
 
 /// Spans and counts under construction. Indexes are appended in ascending order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Layout {
+pub(super) struct Layout<T = f64> {
     pub spans: Vec<Span>,
-    pub counts: Vec<f64>,
+    pub counts: Vec<T>,
     pub compensation: Vec<f64>,
     end: i32,
 }
 
-impl Layout {
-    pub fn push(&mut self, index: i32, count: f64, compensation: f64) {
+impl<T> Layout<T> {
+    pub fn push(&mut self, index: i32, count: T, compensation: f64) {
+        self.push_uncompensated(index, count);
+        self.compensation.push(compensation);
+    }
+
+    fn push_uncompensated(&mut self, index: i32, count: T) {
         match self.spans.last_mut() {
             Some(span) if index == self.end => span.length += 1,
             _ => self.spans.push(Span { offset: index - self.end, length: 1 }),
         }
         self.end = index + 1;
         self.counts.push(count);
-        self.compensation.push(compensation);
     }
 
     fn last_index(&self) -> Option<i32> {
@@ -33,16 +39,16 @@ impl Layout {
 }
 
 /// Adds up buckets so that they fit a coarser schema.
-pub(super) fn reduce(spans: &[Span], counts: &[f64], from_schema: i32, to_schema: i32) -> Layout {
-    let mut layout = Layout::default();
+pub(super) fn reduce<T: Copy + Default + AddAssign>(spans: &[Span], counts: &[T], from_schema: i32, to_schema: i32) -> Layout<T> {
+    let mut layout = Layout::<T>::default();
     for (index, count) in indexes(spans).zip(counts) {
         let index = coarser_index(index, from_schema, to_schema);
         if layout.last_index() == Some(index) {
             if let Some(last) = layout.counts.last_mut() {
-                *last += count;
+                *last += *count;
             }
         } else {
-            layout.push(index, *count, 0.0);
+            layout.push_uncompensated(index, *count);
         }
     }
     layout
@@ -50,7 +56,7 @@ pub(super) fn reduce(spans: &[Span], counts: &[f64], from_schema: i32, to_schema
 
 /// As `reduce`, with compensations.
 pub(super) fn reduce_compensated(spans: &[Span], counts: &[f64], compensation: &[f64], from_schema: i32, to_schema: i32) -> Layout {
-    let mut layout = Layout::default();
+    let mut layout: Layout = Layout::default();
     for (position, (index, count)) in indexes(spans).zip(counts).enumerate() {
         let index = coarser_index(index, from_schema, to_schema);
         let carried = compensation.get(position).copied().unwrap_or(0.0);

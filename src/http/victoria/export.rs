@@ -13,6 +13,7 @@ use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
 use formats::time_text::EARLIEST_MS;
 use serde_json::json;
+use storage::histogram::Encoded;
 use storage::index::DAY_MS;
 use xxhash_rust::xxh3::Xxh3;
 

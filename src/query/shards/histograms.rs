@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use model::histogram::{CounterResetHint, FloatHistogram};
+use model::histogram::{CounterResetHint, FloatHistogram, Histogram};
 use model::sample::is_stale;
 use promql::source::SeriesBuffer;
-use storage::Histogram;
-use storage::histogram::Counts;
 use storage::histogram::chunk::HistogramSample;
 
 /// Converts the histograms of one series, each with its ascending position among the series' samples.
@@ -16,9 +14,10 @@ use storage::histogram::chunk::HistogramSample;
 /// the hints contradict each other. Here that hint is kept only where the sender reports a reset that no comparison would find.
 pub fn to_engine(histograms: impl Iterator<Item = (u32, Histogram)>, into: &mut Vec<(u32, Arc<FloatHistogram>)>) {
     for (position, histogram) in histograms {
-        let mut float = float_histogram(histogram);
+        let mut float = FloatHistogram::from(histogram);
         let is_reported = float.counter_reset_hint == CounterResetHint::Reset;
-        if is_reported {
+        // The sender's "no reset" refers to the previous sample that it sent, which need not be the previous one here.
+        if float.counter_reset_hint != CounterResetHint::Gauge {
             float.counter_reset_hint = CounterResetHint::Unknown;
         }
         let before = into.last().filter(|(before, _)| before + 1 == position).map(|(_, before)| before);
@@ -32,33 +31,6 @@ pub fn to_engine(histograms: impl Iterator<Item = (u32, Histogram)>, into: &mut 
             }
         }
         into.push((position, Arc::new(float)));
-    }
-}
-
-fn float_histogram(histogram: Histogram) -> FloatHistogram {
-    let (count, zero_count, positive_buckets, negative_buckets) = match histogram.counts {
-        Counts::Integer { count, zero_count, positive, negative } => {
-            let floats = |counts: Vec<u64>| counts.into_iter().map(|count| count as f64).collect();
-            (count as f64, zero_count as f64, floats(positive), floats(negative))
-        }
-        Counts::Float { count, zero_count, positive, negative } => (count, zero_count, positive, negative),
-    };
-    FloatHistogram {
-        counter_reset_hint: match histogram.reset_hint {
-            // The sender's hint refers to the previous sample that it sent, which need not be the previous one here.
-            CounterResetHint::NotReset => CounterResetHint::Unknown,
-            hint => hint,
-        },
-        schema: histogram.schema,
-        zero_threshold: histogram.zero_threshold,
-        zero_count,
-        count,
-        sum: histogram.sum,
-        positive_spans: histogram.positive_spans,
-        negative_spans: histogram.negative_spans,
-        positive_buckets,
-        negative_buckets,
-        custom_values: histogram.custom_values.into(),
     }
 }
 
@@ -103,6 +75,8 @@ pub fn put_in(samples: Vec<HistogramSample>, buffer: &mut SeriesBuffer) {
 
 #[cfg(test)]
 mod tests {
+    use model::histogram::Counts;
+
     use super::*;
 
     fn counter(count: u64) -> Histogram {

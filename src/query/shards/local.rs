@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use model::needs::Needs;
@@ -10,7 +11,7 @@ use model::rollup::{RollupBucket, Thinned};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
-use storage::{Histogram, Reader, Shard, StorageError, SummaryReader};
+use storage::{Reader, Shard, StorageError, SummaryReader};
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;

@@ -235,11 +235,11 @@ fn next_take(series: usize, bytes: usize) -> usize {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use model::histogram::{CounterResetHint, Span};
+    use model::histogram::{CounterResetHint, Counts, Histogram, Span};
     use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
-    use storage::histogram::Counts;
+    use storage::histogram::Encoded;
     use storage::index::DAY_MS;
-    use storage::{Engine, EngineOptions, HashKey, Histogram, MemoryDisk, RollupRetention};
+    use storage::{Engine, EngineOptions, HashKey, MemoryDisk, RollupRetention};
 
     use super::*;
 

@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_peers_histograms_count_against_the_limit_of_a_series() {
-        let samples: Vec<HistogramSample> = (0..1000).map(|time_ms| (time_ms, storage::Histogram::stale())).collect();
+        let samples: Vec<HistogramSample> = (0..1000).map(|time_ms| (time_ms, model::histogram::Histogram::stale())).collect();
         let mut encoded = Vec::new();
         storage::histogram::chunk::encode(&mut storage::chunk::Encoder::new(), 0, &samples, &mut encoded);
         let series = wire::SeriesSamples { histograms: encoded.into(), ..Default::default() };

@@ -4,10 +4,11 @@ use std::collections::{HashMap, HashSet};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
+use model::histogram::Histogram;
 use model::sample::STALE_MARKER_BITS;
 use scraping::exposition::ExposedExemplar;
 use scraping::scrape_target::Batch;
-use storage::{Histogram, Metadata};
+use storage::Metadata;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::keys::SeriesKeys;

@@ -1,5 +1,7 @@
 //! Opens an encoded batch: checksum first, then sections, then columns in tight loops.
 
+use model::histogram::Histogram;
+
 use super::records::{self, Deletion, ExemplarTarget, SeriesRemoval};
 use super::{
     CHECKSUM_BYTES, Columns, Command, ConflictPolicy, HaReplicas, NEW_SERIES_MAX, SAMPLES_MAX, SECTION_COMMAND, SECTION_DEFINITIONS,
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use crate::encoding::varint::Cursor;
 use crate::error::{Error, Result};
 use crate::exemplar::{Exemplar, Metadata};
-use crate::histogram::{self, Histogram};
+use crate::histogram::{self, Encoded};
 use crate::labels::LabelSetReader;
 
 /// A batch whose checksum and frame are right. How apply uses it: [`Self::definitions`] → numbers of the new

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::error::Error;
 use crate::exemplar::{Exemplar, Metadata, MetricType};
+use crate::histogram::Encoded;
 use crate::labels;
 
 #[derive(Debug, Clone, Copy)]

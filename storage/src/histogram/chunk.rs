@@ -18,8 +18,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::histogram::buckets::{bucket_count, indexes};
+use model::histogram::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span};
+
 use super::codec::{put_spans, take_spans};
-use super::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, bucket_count, indexes};
 use crate::chunk::{self, Encoder, Hint, SAMPLES_MAX};
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -270,7 +272,7 @@ pub(super) fn times(chunk: &[u8], base_ms: i64) -> Result<Vec<i64>> {
 #[derive(Clone, Copy)]
 pub(crate) struct Outline {
     pub sum: f64,
-    /// [`Histogram::encoded`] is at least this long.
+    /// [`super::Encoded::encoded`] is at least this long.
     pub bytes_min: usize,
 }
 
@@ -469,7 +471,7 @@ fn side<T>(all: &[i32], spans: &[Span], at: impl Fn(usize) -> T) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples;
+    use super::super::{Encoded, samples};
     use super::*;
     use proptest::prelude::*;
 

@@ -9,7 +9,9 @@
 //!                 float:   count (8) zero count (8) { bucket (8) }
 //! ```
 
-use super::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span, bucket_count};
+use model::histogram::buckets::bucket_count;
+use model::histogram::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span};
+
 use crate::encoding::varint::{self, Cursor};
 use crate::error::Result;
 
@@ -24,7 +26,7 @@ const THRESHOLD_RAW: u8 = 2;
 /// The default of instrumentation libraries: 2^-128.
 const USUAL_THRESHOLD_BITS: u64 = 0x37f0_0000_0000_0000;
 
-/// See [`Histogram::encode`].
+/// See [`super::Encoded::encode`].
 pub(super) fn encode(histogram: &Histogram, out: &mut Vec<u8>) {
     let is_float = matches!(histogram.counts, Counts::Float { .. });
     let threshold = match histogram.zero_threshold.to_bits() {
@@ -79,7 +81,7 @@ fn put_differences(out: &mut Vec<u8>, buckets: &[u64]) {
     }
 }
 
-/// See [`Histogram::decode`].
+/// See [`super::Encoded::decode`].
 pub(super) fn decode(bytes: &[u8]) -> Result<Histogram> {
     let mut cursor = Cursor::new(bytes, FORMAT);
     let histogram = take(&mut cursor)?;
@@ -164,7 +166,7 @@ fn take_differences(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<u64>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples;
+    use super::super::{Encoded, samples};
     use super::*;
     use proptest::prelude::*;
 

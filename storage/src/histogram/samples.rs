@@ -1,9 +1,9 @@
 //! Histograms for tests.
 
+use model::histogram::buckets::bucket_count;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
-
-use super::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 
 /// A counter as a program exposes it, after `scrapes` scrapes.
 pub fn latencies(scrapes: u64) -> Histogram {
@@ -72,7 +72,7 @@ pub fn any_histogram() -> impl Strategy<Value = Histogram> {
     let numbers = (float(), prop::collection::vec(whole, 30), prop::collection::vec(float(), 30), any::<bool>(), 0u8..4);
     (layout, numbers).prop_map(
         |((positive_spans, negative_spans, zero_threshold, schema, custom_values), (sum, whole, floats, is_float, hint))| {
-            let (positives, negatives) = (super::bucket_count(&positive_spans), super::bucket_count(&negative_spans));
+            let (positives, negatives) = (bucket_count(&positive_spans), bucket_count(&negative_spans));
             let counts = if is_float {
                 let (positive, negative) = (floats[2..2 + positives].to_vec(), floats[14..14 + negatives].to_vec());
                 Counts::Float { count: floats[0], zero_count: floats[1], positive, negative }

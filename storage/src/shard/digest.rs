@@ -9,12 +9,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use model::histogram::Histogram;
 use model::rollup::RollupBucket;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
-use crate::histogram::Histogram;
+use crate::histogram::Encoded;
 use crate::index::{DAY_MS, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;

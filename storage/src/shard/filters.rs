@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
+use model::histogram::Histogram;
 use model::sample::STALE_MARKER_BITS;
 
 use crate::batch::{Columns, HaReplicas};
 use crate::fault::Result;
-use crate::histogram::{self, Histogram};
+use crate::histogram::{self, Encoded};
 use crate::labels::SeriesId;
 use crate::shard::applied::ha_tracker::{HaTracker, INTERVAL_MS_MAX};
 use crate::shard::reader::Reader;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
-use crate::histogram::{self, size_class};
+use crate::histogram::{self, Encoded, size_class};
 use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;

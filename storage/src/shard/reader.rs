@@ -8,13 +8,14 @@
 
 use std::sync::Arc;
 
+use model::histogram::Histogram;
 use model::needs::Needs;
 use model::rollup::{RollupBucket, Thinned};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::chunk::Outline;
-use crate::histogram::{self, EncodedSamples, Histogram};
+use crate::histogram::{self, Encoded, EncodedSamples};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;

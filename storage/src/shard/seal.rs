@@ -16,10 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::histogram::Histogram;
+
 use crate::chunk::{Encoder, Hint};
 use crate::fault::{Result, StorageError};
 use crate::head::{FrozenHead, HeadSamples};
-use crate::histogram::{self, Histogram};
+use crate::histogram::{self, Encoded};
 use crate::index::MetricId;
 use crate::shard::reader::merge;
 use crate::shard::seal_numbers::SealNumbers;

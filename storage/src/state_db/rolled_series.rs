@@ -1,10 +1,10 @@
 //! Folds a day of one series into its rollups, piece by piece: a day may have 86 million samples.
 
-use model::histogram::CounterResetHint;
+use model::histogram::{CounterResetHint, Counts, Histogram};
 use model::rollup::RollupBucket;
 
 use crate::fault::Result;
-use crate::histogram::{Counts, EncodedSamples, Histogram};
+use crate::histogram::EncodedSamples;
 use crate::rollup::{self, Resolution};
 
 /// The rollups of the pieces so far. They do not depend on how the day was cut into pieces.

@@ -1,9 +1,9 @@
 //! What may happen, and the values that are written: small numbers, so that cases shrink to something readable.
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use proptest::prelude::*;
 use tern_storage::batch::ConflictPolicy;
-use tern_storage::histogram::{Counts, Histogram, marker_of};
+use tern_storage::histogram::{Encoded, marker_of};
 use tern_storage::{HashKey, Reader, labels};
 
 pub const KEY: HashKey = HashKey([7; 16]);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::matcher::{MatchOp, Matcher};
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy, SeriesRemoval};
+use tern_storage::histogram::Encoded;
 use tern_storage::{
     Deletion, Engine, EngineOptions, EntryOutcome, Exemplar, Frozen, Metadata, SeriesId, Shard, UNKNOWN_SERIES, keys, labels,
 };

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use model::histogram::Span;
+use model::histogram::{Counts, Histogram, Span};
 use tern_storage::batch::{BatchBuilder, ConflictPolicy};
-use tern_storage::histogram::{Counts, Histogram};
+use tern_storage::histogram::Encoded;
 use tern_storage::index::DAY_MS;
 use tern_storage::rollup::Resolution;
 use tern_storage::{EngineOptions, batch, labels, rollup};

@@ -3,10 +3,8 @@
 
 use std::collections::HashMap;
 
-use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Span};
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use model::labels::METRIC_NAME;
-use storage::Histogram;
-use storage::histogram::Counts;
 
 use crate::labels::MutableLabels;
 

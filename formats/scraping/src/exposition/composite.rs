@@ -6,9 +6,7 @@
 //! {count:2,sum:1.2,quantile:[0.5:0.6]}
 //! ```
 
-use model::histogram::Span;
-use storage::Histogram;
-use storage::histogram::Counts;
+use model::histogram::{Counts, Histogram, Span};
 
 use super::classic_histograms::Classic;
 use super::number;

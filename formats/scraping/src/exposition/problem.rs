@@ -59,7 +59,7 @@ pub enum Problem {
     #[error("the protobuf message is cut off or damaged: {0}")]
     Protobuf(&'static str),
     #[error("{0}")]
-    Histogram(#[from] storage::histogram::HistogramProblem),
+    Histogram(#[from] model::histogram::HistogramProblem),
     /// An error from the sink.
     #[error("{0}")]
     Refused(String),

@@ -1,6 +1,7 @@
 //! The output of the parsers: samples, exemplars, metadata, and the trait that receives them.
 
-use storage::{Histogram, Metadata};
+use model::histogram::Histogram;
+use storage::Metadata;
 
 use crate::labels::MutableLabels;
 

@@ -1,10 +1,9 @@
 //! Tests of both parsers: small inputs, the series cache, and that damaged input gives an error.
 
-use model::histogram::CUSTOM_BUCKETS_SCHEMA;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram};
 use model::labels::METRIC_NAME;
 use proptest::prelude::*;
-use storage::histogram::Counts;
-use storage::{Histogram, Metadata, MetricType};
+use storage::{Metadata, MetricType};
 
 use crate::labels::MutableLabels;
 

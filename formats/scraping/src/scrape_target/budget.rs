@@ -1,6 +1,6 @@
 //! What samples and series cost while a body is parsed, and how that is reserved.
 
-use storage::Histogram;
+use model::histogram::Histogram;
 
 use crate::labels::MutableLabels;
 

@@ -1,6 +1,6 @@
 //! The result of a scrape.
 
-use storage::Histogram;
+use model::histogram::Histogram;
 
 use crate::exposition::protocol::UnknownFormat;
 use crate::exposition::{ExposedExemplar, ReadError};

@@ -1,7 +1,6 @@
 //! Limits the resolution of a job's native histograms: `native_histogram_min_bucket_factor` and `native_histogram_bucket_limit`.
 
-use model::histogram::CUSTOM_BUCKETS_SCHEMA;
-use storage::Histogram;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Histogram};
 
 /// The coarsest and the finest resolution that is stored.
 const SCHEMA_MIN: i32 = -4;
@@ -30,10 +29,9 @@ fn schema_for_factor(factor: f64) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use model::histogram::Span;
+    use model::histogram::{Counts, Span};
 
     use super::*;
-    use storage::histogram::Counts;
 
     fn histogram(schema: i32, buckets: u32) -> Histogram {
         let positive = vec![1; buckets as usize];

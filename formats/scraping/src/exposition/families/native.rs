@@ -8,9 +8,7 @@
 //! BucketSpan { offset 1; length 2 }
 //! ```
 
-use model::histogram::{CounterResetHint, Span};
-use storage::Histogram;
-use storage::histogram::{Counts, absolute_counts};
+use model::histogram::{CounterResetHint, Counts, Histogram, Span, absolute_counts};
 
 use crate::exposition::classic_histograms::Classic;
 use crate::exposition::feed::Attached;

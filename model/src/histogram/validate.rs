@@ -1,9 +1,6 @@
 //! Validates histograms, with the rules and the error messages of Prometheus.
 
-use super::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span};
-
-/// Exponential schemas that are stored.
-const SCHEMAS: std::ops::RangeInclusive<i32> = -4..=8;
+use super::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span, is_exponential_schema};
 
 /// Why a histogram is refused; the sender must change it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,28 +45,40 @@ pub enum HistogramProblem {
     ExponentialWithCustom,
 }
 
-/// See [`Histogram::validate`].
-pub(super) fn validate(histogram: &Histogram) -> Result<(), HistogramProblem> {
-    if histogram.schema == CUSTOM_BUCKETS_SCHEMA {
-        check_custom(histogram)?;
-    } else if !SCHEMAS.contains(&histogram.schema) {
-        return Err(HistogramProblem::Schema(histogram.schema));
-    } else if !histogram.custom_values.is_empty() {
-        return Err(HistogramProblem::ExponentialWithCustom);
+impl Histogram {
+    /// Checks it by Prometheus' rules. Call [`Self::reduced`] first if its resolution may be finer than what is stored.
+    pub fn validate(&self) -> Result<(), HistogramProblem> {
+        if self.schema == CUSTOM_BUCKETS_SCHEMA {
+            check_custom(self)?;
+        } else if !is_exponential_schema(self.schema) {
+            return Err(HistogramProblem::Schema(self.schema));
+        } else if !self.custom_values.is_empty() {
+            return Err(HistogramProblem::ExponentialWithCustom);
+        }
+        let (positives, negatives) = match &self.counts {
+            Counts::Integer { positive, negative, .. } => (positive.len(), negative.len()),
+            Counts::Float { positive, negative, .. } => (positive.len(), negative.len()),
+        };
+        check_spans("positive", &self.positive_spans, positives)?;
+        check_spans("negative", &self.negative_spans, negatives)?;
+        if positives + negatives > BUCKETS_MAX {
+            return Err(HistogramProblem::Spans {
+                side: "negative",
+                detail: format!("more than {BUCKETS_MAX} buckets with the positive side"),
+            });
+        }
+        check_counts(self)
     }
-    let (positives, negatives) = match &histogram.counts {
-        Counts::Integer { positive, negative, .. } => (positive.len(), negative.len()),
-        Counts::Float { positive, negative, .. } => (positive.len(), negative.len()),
+}
+
+/// Converts delta-encoded bucket counts, as remote write sends them, to absolute ones.
+pub fn absolute_counts(deltas: &[i64]) -> Result<Vec<u64>, HistogramProblem> {
+    let mut count = 0i64;
+    let next = |(position, delta): (usize, &i64)| {
+        count = count.checked_add(*delta).filter(|count| *count >= 0).ok_or(HistogramProblem::BucketCount(position + 1))?;
+        Ok(count as u64)
     };
-    check_spans("positive", &histogram.positive_spans, positives)?;
-    check_spans("negative", &histogram.negative_spans, negatives)?;
-    if positives + negatives > BUCKETS_MAX {
-        return Err(HistogramProblem::Spans {
-            side: "negative",
-            detail: format!("more than {BUCKETS_MAX} buckets with the positive side"),
-        });
-    }
-    check_counts(histogram)
+    deltas.iter().enumerate().map(next).collect()
 }
 
 fn check_spans(side: &'static str, spans: &[Span], buckets: usize) -> Result<(), HistogramProblem> {
@@ -165,91 +174,4 @@ fn check_custom(histogram: &Histogram) -> Result<(), HistogramProblem> {
         ));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::samples;
-    use super::*;
-
-    type Change = fn(&mut Histogram);
-
-    fn problem(mut histogram: Histogram, change: Change) -> String {
-        assert_eq!(histogram.validate(), Ok(()));
-        change(&mut histogram);
-        histogram.validate().expect_err("invalid").to_string()
-    }
-
-    fn integers(histogram: &mut Histogram) -> (&mut u64, &mut Vec<u64>) {
-        match &mut histogram.counts {
-            Counts::Integer { count, positive, .. } => (count, positive),
-            Counts::Float { .. } => panic!("not an integer histogram"),
-        }
-    }
-
-    #[test]
-    fn what_is_valid_can_be_decoded_again() {
-        for length in [BUCKETS_MAX / 2, BUCKETS_MAX / 2 + 1] {
-            let spans = vec![Span { offset: 0, length: length as u32 }];
-            let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; length], negative: vec![0; length] };
-            let histogram = Histogram { sum: 0.0, counts, positive_spans: spans.clone(), negative_spans: spans, ..Histogram::stale() };
-            assert_eq!(histogram.validate().is_ok(), Histogram::decode(&histogram.encoded()).is_ok(), "{length} a side");
-        }
-    }
-
-    #[test]
-    fn broken_exponential_histograms_are_refused() {
-        let cases: [(Change, &str); 8] = [
-            (|h| h.schema = 9, "schema 9"),
-            (|h| h.schema = -5, "schema -5"),
-            (|h| h.custom_values.push(1.0), "must not have custom bounds"),
-            (|h| h.positive_spans[1].offset = -1, "offset is negative"),
-            (|h| h.positive_spans[0].length += 1, "spans need"),
-            (|h| h.positive_spans[0].offset = i32::MAX, "beyond the last index"),
-            (|h| *integers(h).0 -= 1, "at least"),
-            (|h| *integers(h).0 += 1, "should equal"),
-        ];
-        for (change, text) in cases {
-            let message = problem(samples::latencies(1), change);
-            assert!(message.contains(text), "{message}");
-        }
-        let mut with_nan = samples::latencies(1);
-        with_nan.sum = f64::NAN;
-        *integers(&mut with_nan).0 += 1;
-        assert_eq!(with_nan.validate(), Ok(()), "observations of NaN are in no bucket");
-    }
-
-    #[test]
-    fn broken_custom_histograms_are_refused() {
-        let cases: [(Change, &str); 7] = [
-            (|h| h.custom_values[1] = h.custom_values[0], "strictly increasing"),
-            (|h| *h.custom_values.last_mut().expect("bounds") = f64::INFINITY, "finite"),
-            (|h| h.custom_values[0] = f64::NAN, "finite"),
-            (|h| h.custom_values.truncate(1), "too few"),
-            (|h| h.zero_threshold = 0.1, "zero threshold"),
-            (|h| h.negative_spans.push(Span::default()), "negative spans"),
-            (|h| h.positive_spans[0].offset = -1, "offset is negative"),
-        ];
-        for (change, text) in cases {
-            let message = problem(samples::custom(1), change);
-            assert!(message.contains(text), "{message}");
-        }
-    }
-
-    #[test]
-    fn float_counts_may_not_be_negative_but_need_not_add_up() {
-        let mut histogram = samples::gauge(1);
-        assert_eq!(histogram.validate(), Ok(()));
-        if let Counts::Float { count, positive, .. } = &mut histogram.counts {
-            *count += 7.0;
-            positive[0] = -0.5;
-        }
-        assert_eq!(histogram.validate(), Err(HistogramProblem::NegativeCount("positive side")));
-    }
-
-    #[test]
-    fn a_stale_marker_is_valid() {
-        assert_eq!(Histogram::stale().validate(), Ok(()));
-        assert!(Histogram::stale().is_stale() && !samples::latencies(1).is_stale());
-    }
 }
