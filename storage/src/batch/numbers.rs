@@ -131,7 +131,7 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, values: &mut Vec<f64
     }
     let first = values.len();
     values.resize(first + 2 * codes.len(), 0.0);
-    let length = read_mantissas(codes, cursor.rest(), &mut values[first..]);
+    let length = model::vectorized!(read_mantissas(codes, cursor.rest(), &mut values[first..]));
     values.truncate(first + count);
     // The nibble after an odd count belongs to no value.
     cursor.take(length - if count % 2 == 1 { usize::from(LENGTHS[usize::from(codes[count / 2] >> 4)]) } else { 0 })?;
@@ -156,6 +156,7 @@ pub(super) fn decode(cursor: &mut Cursor<'_>, count: usize, values: &mut Vec<f64
 }
 
 /// Reads two mantissas or raw doubles for each byte of `codes`. Returns their length, which exceeds that of `bytes` if some are missing.
+#[inline(always)]
 fn read_mantissas(codes: &[u8], bytes: &[u8], values: &mut [f64]) -> usize {
     let mut position = 0;
     let mut next = |code: u8| {

@@ -104,7 +104,7 @@ impl Block {
         if !(2..u8::MAX).contains(&self.count) || timestamp_ms != self.first_ms.wrapping_add(i64::from(length_ms)) {
             return false;
         }
-        let Some(mantissa) = decimal::mantissa(f64::from_bits(bits), decimal::power(self.exponent)) else { return false };
+        let Some(mantissa) = self.mantissa_of(f64::from_bits(bits)) else { return false };
         let change = zigzag(mantissa.wrapping_sub(self.mantissa));
         let width = (u64::BITS - change.leading_zeros()).div_ceil(8) as usize;
         let code = std::hint::select_unpredictable(width < OTHER, change, change << 8 | width as u64);
@@ -119,6 +119,15 @@ impl Block {
         true
     }
 
+    /// The mantissa of a value at the exponent of the last decimal. Most values are integers, which need no division.
+    #[inline(always)]
+    fn mantissa_of(&self, value: f64) -> Option<i64> {
+        match self.exponent {
+            0 => decimal::integer(value),
+            exponent => decimal::mantissa(value, decimal::power(exponent)),
+        }
+    }
+
     #[inline(never)]
     fn push_any(&mut self, timestamp_ms: i64, bits: u64) -> bool {
         if self.count == 0 {
@@ -131,10 +140,7 @@ impl Block {
         let distance_ms = length_ms - self.length_ms;
         let is_even = distance_ms == self.distance_ms || self.count <= 1;
         let value = f64::from_bits(bits);
-        let mantissa = match self.exponent {
-            0 => decimal::integer(value),
-            exponent => decimal::mantissa(value, decimal::power(exponent)),
-        };
+        let mantissa = self.mantissa_of(value);
         let change = mantissa.map_or(u64::MAX, |mantissa| zigzag(mantissa.wrapping_sub(self.mantissa)));
         let is_there = if is_even && change <= 0xffff {
             let width = usize::from(change > 0) + usize::from(change > 0xff);
