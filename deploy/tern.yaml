@@ -172,7 +172,8 @@ ingest:
   # Memory for all write requests in progress: bodies, decompressed bodies and parsed samples. One client may use three quarters of it.
   # Further writes get 503 with Retry-After.
   bytes_in_flight_max: 1GiB
-  # Total time that a write may wait before it gets 503 with Retry-After (without a leader, only raft.quorum_wait).
+  # How long a write may take before it gets 503 with Retry-After (without a leader, only raft.quorum_wait). A write that has begun goes on
+  # beyond that while its shards commit at least once in this time: its retry would cost more.
   timeout: 10s
   # Maximum concurrent write requests. Further ones are queued; a client with more than ten times as many queued gets 503.
   concurrency: 64
@@ -378,7 +379,7 @@ web:
   # After body_timeout, a body that arrives slower than body_rate_min bytes per second on average gets 408. A rate of 0 disables this.
   body_timeout: 60s
   body_rate_min: 1KiB
-  # A response is aborted if the client reads nothing of it for this long.
+  # A response is aborted if the client reads nothing of it for this long. Over HTTP/2, the connection is closed if it reads none of its responses.
   write_timeout: 2m
   # HTTP/2: maximum concurrent requests per connection, and how many requests may be reset before they start until the connection is closed.
   http2_streams: 100

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -12,15 +12,14 @@ use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
 
-use crate::fairness::{Client, FairSemaphore, Permit};
+use crate::fairness::{Client, Permit};
 use crate::ingest::router::{Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
+use crate::ingest::shard_queue::ShardQueue;
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 
-/// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
-const LARGE_BATCHES_MAX: usize = 2;
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
@@ -32,6 +31,7 @@ pub struct Commit<'a> {
     pub conflicts: ConflictPolicy,
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
+    /// It is extended while the shard makes progress; see [`ShardQueue`].
     pub deadline: Instant,
     /// Whether there was memory for new series when the request began.
     pub had_room: bool,
@@ -43,13 +43,14 @@ pub struct Committer {
     router: Arc<Router>,
     limits: Arc<SeriesLimits>,
     metrics: Arc<SelfMetrics>,
-    /// See [`LARGE_BATCHES_MAX`].
-    large_batches: Mutex<HashMap<ShardId, Arc<FairSemaphore<Client>>>>,
+    /// `ingest.timeout`
+    timeout: Duration,
+    queues: Mutex<HashMap<ShardId, Arc<ShardQueue>>>,
 }
 
 impl Committer {
-    pub fn new(node: Arc<Node>, router: Arc<Router>, limits: Arc<SeriesLimits>, metrics: Arc<SelfMetrics>) -> Committer {
-        Committer { node, router, limits, metrics, large_batches: Mutex::default() }
+    pub fn new(node: Arc<Node>, router: Arc<Router>, limits: Arc<SeriesLimits>, metrics: Arc<SelfMetrics>, timeout: Duration) -> Committer {
+        Committer { node, router, limits, metrics, timeout, queues: Mutex::default() }
     }
 
     /// Whether there is memory for new series (`ingest.series_bytes_max`).
@@ -129,10 +130,12 @@ impl Committer {
     }
 
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let _turn = if batch.is_large() { Some(self.turn(batch.shard, commit).await?) } else { None };
-        let ShardBatch { shard, samples, payload, .. } = batch;
+        let (is_large, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch);
+        let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
+        let _turn = if is_large { Some(self.turn(shard, &queue, commit).await?) } else { None };
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
-        let written = self.node.write(shard, payload, commit.deadline.into()).await.map_err(unavailable)?;
+        let written = self.node.write(shard, payload, queue.deadline(is_large, commit.deadline.into())).await.map_err(unavailable)?;
+        queue.committed(is_large);
         match is_accounted(&written.outcome, samples) {
             true => Ok(written),
             false => Err(unaccounted(shard, &written.outcome)),
@@ -140,15 +143,14 @@ impl Committer {
     }
 
     /// Waits until a large batch may be committed.
-    async fn turn(&self, shard: ShardId, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
-        let turns = Arc::clone(self.large_batches.lock().entry(shard).or_insert_with(|| FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX)));
+    async fn turn(&self, shard: ShardId, queue: &ShardQueue, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
         let waited = tokio::select! {
             biased;
-            waited = tokio::time::timeout_at(commit.deadline.into(), turns.acquire(commit.client.clone())) => waited,
+            waited = queue.turn(commit.client, commit.deadline.into()) => waited,
             // Fail all waiting batches at once, or they would hold write slots that other shards need.
             error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
         };
-        let Ok(Ok(turn)) = waited else {
+        let Some(turn) = waited else {
             return Err(WriteFailure::Unavailable(format!(
                 "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
             )));

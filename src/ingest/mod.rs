@@ -15,6 +15,7 @@ mod shard_encoder;
 pub mod write_report;
 mod topology;
 pub mod router;
+mod shard_queue;
 mod committer;
 pub mod stage;
 pub mod writer;

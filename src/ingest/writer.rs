@@ -121,7 +121,7 @@ impl Writer {
             // Only requests that have a slot wait here.
             parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
-            committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics)),
+            committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), settings.timeout),
             parser_runtime,
             pause: InlinePause::default(),
             refusals,

@@ -119,6 +119,8 @@ impl Gateway {
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
         // The writer checks series limits after the commit. The group keeps the rejected series, and every round retries them.
         let failure = PushFailure::Invalid(refused.to_string());
+        // A slow write may have outlasted the deadline.
+        let deadline = Instant::now() + self.timeout;
         self.apply(&request, Pushed { earlier_push_time: Some(earlier_push_time), ..Pushed::failed(0, failure) }, deadline).await.map(drop)
     }
 
@@ -177,7 +179,7 @@ impl Gateway {
         drop(locked);
         let report = self.write(origins, prepared.columns).await?;
         if let Some(value) = prepared.settled {
-            self.settle(version, KvChange::Put { key, value }, deadline).await;
+            self.settle(version, KvChange::Put { key, value }, Instant::now() + self.timeout).await;
         }
         let ahead_ms = (at_ms - clock::now_ms()).min(CLOCK_WAIT_MS_MAX);
         if ahead_ms > 0 {
