@@ -83,7 +83,7 @@ impl Frozen {
         for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
             state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
         }
-        // A past day is encoded again when its tables are merged.
+        // Most chunks are encoded again when the tables of their bucket or day are merged.
         let mut encoder = Encoder::fast();
         let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
         sealing.uncommitted.clear();
