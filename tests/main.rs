@@ -13,6 +13,7 @@ mod protocols;
 mod pushdown;
 mod differential;
 mod rules;
+mod former_owners;
 mod scraping;
 mod same_scrapes;
 mod forwarding;

@@ -2,6 +2,7 @@
 //! nothing.
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::{Arc, Mutex};
@@ -22,20 +23,24 @@ use tern_jepsen::wait;
 use crate::support::*;
 
 /// For everything that takes an election, or a few slots, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+pub const LIMIT: Duration = Duration::from_secs(60);
 const FOR_MS: i64 = 6_000;
 /// Until another node has taken a dead one's groups, and evaluated them.
 const FAILOVER_MS: i64 = 15_000;
 
 /// An Alertmanager as far as Tern can tell: it keeps what is posted to it.
-struct Sink {
-    address: String,
+pub struct Sink {
+    pub address: String,
     alerts: Arc<Mutex<Vec<Value>>>,
 }
 
 impl Sink {
-    async fn start() -> anyhow::Result<Sink> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    pub async fn start() -> anyhow::Result<Sink> {
+        Sink::start_on(Ipv4Addr::LOCALHOST).await
+    }
+
+    pub async fn start_on(host: Ipv4Addr) -> anyhow::Result<Sink> {
+        let listener = tokio::net::TcpListener::bind((host, 0)).await?;
         let address = format!("http://{}", listener.local_addr()?);
         let alerts = Arc::<Mutex<Vec<Value>>>::default();
         let kept = Arc::clone(&alerts);
@@ -51,7 +56,7 @@ impl Sink {
     }
 
     /// What was posted of an alert, in order.
-    fn of(&self, name: &str) -> Vec<Value> {
+    pub fn of(&self, name: &str) -> Vec<Value> {
         let alerts = self.alerts.lock().expect("no holder panics");
         alerts.iter().filter(|alert| alert["labels"]["alertname"] == name).cloned().collect()
     }
@@ -68,13 +73,23 @@ async fn keep(request: Request<Incoming>, alerts: Arc<Mutex<Vec<Value>>>) -> Res
     Ok(response)
 }
 
-fn time_ms(text: &Value) -> anyhow::Result<i64> {
+pub fn time_ms(text: &Value) -> anyhow::Result<i64> {
     let time: jiff::Timestamp = text.as_str().with_context(|| format!("no time: {text}"))?.parse()?;
     Ok(time.as_millisecond())
 }
 
+/// Groups move once more when the last of three nodes has come.
+pub async fn wait_for_evaluators(cluster: &Cluster) -> TestResult {
+    wait::until("all nodes to evaluate rules", LIMIT, || async {
+        let page = cluster.client(1).get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        if page.contains("alertmanager_cluster_members 3\n") { Ok(()) } else { Err("some do not yet".to_owned()) }
+    })
+    .await?;
+    Ok(())
+}
+
 /// The living node that evaluates a group, by its metrics.
-async fn owner(cluster: &Cluster, group: &str) -> anyhow::Result<u64> {
+pub async fn owner(cluster: &Cluster, group: &str) -> anyhow::Result<u64> {
     let owner = wait::until("an owner of the group", LIMIT, || async {
         for (number, client) in cluster.clients() {
             let Ok(page) = client.get("/metrics", &[]).await else { continue };
@@ -103,7 +118,7 @@ async fn alert(client: &Client, state: &str) -> anyhow::Result<Value> {
     Ok(found.await?)
 }
 
-async fn set_level(client: &Client, value: i64) -> TestResult {
+pub async fn set_level(client: &Client, value: i64) -> TestResult {
     expect_status(&client.ingest(&json!([element("level", &[], now_ms(), value)])).await?, 204);
     Ok(())
 }
@@ -125,12 +140,7 @@ async fn an_alert_fires_once_though_its_evaluators_die() -> TestResult {
     std::fs::write(&file, RULES)?;
     let arguments = ["--rules-files", &file.display().to_string(), "--alerting-alertmanagers", &sink.address];
     let mut cluster = Cluster::start_with(TERN, 3, &arguments).await?;
-    // Groups move once more when the last node has come.
-    wait::until("all nodes to evaluate rules", LIMIT, || async {
-        let page = cluster.client(1).get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
-        if page.contains("alertmanager_cluster_members 3\n") { Ok(()) } else { Err("some do not yet".to_owned()) }
-    })
-    .await?;
+    wait_for_evaluators(&cluster).await?;
     set_level(&cluster.client(1), 11).await?;
 
     let pending = alert(&cluster.client(1), "pending").await?;

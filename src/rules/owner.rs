@@ -1,11 +1,14 @@
 //! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
 //!
-//! An alert's change is committed before it is sent. If the node dies in between, the next owner sends it. An unchanged state is committed
-//! only once a minute; after a failover, the slots since then are evaluated again, unless the rules have changed.
+//! Alerts are sent only after a commit, which fails on a former owner. If the node dies in between, the next owner sends them. An unchanged
+//! state with nothing to send is committed only once a minute; after a failover, the slots since then are evaluated again, unless the rules
+//! have changed.
 //!
-//! A slot that fails for lack of a quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile firing alerts
-//! are still sent as firing, so that an outage resolves none; in Prometheus they expire. A rule's own error is reported, and its slot is
-//! not repeated.
+//! A slot that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile
+//! firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its slot is not repeated.
+//!
+//! Without a quorum of the meta group nothing is sent, because a node cannot tell an outage from a partition in which another node has its
+//! groups. The built-in alert manager adds that time to the ends of its alerts. In an external Alertmanager they expire.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,6 +20,7 @@ use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER, SampleValue};
 use parking_lot::Mutex;
 use promql::value::Sample;
+use raft::MetaState;
 use raft::meta::kv::KvChange;
 
 use super::catalog::{Catalog, RuleGroup};
@@ -28,7 +32,7 @@ use super::state::StoredState;
 use crate::clock;
 use crate::coordination::members::{MEMBERS, Members};
 use crate::coordination::ownership::Epoch;
-use crate::coordination::store::StoreError;
+use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
 /// How often an unchanged state is committed.
@@ -56,6 +60,8 @@ struct Owner {
     memory: GroupMemory,
     /// The version of the state that was last read or written.
     epoch: Epoch,
+    /// When this task began.
+    began_ms: i64,
     written_ms: Option<i64>,
     /// A change to an alert is not committed yet.
     has_uncommitted_changes: bool,
@@ -79,6 +85,7 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         stored,
         memory,
         epoch,
+        began_ms: clock::now_ms(),
         written_ms: None,
         has_uncommitted_changes: false,
         may_have_missed_slots: true,
@@ -176,7 +183,7 @@ impl Owner {
         let now_ms = clock::now_ms();
         if self.stored.state.follow_clock_back(&slots, now_ms) {
             tracing::warn!(group = self.group.id.name, "the clock was ahead when a rule group was evaluated last; it goes on from now");
-            self.written_ms = None;
+            (self.began_ms, self.written_ms) = (now_ms, None);
         }
         let due = match self.stored.state.done_ms {
             Some(done_ms) if !self.may_have_missed_slots => slots.due_after(done_ms, now_ms),
@@ -259,42 +266,37 @@ impl Owner {
 
     async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
-        // Without an evaluation, only a commit shows that this node still owns the group. If it was cut off, the next owner may have
-        // resolved these alerts, and they would fire again.
-        let is_resending = !outcome.is_complete && !outcome.alerts.is_empty();
-        if outcome.has_changes || self.has_uncommitted_changes || is_old || is_resending {
-            self.has_uncommitted_changes = true;
-            match self.commit().await {
-                Ok(()) => {
-                    self.has_uncommitted_changes = false;
-                    self.written_ms = Some(slot_ms);
-                }
-                Err(StoreError::Conflict(_)) => return Err(NotOwner),
-                Err(StoreError::Unavailable(error)) => {
-                    tracing::warn!(
-                        group = self.group.id.name,
-                        error,
-                        "failed to commit the state of a rule group; its alerts are not sent yet"
-                    );
-                    self.stored.forget_sent();
-                    return Ok(());
-                }
-                // The state is too large for the store. The alerts are sent anyway: a duplicate is better than a missed one.
-                Err(StoreError::Refused(error)) => {
-                    tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; set the group's limit");
-                }
+        if !(outcome.has_changes || self.has_uncommitted_changes || is_old) && outcome.alerts.is_empty() {
+            return Ok(());
+        }
+        self.has_uncommitted_changes = true;
+        let confirmed = match self.commit().await {
+            Ok(()) => {
+                (self.has_uncommitted_changes, self.written_ms) = (false, Some(slot_ms));
+                Ok(())
+            }
+            // The state is too large for the store. The owner sends the alerts anyway: a duplicate is better than a missed one.
+            Err(StoreError::Refused(error)) => {
+                tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; set the group's limit");
+                confirm_owner(&self.evaluator, &self.group.id, &self.epoch).await
+            }
+            Err(error) => Err(error),
+        };
+        match confirmed {
+            // The first slot is older than this task, and what a former owner said about it may still be on its way.
+            Ok(()) => self.send_alerts(slot_ms.max(self.began_ms), outcome.alerts).await,
+            Err(StoreError::Conflict(_)) => return Err(NotOwner),
+            Err(error) => {
+                tracing::warn!(group = self.group.id.name, %error, "failed to commit the state of a rule group; its alerts are not sent yet");
+                self.stored.forget_sent();
             }
         }
-        // Counts as older than a complete evaluation of the same slot, which the next owner may send first.
-        self.send_alerts(slot_ms - i64::from(is_resending), outcome.alerts).await;
         Ok(())
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
         let meta = self.evaluator.node.meta();
-        if Members::of(&meta).evaluator(&self.group.id.path()) != Some(self.evaluator.node.id()) {
-            return Err(StoreError::Conflict(MEMBERS.to_owned()));
-        }
+        check_owner(&self.evaluator, &meta, &self.group.id)?;
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
         // The state is lost with the thread that panicked. The task restarts from the store.
@@ -324,6 +326,21 @@ impl Owner {
     }
 }
 
+/// Fails with a conflict if this copy of the store gives the group to another node.
+fn check_owner(evaluator: &Evaluator, meta: &MetaState, id: &RuleGroupId) -> Result<(), StoreError> {
+    let is_owner = Members::of(meta).evaluator(&id.path()) == Some(evaluator.node.id());
+    if is_owner { Ok(()) } else { Err(StoreError::Conflict(MEMBERS.to_owned())) }
+}
+
+/// Checks the conditions of a commit by a linearizable read, for alerts whose state is not written.
+async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &Epoch) -> Result<(), StoreError> {
+    let kv = store::read(&evaluator.node, store::deadline()).await?;
+    if Epoch::of(&kv, epoch.key()) != *epoch {
+        return Err(StoreError::Conflict(epoch.key().to_owned()));
+    }
+    check_owner(evaluator, &evaluator.node.meta(), id)
+}
+
 /// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby slots share barriers and writes. Queries and samples
 /// keep the slot's timestamp.
 fn aligned_start_ms(slot_ms: i64, interval_ms: i64) -> i64 {
@@ -332,14 +349,14 @@ fn aligned_start_ms(slot_ms: i64, interval_ms: i64) -> i64 {
     slot_ms + (-slot_ms).rem_euclid(step)
 }
 
-fn posted(alert: OutgoingAlert, slot_ms: i64) -> PostedAlert {
+fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
     PostedAlert {
         labels: alert.labels,
         annotations: alert.annotations,
         starts_ms: Some(alert.starts_ms),
         ends_ms: Some(alert.ends_ms),
         generator_url: alert.generator_url,
-        evaluated_ms: Some(slot_ms),
+        evaluated_ms: Some(evaluated_ms),
     }
 }
 
@@ -351,9 +368,16 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
-            let now_ms = clock::now_ms();
+            // If this node is cut off, the group may exist again.
+            while let Err(error) = confirm_owner(&evaluator, &id, &epoch).await {
+                if matches!(error, StoreError::Conflict(_)) {
+                    return;
+                }
+                tracing::warn!(group = id.name, %error, "the alerts of a deleted rule group wait for the meta group; retrying");
+                tokio::time::sleep(SLEEP_MAX).await;
+            }
             let alive = names_of_all(&evaluator, &catalog).await;
-            let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, now_ms);
+            let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, deleted_ms);
             if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
             }
@@ -400,8 +424,9 @@ fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
     names.contains(series.get(METRIC_NAME)) || names.contains(series.get(ALERT_NAME))
 }
 
-/// Resolves the firing alerts of rules that no longer exist.
-fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, now_ms: i64) -> Vec<PostedAlert> {
+/// Resolves the firing alerts of rules that no longer exist. This counts as an evaluation at the time of the deletion.
+fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, deleted_ms: i64) -> Vec<PostedAlert> {
+    let now_ms = clock::now_ms();
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
     let end = |alert: &Alert| {
@@ -412,7 +437,7 @@ fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Text
             starts_ms: alert.fired_ms,
             ends_ms: Some(now_ms),
             generator_url: String::new(),
-            evaluated_ms: None,
+            evaluated_ms: Some(deleted_ms),
         }
     };
     gone.map(end).collect()

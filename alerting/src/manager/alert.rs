@@ -11,6 +11,9 @@ const ALERT_BYTES: usize = 256;
 /// The suffix of a truncated annotation.
 const SHORTENED: &str = "… (shortened)";
 
+/// How far the times of two nodes may be apart: each is within half a second of the cluster's.
+const CLOCK_SKEW_MS: i64 = 1000;
+
 /// An alert as a client posts it. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PostedAlert {
@@ -75,10 +78,10 @@ impl Alert {
     }
 
     /// Whether `other` comes from a later evaluation: a rule's previous evaluator may have stalled and sent its last update late.
-    /// Evaluation times in the future, from a clock that was ahead, are ignored.
+    /// Evaluation times further in the future than clocks differ, from a clock that was ahead, are ignored.
     pub fn is_older_than(&self, other: &Alert, now_ms: i64) -> bool {
         let times = self.evaluated_ms.zip(other.evaluated_ms);
-        times.is_some_and(|(own_ms, other_ms)| own_ms < other_ms && other_ms <= now_ms)
+        times.is_some_and(|(own_ms, other_ms)| own_ms < other_ms && other_ms <= now_ms.saturating_add(CLOCK_SKEW_MS))
     }
 
     /// Its approximate size in the store and in memory.
@@ -186,7 +189,8 @@ mod tests {
         let said = |evaluated_ms| Alert { evaluated_ms, ..alert(10, 50, false) };
         assert!(said(Some(20)).is_older_than(&said(Some(30)), 40));
         assert!(!said(Some(30)).is_older_than(&said(Some(30)), 40));
-        assert!(!said(Some(20)).is_older_than(&said(Some(50)), 40), "that clock was ahead");
+        assert!(said(Some(20)).is_older_than(&said(Some(1040)), 40), "this clock is a little behind");
+        assert!(!said(Some(20)).is_older_than(&said(Some(1041)), 40), "that clock was ahead");
         assert!(!said(None).is_older_than(&said(Some(30)), 40) && !said(Some(20)).is_older_than(&said(None), 40));
     }
 
