@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, Group, GroupState, OutgoingAlert, Texts};
+use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, Group, GroupState, OutgoingAlert, RuleState, Texts};
 use model::labels::{Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER, SampleValue};
 use parking_lot::Mutex;
@@ -266,7 +266,8 @@ impl Owner {
 
     async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
-        if !(outcome.has_changes || self.has_uncommitted_changes || is_old) && outcome.alerts.is_empty() {
+        let needs_commit = outcome.has_changes || self.has_uncommitted_changes || is_old || !outcome.alerts.is_empty();
+        if !needs_commit {
             return Ok(());
         }
         self.has_uncommitted_changes = true;
@@ -287,7 +288,11 @@ impl Owner {
             Ok(()) => self.send_alerts(slot_ms.max(self.began_ms), outcome.alerts).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {
-                tracing::warn!(group = self.group.id.name, %error, "failed to commit the state of a rule group; its alerts are not sent yet");
+                tracing::warn!(
+                    group = self.group.id.name,
+                    %error,
+                    "failed to commit the state of a rule group; its alerts are not sent yet"
+                );
                 self.stored.forget_sent();
             }
         }
@@ -364,7 +369,7 @@ fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
 /// name still exists (a renamed group, a moved rule). Its state is deleted only then, so another node can take over.
 pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_slot: LastSlot) {
     let deleted_ms = clock::now_ms();
-    let (mut stored, epoch) = read(&evaluator, &id, &last_slot).await;
+    let (stored, epoch) = read(&evaluator, &id, &last_slot).await;
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
@@ -382,12 +387,15 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
                 tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
             }
             let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
-            let mut memory = GroupMemory::new(&evaluator.memory);
-            // An attempt fails only after seconds of retries.
-            while !(evaluator.restore_series(&group, &mut stored.state, &mut memory).await
-                && end_series(&evaluator, &catalog, (&id, &group), &stored.state, end_ms).await)
-            {
-                tracing::warn!(group = id.name, "the stale markers of a deleted rule group wait for a shard; retrying");
+            let uncommitted = uncommitted_state(&group, &stored.state, deleted_ms);
+            for mut state in std::iter::once(stored.state).chain(uncommitted) {
+                let mut memory = GroupMemory::new(&evaluator.memory);
+                // An attempt fails only after seconds of retries.
+                while !(evaluator.restore_series(&group, &mut state, &mut memory).await
+                    && end_series(&evaluator, &catalog, (&id, &group), &state, end_ms).await)
+                {
+                    tracing::warn!(group = id.name, "the stale markers of a deleted rule group wait for a shard; retrying");
+                }
             }
         }
         Err(error) => tracing::warn!(group = id.name, error, "failed to parse a deleted rule group; its series get no stale markers"),
@@ -395,6 +403,14 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
     if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
         tracing::debug!(group = id.name, %error, "failed to delete the state of a deleted rule group");
     }
+}
+
+/// A state at the last slot that an owner may have completed without a commit before it died. That slot may have had other series.
+fn uncommitted_state(group: &Group, committed: &GroupState, deleted_ms: i64) -> Option<GroupState> {
+    let done_ms = committed.done_ms?;
+    let slot_ms = group.slots().at_or_before(deleted_ms.min(done_ms + WRITE_INTERVAL_MS - 1));
+    let rules = vec![RuleState { evaluated_ms: Some(slot_ms), ..RuleState::default() }; group.rules.len()];
+    (slot_ms > done_ms).then_some(GroupState { done_ms: Some(slot_ms), rules, ..GroupState::default() })
 }
 
 /// Writes stale markers for the series that no current rule has. Returns false if the cluster is unavailable.

@@ -5,6 +5,7 @@ use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
+use crate::rules::{owner, wait_for_evaluators};
 use crate::scraping::BEGIN_LIMIT;
 use crate::support::*;
 
@@ -20,14 +21,16 @@ async fn expect_number(client: &Client, query: &str, expected: Option<f64>) -> T
 #[tokio::test]
 async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -> TestResult {
     let mut cluster = Cluster::start_with(TERN, 3, &["--cluster-replication-factor", "1"]).await?;
-    let client = cluster.client(1);
-    // So many that each shard has some. They are older than the group's first slot: if its owner dies, that is the last committed one.
-    let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms() - 10_000, 1)).collect();
-    expect_status(&client.ingest(&Value::Array(sources)).await?, 204);
+    wait_for_evaluators(&cluster).await?;
     let group = "{name: g, interval: 1s, rules: [{record: ended, expr: source}]}".to_owned();
-    expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+    expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
+    let dying = owner(&cluster, "g").await?;
+    let client = cluster.client(dying % 3 + 1);
+    // So many that each shard has some. They are newer than the group's first slot, which is the last one that its owner commits.
+    let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms(), 1)).collect();
+    expect_status(&client.ingest(&Value::Array(sources)).await?, 204);
     expect_number(&client, "count(count_over_time(ended[1h]) > 2)", Some(40.0)).await?;
-    cluster.kill(3)?;
+    cluster.kill(dying)?;
     wait::until("the rule to fail", BEGIN_LIMIT, || async {
         let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
         if rules.contains(r#""health":"err""#) { Ok(()) } else { Err(rules) }
@@ -39,7 +42,7 @@ async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -
         std::future::ready(if has_failed { Ok(()) } else { Err("no such line in the logs".to_owned()) })
     })
     .await?;
-    cluster.start_node(3)?;
+    cluster.start_node(dying)?;
     expect_number(&client, "count(ended)", None).await?;
     cluster.finish()
 }
