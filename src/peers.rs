@@ -28,6 +28,12 @@ pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {
     if bytes <= MESSAGE_BYTES_MAX { Ok(()) } else { Err(tonic::Status::invalid_argument(text())) }
 }
 
+/// The code of a failed call. tonic reports a broken connection as `Unknown`, `Internal` or `Cancelled`, like errors that a retry does not
+/// mend. Only a status that was made on this node, from an error of the transport, has a source.
+pub fn code_of(status: &Status) -> Code {
+    if std::error::Error::source(status).is_some() { Code::Unavailable } else { status.code() }
+}
+
 /// Computes the response to another node's call on a blocking thread, in one of `slots`. Calls arrive on the threads that carry heartbeats,
 /// and the caller's own slot is free again as soon as it times out.
 pub async fn answer_peer<T: Send + 'static>(
@@ -134,4 +140,24 @@ fn unpack_ids(packed: &[u8], expected: usize) -> Result<Vec<SeriesId>, Status> {
         return Err(Status::internal("a peer answered with a number of ids other than asked for"));
     }
     Ok(ids.iter().map(|bytes| SeriesId::from_le_bytes(*bytes)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tonic::transport::Endpoint;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_ends_during_a_call_makes_its_node_unavailable() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let channel = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap().connect_lazy();
+        tokio::spawn(async move { listener.accept().await.unwrap().0.read_exact(&mut [0; 100]).await });
+        let status = QueryClient::new(channel).lookup(wire::LookupRequest::default()).await.unwrap_err();
+        assert_ne!(status.code(), Code::Unavailable, "tonic has changed, and code_of is not needed any more");
+        assert_eq!(code_of(&status), Code::Unavailable, "{status:?}");
+        assert_eq!(code_of(&Status::internal("from the peer")), Code::Internal);
+    }
 }

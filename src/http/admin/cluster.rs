@@ -22,6 +22,7 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::http::transport::answer;
 use crate::http::transport::client::PeerAddress;
+use crate::peers::code_of;
 use crate::system::blocking::spawn_blocking;
 
 /// `shards` counts the whole cluster's shards; `groups` lists the groups with a replica on this node.
@@ -159,7 +160,7 @@ fn number(params: &Params, name: &str) -> Result<u64, Failure> {
 }
 
 fn refused(status: &tonic::Status) -> Failure {
-    let kind = match status.code() {
+    let kind = match code_of(status) {
         tonic::Code::Unavailable | tonic::Code::DeadlineExceeded => Kind::Unavailable,
         tonic::Code::NotFound => Kind::NotFound,
         tonic::Code::InvalidArgument | tonic::Code::FailedPrecondition => Kind::BadData,

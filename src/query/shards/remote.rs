@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::{Code, Response, Status, Streaming};
 
-use crate::peers::Peers;
+use crate::peers::{Peers, code_of};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_canonical;
 use crate::query::shards::histograms;
@@ -254,7 +254,7 @@ pub fn cut_short() -> Status {
 
 pub fn source_error(shard: ShardId, status: &Status) -> SourceError {
     let text = format!("shard {shard}: {}", status.message());
-    match status.code() {
+    match code_of(status) {
         Code::Unavailable | Code::FailedPrecondition => SourceError::Unavailable(text),
         Code::DeadlineExceeded => SourceError::Timeout(text),
         Code::Cancelled => SourceError::Canceled(text),
