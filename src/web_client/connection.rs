@@ -31,8 +31,8 @@ use crate::{auth, version};
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The most addresses that are tried for one host.
 const ADDRESSES_MAX: usize = 16;
-/// The most headers in one response. For every response, hyper clears a table of that many entries.
-const HEADERS_MAX: usize = 400;
+/// The most headers in one response.
+const HEADERS_MAX: usize = 1000;
 /// Their size over HTTP/2: what hyper allows over HTTP/1.
 const HEADER_BYTES_MAX: u32 = 400 << 10;
 
