@@ -28,6 +28,8 @@ struct State {
     unsent: (usize, Instant),
     /// How much more the connection may read in this turn; `None` if it takes no turns.
     turn_bytes: Option<usize>,
+    /// Bytes that have arrived since [`Activity::take_heard`].
+    heard_bytes: usize,
 }
 
 impl State {
@@ -64,6 +66,7 @@ impl Activity {
             blocked_since: None,
             unsent: (0, now),
             turn_bytes: None,
+            heard_bytes: 0,
         };
         Arc::new(Activity { state: Mutex::new(state) })
     }
@@ -89,10 +92,16 @@ impl Activity {
     /// Records that bytes have arrived.
     pub fn heard(&self, bytes: usize) {
         let mut state = self.state.lock();
+        state.heard_bytes = state.heard_bytes.saturating_add(bytes);
         state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
         if state.running == 0 && state.head_since.is_none() {
             state.head_since = Some(Instant::now());
         }
+    }
+
+    /// How many bytes have arrived since the last call.
+    pub fn take_heard(&self) -> usize {
+        std::mem::take(&mut self.state.lock().heard_bytes)
     }
 
     /// Lets the connection read about `bytes`. After that its reads are pending without a wakeup, so the caller must poll it again.

@@ -15,8 +15,9 @@ use futures::StreamExt;
 use crate::http::App;
 use crate::http::failure::{Failure, Kind};
 use crate::http::transport::grpc;
-use crate::http::transport::paced_body::{TooSlow, too_slow};
+use crate::http::transport::paced_body::{TooSlow, cause};
 use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
+use crate::http::transport::unread_bodies::TooMuchUnread;
 use crate::ingest::budget::{OverBudget, Reservation};
 use crate::ingest::origin::Origin;
 
@@ -32,6 +33,8 @@ pub enum BodyError {
     #[error(transparent)]
     TooSlow(TooSlow),
     #[error(transparent)]
+    TooMuchUnread(TooMuchUnread),
+    #[error(transparent)]
     OverBudget(#[from] OverBudget),
     #[error(transparent)]
     OverReadBudget(#[from] OverReadBudget),
@@ -42,7 +45,8 @@ pub enum BodyError {
 impl BodyError {
     /// Classifies the error by its chain of causes.
     fn of(error: &(dyn Error + 'static)) -> BodyError {
-        too_slow(error).map_or_else(|| BodyError::Broken(error.to_string()), BodyError::TooSlow)
+        let known = cause(error).map(BodyError::TooSlow).or_else(|| cause(error).map(BodyError::TooMuchUnread));
+        known.unwrap_or_else(|| BodyError::Broken(error.to_string()))
     }
 }
 
@@ -51,7 +55,7 @@ impl From<BodyError> for Failure {
         let kind = match error {
             BodyError::TooLarge(_) | BodyError::UploadTooLarge(_) => Kind::TooLarge,
             BodyError::Timeout(_) | BodyError::TooSlow(_) => Kind::SlowBody,
-            BodyError::OverBudget(_) | BodyError::OverReadBudget(_) => Kind::Unavailable,
+            BodyError::OverBudget(_) | BodyError::OverReadBudget(_) | BodyError::TooMuchUnread(_) => Kind::Unavailable,
             BodyError::Broken(_) => Kind::BadData,
         };
         Failure::new(kind, error.to_string())

@@ -2,8 +2,10 @@
 //! it lets running requests finish.
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use tls::WebTls;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
@@ -37,6 +40,7 @@ use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
+use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -154,13 +158,18 @@ where
     let stream = EscapedTargets::new(stream, long_targets.clone());
     let turn = Arc::new(Turn::default());
     let own_room = Arc::new(Semaphore::new(OWN_RESPONSES));
-    let (answering, current_turn) = (Arc::clone(web), Arc::clone(&turn));
+    let unread = Arc::new(Mutex::new(UnreadBodies::new(peer.ip())));
+    let (answering, current_turn, bodies) = (Arc::clone(web), Arc::clone(&turn), Arc::clone(&unread));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
         let has_streams = request.version() == Version::HTTP_2;
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for =
             has_streams.then(|| (Arc::clone(&own_room), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
+        let request = request.map(|body| match &counted_for {
+            Some((_, address)) => bodies.lock().add(Body::new(body), *address),
+            None => Body::new(body),
+        });
         // HTTP/2 only: an HTTP/1 request runs when its connection is polled, which could wait for the permit that the request holds.
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
@@ -172,10 +181,19 @@ where
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
-    if may_have_streams { streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, connection).await } else { connection.await }
+    let mut connection = pin!(connection);
+    if !may_have_streams {
+        return connection.await;
+    }
+    let counted = poll_fn(|context| {
+        let polled = connection.as_mut().poll(context);
+        unread.lock().received(slot.activity.take_heard());
+        polled
+    });
+    streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await
 }
 
-async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: hyper::Request<Incoming>, rest: Option<Rest>) -> Response {
+async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: Request, rest: Option<Rest>) -> Response {
     let pace = Pace { grace: web.settings.body_timeout, bytes_per_second: web.settings.body_rate_min };
     let mut request: Request = request.map(|body| Body::new(PacedBody::new(body, pace, activity)));
     request.extensions_mut().insert(PeerAddress(peer));
@@ -225,6 +243,7 @@ fn builder(settings: &WebSettings) -> Builder<TokioExecutor> {
         .keep_alive_interval(Some(PROBE_INTERVAL))
         .keep_alive_timeout(PROBE_INTERVAL)
         .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
+        .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(settings.http2_streams)
         .max_pending_accept_reset_streams(settings.http2_resets);
     builder

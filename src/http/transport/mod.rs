@@ -8,6 +8,7 @@ pub mod read_budget;
 pub mod answer;
 pub mod activity;
 pub mod paced_body;
+pub mod unread_bodies;
 pub mod grpc;
 pub mod body;
 pub mod timeouts;

@@ -106,11 +106,11 @@ where
     }
 }
 
-/// Finds a [`TooSlow`] among the causes of an error.
-pub fn too_slow(error: &(dyn Error + 'static)) -> Option<TooSlow> {
+/// Finds an `E` among the causes of an error.
+pub fn cause<E: Error + Copy + 'static>(error: &(dyn Error + 'static)) -> Option<E> {
     let mut cause = Some(error);
     while let Some(error) = cause {
-        if let Some(found) = error.downcast_ref::<TooSlow>() {
+        if let Some(found) = error.downcast_ref::<E>() {
             return Some(*found);
         }
         cause = error.source();
@@ -141,7 +141,7 @@ mod tests {
     async fn a_trickle_is_cut_off_when_the_grace_is_used_up() {
         let begun = Instant::now();
         let error = sender(1000, 10, Duration::from_secs(1)).collect().await.expect_err("too slow");
-        assert!(too_slow(&*error).is_some(), "{error}");
+        assert!(cause::<TooSlow>(&*error).is_some(), "{error}");
         assert!((60..62).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
     }
 
