@@ -379,7 +379,7 @@ web:
   # After body_timeout, a body that arrives slower than body_rate_min bytes per second on average gets 408. A rate of 0 disables this.
   body_timeout: 60s
   body_rate_min: 1KiB
-  # A response is aborted if the client reads nothing of it for this long. Over HTTP/2, the connection is closed if it reads none of its responses.
+  # A response is aborted if the client reads nothing of it for this long. Over HTTP/2 only its stream is reset, unless the client reads nothing from the socket.
   write_timeout: 2m
   # HTTP/2: maximum concurrent requests per connection, and how many requests may be reset before they start until the connection is closed.
   http2_streams: 100

@@ -33,6 +33,7 @@ struct State {
 }
 
 impl State {
+    /// Since when an HTTP/2 client has read none of the responses that wait for it. Its flow control window stops them, not the socket.
     fn unread_since(&self) -> Option<Instant> {
         (self.unsent.0 > 0).then_some(self.unsent.1)
     }
@@ -118,11 +119,6 @@ impl Activity {
         let mut state = self.state.lock();
         state.blocked_since = since;
         state.quiet_since = Instant::now();
-    }
-
-    /// Since when an HTTP/2 client has read none of the responses that wait for it. Its flow control window stops them, not the socket.
-    pub fn unread_since(&self) -> Option<Instant> {
-        self.state.lock().unread_since()
     }
 
     pub fn phase(&self, now: Instant) -> Phase {

@@ -16,7 +16,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use parking_lot::Mutex;
@@ -38,6 +38,7 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
+use crate::http::transport::stream_timeout::{self, StreamExecutor};
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
@@ -177,7 +178,7 @@ where
             drop(turn);
             let mut response = answer(&web, peer, activity, request, rest).await;
             let room = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
-            room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
+            room.map(|room| response.map(|body| RunningBody::new(stream_timeout::watch(body), (running, room))))
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
@@ -232,9 +233,9 @@ fn oversized(settings: &WebSettings, request: &Request) -> Option<PlainFailure> 
     Some(PlainFailure::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text))
 }
 
-/// Timeouts are enforced by [`TimedStream`].
-fn builder(settings: &WebSettings) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+/// Timeouts are enforced by [`TimedStream`] and [`StreamExecutor`].
+fn builder(settings: &WebSettings) -> Builder<StreamExecutor> {
+    let mut builder = Builder::new(StreamExecutor { write_timeout: settings.write_timeout });
     let head_bytes = settings.header_bytes + LINE_BYTES_MAX;
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_headers(settings.headers_max).max_buf_size(head_bytes);
     builder
@@ -256,7 +257,7 @@ mod tests {
 
     use axum::routing::get;
     use futures::FutureExt;
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
     use crate::config::{Layers, Manual, Settings};
@@ -282,6 +283,40 @@ mod tests {
         }
         assert!(!serving.is_finished());
         assert!(turns.acquire(peer.ip()).now_or_never().is_some());
+    }
+
+    /// Skips HTTP/2 frames up to the first one of this type and with these flags, and returns the low byte of its stream id.
+    async fn next_frame(client: &mut DuplexStream, kind: u8, flags: u8) -> u8 {
+        loop {
+            let mut head = [0_u8; 9];
+            client.read_exact(&mut head).await.expect("the connection is open");
+            client.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).await.unwrap();
+            if (head[3], head[4]) == (kind, flags) {
+                return head[8];
+            }
+        }
+    }
+
+    /// With a window of 1 the whole response is in the connection's queue; with 0 none of it is.
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_is_not_read_is_reset_and_its_connection_goes_on() {
+        for window in [0_u8, 1] {
+            let (peer, turns, graceful) =
+                (SocketAddr::from(([127, 0, 0, 1], 1)), FairSemaphore::new(1, usize::MAX), GracefulShutdown::new());
+            let accepted = Accepted { peer, watcher: graceful.watcher(), stop: CancellationToken::new(), turns };
+            let (mut client, server) = tokio::io::duplex(4096);
+            let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
+            let mut web = web(Router::new().route("/x", get(|| std::future::ready("answer"))));
+            web.settings.write_timeout = Duration::from_secs(5);
+            let web = Arc::new(web);
+            tokio::spawn(async move { serve_connection(server, accepted, &slot, &web).await });
+            let get_x = |stream: u8| [&[0, 0, 9, 1, 5, 0, 0, 0, stream][..], b"\x82\x86\x04\x02/x\x01\x01x"].concat();
+            let set_window = |bytes: u8| vec![0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, bytes];
+            client.write_all(&[PREFACE.to_vec(), set_window(window), get_x(1)].concat()).await.unwrap();
+            assert_eq!(next_frame(&mut client, 3, 0).await, 1, "RST_STREAM");
+            client.write_all(&[set_window(100), get_x(3)].concat()).await.unwrap();
+            assert_eq!(next_frame(&mut client, 0, 1).await, 3, "the last DATA");
+        }
     }
 
     /// All requests have arrived before the only thread begins to serve.

@@ -14,6 +14,7 @@ pub mod body;
 pub mod timeouts;
 pub mod long_target;
 pub mod raw_target;
+pub mod stream_timeout;
 pub mod streams;
 pub mod connections;
 pub mod listener;

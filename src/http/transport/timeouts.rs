@@ -1,5 +1,5 @@
 //! Connection timeouts: for request headers, for idle time between requests, and for a response that the client does not read.
-//! (`paced_body` checks the rate of request bodies.)
+//! (`paced_body` checks the rate of request bodies, and `stream_timeout` the responses of single HTTP/2 streams.)
 //!
 //! hyper's header timeout covers neither the first bytes of a connection nor HTTP/2, and does not distinguish slow headers from an idle
 //! connection. So this layer sits between the socket and hyper.
@@ -40,10 +40,7 @@ impl Timeouts {
         match activity.phase(now) {
             Phase::New(time) | Phase::Idle { head: Some(time), .. } => now + self.head - time,
             Phase::Idle { time, head: None } => now + self.idle - time,
-            Phase::Stalled { .. } | Phase::Busy(_) => {
-                let next_look = now + self.idle.min(self.write).max(LOOK_INTERVAL_MIN);
-                activity.unread_since().map_or(next_look, |since| next_look.min(since + self.write))
-            }
+            Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(LOOK_INTERVAL_MIN),
         }
     }
 }
@@ -152,7 +149,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
         }
         let deadline = this.timeouts.deadline(&this.activity);
         ready!(this.read_alarm.poll(context, deadline));
-        Poll::Ready(Err(timed_out("no whole request came in time, or nobody takes the answers")))
+        Poll::Ready(Err(timed_out("no whole request came in time")))
     }
 }
 
@@ -259,12 +256,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn with_streams_a_response_that_gets_no_window_is_given_up() {
+    async fn with_streams_a_response_that_gets_no_window_stalls_the_connection_but_does_not_close_it() {
         let (_far, mut near, activity) = connection();
         let mut body = RunningBody::new(axum::body::Body::from("answer"), (activity.request(true), ()));
         let unsent = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
-        let took = tokio::time::timeout(10 * TIMEOUTS.write, given_up(&mut near)).await.expect("given up");
-        assert_eq!(took.as_secs(), TIMEOUTS.write.as_secs());
+        assert!(tokio::time::timeout(10 * TIMEOUTS.write, given_up(&mut near)).await.is_err());
         assert!(matches!(activity.phase(Instant::now()), Phase::Stalled { .. }));
         drop(unsent);
         assert!(matches!(activity.phase(Instant::now()), Phase::Busy(_)));

@@ -1,0 +1,135 @@
+//! Resets an HTTP/2 stream whose client reads nothing of the response for `web.write_timeout`. The connection's other streams go on.
+//!
+//! hyper does not poll a body while the stream's window is closed, so the body cannot fail. Instead the stream's task is dropped, which
+//! resets the stream and discards its frames. For that, the task must live until its last frame is sent.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use futures::task::AtomicWaker;
+use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Keeps a very short timeout from causing a busy loop.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+tokio::task_local! {
+    static UNSENT: Arc<Unsent>;
+}
+
+/// The frames of one response that the connection has not sent yet.
+struct Unsent {
+    /// Their number, and since when none was sent.
+    frames: Mutex<(usize, Instant)>,
+    all_sent: AtomicWaker,
+}
+
+impl Unsent {
+    /// How long the client has read nothing; `None` if nothing waits for it.
+    fn waited(&self) -> Option<Duration> {
+        let (count, since) = *self.frames.lock();
+        (count > 0).then(|| since.elapsed())
+    }
+
+    async fn stalled_for(&self, timeout: Duration) {
+        while self.waited().is_none_or(|waited| waited < timeout) {
+            tokio::time::sleep(timeout.saturating_sub(self.waited().unwrap_or_default()).max(LOOK_INTERVAL_MIN)).await;
+        }
+    }
+
+    fn add(self: &Arc<Unsent>, frame: Bytes) -> Bytes {
+        let mut frames = self.frames.lock();
+        *frames = (frames.0 + 1, if frames.0 == 0 { Instant::now() } else { frames.1 });
+        Bytes::from_owner(WatchedFrame { frame, unsent: Arc::clone(self) })
+    }
+}
+
+struct WatchedFrame {
+    frame: Bytes,
+    unsent: Arc<Unsent>,
+}
+
+impl AsRef<[u8]> for WatchedFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.frame
+    }
+}
+
+impl Drop for WatchedFrame {
+    fn drop(&mut self) {
+        let mut frames = self.unsent.frames.lock();
+        *frames = (frames.0 - 1, Instant::now());
+        if frames.0 == 0 {
+            self.unsent.all_sent.wake();
+        }
+    }
+}
+
+/// Runs the tasks of HTTP/2 streams.
+#[derive(Clone)]
+pub struct StreamExecutor {
+    pub write_timeout: Duration,
+}
+
+impl<F> hyper::rt::Executor<F> for StreamExecutor
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    fn execute(&self, stream: F) {
+        let unsent = Arc::new(Unsent { frames: Mutex::new((0, Instant::now())), all_sent: AtomicWaker::new() });
+        let (stream, timeout) = (Box::pin(UNSENT.scope(Arc::clone(&unsent), stream)), self.write_timeout);
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = stream => {}
+                () = unsent.stalled_for(timeout) => tracing::debug!("reset a stream whose response is not read"),
+            }
+        });
+    }
+}
+
+/// Applies the timeout to a response body, if called in the task of an HTTP/2 stream.
+pub fn watch(body: Body) -> Body {
+    match UNSENT.try_with(Arc::clone) {
+        Ok(unsent) if !body.is_end_stream() => Body::new(WatchedBody { body, unsent, has_ended: false, trailers: None }),
+        _ => body,
+    }
+}
+
+/// A body that ends only when all of its data is sent.
+struct WatchedBody {
+    body: Body,
+    unsent: Arc<Unsent>,
+    has_ended: bool,
+    trailers: Option<Frame<Bytes>>,
+}
+
+impl HttpBody for WatchedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let this = &mut *self;
+        if !this.has_ended {
+            match ready!(Pin::new(&mut this.body).poll_frame(context)) {
+                Some(Ok(frame)) if frame.is_data() => return Poll::Ready(Some(Ok(frame.map_data(|data| this.unsent.add(data))))),
+                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+                Some(Ok(trailers)) => this.trailers = Some(trailers),
+                None => {}
+            }
+            this.has_ended = true;
+        }
+        this.unsent.all_sent.register(context.waker());
+        if this.unsent.waited().is_some() { Poll::Pending } else { Poll::Ready(this.trailers.take().map(Ok)) }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
