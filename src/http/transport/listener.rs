@@ -90,7 +90,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let web = Arc::new(web);
     let graceful = GracefulShutdown::new();
     let connections = Connections::new(web.settings.connections);
-    let turns = FairSemaphore::new(TURNS, usize::MAX);
+    let (turns, handshakes) = (FairSemaphore::new(TURNS, usize::MAX), streams::handshake_turns());
     loop {
         let accepted = tokio::select! {
             accepted = accept(&listener, &connections) => accepted,
@@ -99,7 +99,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
         match accepted {
             Ok((stream, peer, slot)) => {
                 let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns: Arc::clone(&turns) };
-                start(stream, accepted, slot, Arc::clone(&web));
+                start(stream, accepted, slot, Arc::clone(&web), Arc::clone(&handshakes));
             }
             Err(error) => {
                 tracing::warn!(%error, "accept a connection");
@@ -120,12 +120,12 @@ async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::R
     Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
-fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<Web>) {
+fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<Web>, handshakes: Arc<FairSemaphore<IpAddr>>) {
     let peer = accepted.peer;
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
-            let handshake = streams::handshake_in_turns(&accepted.turns, peer.ip(), tls.accept(stream));
+            let handshake = streams::handshake_in_turns(&handshakes, peer.ip(), tls.accept(stream));
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
             serve_connection(stream, accepted, &slot, &web).await
         };

@@ -16,6 +16,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 use futures::future::Either;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fairness::{Client, FairSemaphore, Permit};
@@ -64,6 +65,12 @@ pub async fn take_turns<F: Future>(
             Poll::Pending => futures::pending!(),
         }
     }
+}
+
+/// The turns of TLS handshakes: one for each worker thread. Each step of another connection waits for the handshakes that have a turn, and
+/// more turns would not sign faster.
+pub fn handshake_turns() -> Arc<FairSemaphore<IpAddr>> {
+    FairSemaphore::new(Handle::current().metrics().num_workers(), usize::MAX)
 }
 
 /// Polls a TLS handshake only while it holds a permit from `turns`. Its signature takes up to milliseconds, and costs the client nothing.
@@ -154,6 +161,26 @@ mod tests {
         let _flood: Vec<_> = (0..200).map(|_| start(1)).collect();
         let before = start(2).await.unwrap();
         assert!(before < 100, "{before} handshakes came first");
+    }
+
+    #[tokio::test]
+    async fn few_handshakes_run_between_two_steps_of_another_task() {
+        let (turns, done) = (handshake_turns(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..200 {
+            let (turns, done) = (Arc::clone(&turns), Arc::clone(&done));
+            let handshake = async move { done.fetch_add(1, Ordering::Relaxed) };
+            tokio::spawn(async move { handshake_in_turns(&turns, IpAddr::from([192, 0, 2, 1]), handshake).await });
+        }
+        let other = tokio::spawn(async move {
+            let mut most = 0;
+            while let before @ 0..200 = done.load(Ordering::Relaxed) {
+                tokio::task::yield_now().await;
+                most = (done.load(Ordering::Relaxed) - before).max(most);
+            }
+            most
+        });
+        let most = other.await.unwrap();
+        assert!(most <= 4, "{most} handshakes ran in between");
     }
 
     #[test]
