@@ -328,8 +328,9 @@ async fn a_node_continues_from_its_snapshot_and_the_admin_calls_are_off_by_defau
 
     let closed = one_node().await?;
     let answer = admin(&closed.client(1), "delete_series", &[("match[]", "up")]).await?;
-    expect_status(&answer, 500);
-    assert_eq!(answer.json()?, json!({"status": "error", "errorType": "unavailable", "error": "admin APIs disabled"}));
+    expect_status(&answer, 403);
+    let error = "admin APIs disabled; set web.enable_admin_api to true";
+    assert_eq!(answer.json()?, json!({"status": "error", "errorType": "unavailable", "error": error}));
     closed.finish()?;
     Ok(())
 }

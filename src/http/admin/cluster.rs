@@ -151,7 +151,8 @@ pub fn allow(app: &App, peer: PeerAddress) -> Result<(), Failure> {
         AdminAccess::Loopback => peer.0.ip().to_canonical().is_loopback(),
         AdminAccess::Nobody => false,
     };
-    if allowed { Ok(()) } else { Err(Failure::new(Kind::Disabled, "admin APIs disabled for this address (web.admin)")) }
+    let text = "admin APIs disabled for this address; call from an address that web.admin allows, or change that setting";
+    if allowed { Ok(()) } else { Err(Failure::new(Kind::Forbidden, text)) }
 }
 
 fn number(params: &Params, name: &str) -> Result<u64, Failure> {

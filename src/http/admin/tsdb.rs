@@ -132,7 +132,7 @@ async fn write_snapshot(app: Arc<App>, folder: PathBuf, name: String) -> Result<
 
 fn permit(app: &App, peer: PeerAddress) -> Result<(), Failure> {
     if !app.settings.web.enable_admin_api {
-        return Err(Failure::new(Kind::Disabled, "admin APIs disabled"));
+        return Err(Failure::new(Kind::Forbidden, "admin APIs disabled; set web.enable_admin_api to true"));
     }
     allow(app, peer)
 }

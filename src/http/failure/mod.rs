@@ -38,8 +38,10 @@ pub enum Kind {
     UnsupportedMediaType,
     /// The body came too slowly.
     SlowBody,
-    /// A setting disables the call. Prometheus gives it the error type `unavailable`, but status 500.
+    /// The search API is disabled. Prometheus gives that the error type `unavailable`, but status 500.
     Disabled,
+    /// A setting forbids an admin call. Prometheus' error type, but not its status 500, which would count as a fault of the node.
+    Forbidden,
     NotFound,
 }
 
@@ -51,7 +53,7 @@ impl Kind {
             Kind::Canceled => "canceled",
             Kind::Timeout | Kind::SearchUnavailable => "timeout",
             Kind::Internal => "internal",
-            Kind::Unavailable | Kind::Disabled => "unavailable",
+            Kind::Unavailable | Kind::Disabled | Kind::Forbidden => "unavailable",
             Kind::NotFound => "not_found",
         }
     }
@@ -68,6 +70,7 @@ impl Kind {
             Kind::Canceled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
             Kind::Timeout | Kind::Unavailable | Kind::SearchUnavailable => StatusCode::SERVICE_UNAVAILABLE,
             Kind::Internal | Kind::Disabled => StatusCode::INTERNAL_SERVER_ERROR,
+            Kind::Forbidden => StatusCode::FORBIDDEN,
             Kind::NotFound => StatusCode::NOT_FOUND,
         }
     }
@@ -191,6 +194,7 @@ mod tests {
             (Kind::Unavailable, "unavailable", 503),
             (Kind::SearchUnavailable, "timeout", 503),
             (Kind::Disabled, "unavailable", 500),
+            (Kind::Forbidden, "unavailable", 403),
             (Kind::NotFound, "not_found", 404),
             (Kind::TooLarge, "bad_data", 413),
             (Kind::UnsupportedMediaType, "bad_data", 415),
