@@ -172,8 +172,8 @@ ingest:
   # Memory for all write requests in progress: bodies, decompressed bodies and parsed samples. One client may use three quarters of it.
   # Further writes get 503 with Retry-After.
   bytes_in_flight_max: 1GiB
-  # How long a write may take before it gets 503 with Retry-After (without a leader, only raft.quorum_wait). A write that has begun goes on
-  # beyond that while its shards commit at least once in this time: its retry would cost more.
+  # How long a write may wait to begin, and then for each commit of a shard, before it gets 503 with Retry-After (without a leader, only
+  # raft.quorum_wait). A write that is only slow goes on: its retry would cost more.
   timeout: 10s
   # Maximum concurrent write requests. Further ones are queued; a client with more than ten times as many queued gets 503.
   concurrency: 64

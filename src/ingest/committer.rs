@@ -12,11 +12,11 @@ use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
 
-use crate::fairness::{Client, Permit};
+use crate::fairness::Client;
 use crate::ingest::router::{Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
-use crate::ingest::shard_queue::ShardQueue;
+use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 
@@ -31,8 +31,6 @@ pub struct Commit<'a> {
     pub conflicts: ConflictPolicy,
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
-    /// It is extended while the shard makes progress; see [`ShardQueue`].
-    pub deadline: Instant,
     /// Whether there was memory for new series when the request began.
     pub had_room: bool,
 }
@@ -132,23 +130,24 @@ impl Committer {
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        let _turn = if is_large { Some(self.turn(shard, &queue, commit).await?) } else { None };
+        let turn = self.turn(shard, &queue, is_large, commit).await?;
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
-        let written = self.node.write(shard, payload, queue.deadline(is_large, commit.deadline.into())).await.map_err(unavailable)?;
-        queue.committed(is_large);
+        let written = self.node.write(shard, payload, turn.deadline).await.map_err(unavailable)?;
+        queue.committed(turn);
         match is_accounted(&written.outcome, samples) {
             true => Ok(written),
             false => Err(unaccounted(shard, &written.outcome)),
         }
     }
 
-    /// Waits until a large batch may be committed.
-    async fn turn(&self, shard: ShardId, queue: &ShardQueue, commit: &Commit<'_>) -> Result<Permit<Client>, WriteFailure> {
+    /// Waits until a batch may be committed.
+    async fn turn(&self, shard: ShardId, queue: &ShardQueue, is_large: bool, commit: &Commit<'_>) -> Result<Turn, WriteFailure> {
         let waited = tokio::select! {
             biased;
-            waited = queue.turn(commit.client, commit.deadline.into()) => waited,
+            waited = queue.turn(commit.client, is_large) => waited,
             // Fail all waiting batches at once, or they would hold write slots that other shards need.
-            error = Box::pin(self.node.quorum_lost(shard)) => return Err(unavailable(error)),
+            // In a block, so that only a batch that waits allocates it.
+            error = async { Box::pin(self.node.quorum_lost(shard)).await } => return Err(unavailable(error)),
         };
         let Some(turn) = waited else {
             return Err(WriteFailure::Unavailable(format!(
@@ -156,7 +155,7 @@ impl Committer {
             )));
         };
         // On retry, new series are rejected and reported, and existing ones are stored.
-        if commit.had_room && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+        if is_large && commit.had_room && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
             return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
         }
         Ok(turn)

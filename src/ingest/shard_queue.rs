@@ -3,6 +3,9 @@
 //! They time out when the shard makes no progress, not when it is slow. A batch that was proposed is applied anyway, and a retry costs more
 //! than the first attempt. With a fixed deadline, all writes of a backlog time out after most of their work, and the node stays busy with
 //! retries for ever. Overload is refused earlier, where a write waits for a slot.
+//!
+//! The time counts from a batch's arrival here. What its request has spent before, in parsing or on other batches, says nothing about the
+//! shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +23,15 @@ pub struct ShardQueue {
     turns: Arc<FairSemaphore<Client>>,
     /// `ingest.timeout`
     timeout: Duration,
-    /// When a small and a large batch were last committed. While seals are behind, only small ones are.
-    committed: Mutex<[Option<Instant>; 2]>,
+    /// When a large batch was last committed. Small ones do not count: while seals are behind, only they are committed.
+    committed: Mutex<Option<Instant>>,
+}
+
+/// The right to commit one batch.
+pub struct Turn {
+    pub deadline: Instant,
+    /// Only a large batch needs one.
+    permit: Option<Permit<Client>>,
 }
 
 impl ShardQueue {
@@ -29,27 +39,32 @@ impl ShardQueue {
         ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed: Mutex::default() }
     }
 
-    /// The deadline of a batch: that of its request, or the timeout after the last commit of its kind if that is later.
-    pub fn deadline(&self, is_large: bool, of_request: Instant) -> Instant {
-        self.committed.lock()[usize::from(is_large)].map_or(of_request, |committed| of_request.max(committed + self.timeout))
-    }
-
-    /// Records a commit.
-    pub fn committed(&self, is_large: bool) {
-        self.committed.lock()[usize::from(is_large)] = Some(Instant::now());
-    }
-
-    /// Waits until a large batch may be committed. `None` after its [`Self::deadline`].
-    pub async fn turn(&self, client: &Client, of_request: Instant) -> Option<Permit<Client>> {
+    /// Waits until a batch may be committed; a small one never waits. `None` if the shard makes no progress.
+    pub async fn turn(&self, client: &Client, is_large: bool) -> Option<Turn> {
+        let arrived = Instant::now();
+        if !is_large {
+            return Some(Turn { deadline: arrived + self.timeout, permit: None });
+        }
         let mut acquiring = std::pin::pin!(self.turns.acquire(client.clone()));
         loop {
-            let deadline = self.deadline(true, of_request);
+            let deadline = self.deadline(arrived);
             match tokio::time::timeout_at(deadline, &mut acquiring).await {
-                Ok(turn) => return turn.ok(),
-                Err(_) if self.deadline(true, of_request) > deadline => {}
+                Ok(permit) => return Some(Turn { deadline: self.deadline(arrived), permit: Some(permit.ok()?) }),
+                Err(_) if self.deadline(arrived) > deadline => {}
                 Err(_) => return None,
             }
         }
+    }
+
+    /// Ends the turn of a batch that was committed.
+    pub fn committed(&self, turn: Turn) {
+        if turn.permit.is_some() {
+            *self.committed.lock() = Some(Instant::now());
+        }
+    }
+
+    fn deadline(&self, arrived: Instant) -> Instant {
+        self.committed.lock().map_or(arrived, |committed| committed.max(arrived)) + self.timeout
     }
 }
 
@@ -60,36 +75,42 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
+    const LARGE: bool = true;
+    const SMALL: bool = false;
 
-    /// A request of three large batches that take `each`. Returns whether all were committed in time.
-    async fn write(queue: &ShardQueue, each: Duration) -> bool {
-        let deadline = Instant::now() + TIMEOUT;
-        for _ in 0..3 {
-            let Some(_turn) = queue.turn(&Client::Node, deadline).await else { return false };
-            if tokio::time::timeout_at(queue.deadline(true, deadline), tokio::time::sleep(each)).await.is_err() {
+    /// A request whose batches take `each`. Returns whether all were committed in time.
+    async fn write(queue: &ShardQueue, batches: &[bool], each: Duration) -> bool {
+        for is_large in batches {
+            let Some(turn) = queue.turn(&Client::Node, *is_large).await else { return false };
+            if tokio::time::timeout_at(turn.deadline, tokio::time::sleep(each)).await.is_err() {
                 return false;
             }
-            queue.committed(true);
+            queue.committed(turn);
         }
         true
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backlog_that_takes_longer_than_the_timeout_is_written() {
+    async fn a_backlog_that_takes_longer_than_the_timeout_is_written_up_to_its_small_last_batches() {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
-        assert_eq!(join_all((0..64).map(|_| write(&queue, Duration::from_secs(1)))).await, [true; 64]);
+        assert_eq!(join_all((0..64).map(|_| write(&queue, &[LARGE, LARGE, LARGE, SMALL], Duration::from_secs(1)))).await, [true; 64]);
         assert!(start.elapsed() > 9 * TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_was_idle_has_the_whole_timeout() {
+        let queue = ShardQueue::new(TIMEOUT);
+        for size in [LARGE, LARGE, SMALL] {
+            tokio::time::sleep(3 * TIMEOUT).await;
+            assert!(write(&queue, &[size], TIMEOUT - Duration::from_secs(1)).await);
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_batches_time_out_together_although_small_ones_are_committed() {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
-        queue.committed(true);
-        let small = async {
-            tokio::time::sleep(TIMEOUT / 2).await;
-            queue.committed(false);
-        };
-        let (written, ()) = tokio::join!(join_all((0..64).map(|_| write(&queue, 100 * TIMEOUT))), small);
-        assert_eq!((written, start.elapsed().as_secs()), (vec![false; 64], TIMEOUT.as_secs()));
+        let large = join_all((0..64).map(|_| write(&queue, &[LARGE], 100 * TIMEOUT)));
+        let (large, small) = tokio::join!(large, write(&queue, &[SMALL], TIMEOUT / 2));
+        assert_eq!((large, small, start.elapsed().as_secs()), (vec![false; 64], true, TIMEOUT.as_secs()));
     }
 }

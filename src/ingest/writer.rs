@@ -166,7 +166,7 @@ impl Writer {
         self.confirm_time(Unconfirmed::now()).await?;
         let stage = Stage::of(body.claimed_bytes);
         let _slot = self.slot(origins.client(), stage, deadline).await?;
-        let result = self.write_admitted(&origins, body, rules, parse, deadline).await;
+        let result = self.write_admitted(&origins, body, rules, parse).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
             // The sender retries, and rejections are recorded then.
@@ -205,7 +205,6 @@ impl Writer {
         body: RawBody,
         rules: WriteRules,
         parse: P,
-        deadline: Instant,
     ) -> Result<WriteReport, WriteFailure>
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
@@ -243,7 +242,7 @@ impl Writer {
         let (batches, mut routed, _reservation) = if is_large { self.aside(&self.parsers, client, encode).await? } else { encode() };
 
         // Commit.
-        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, deadline, had_room };
+        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
         let report = self.committer.commit(&mut routed, batches, &commit).await;
         self.keep(routed.into_columns());
         report
