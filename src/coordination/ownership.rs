@@ -42,6 +42,15 @@ impl Epoch {
         self.0.expect = Expect::Version(version);
     }
 
+    /// Whether no other node has written the key in `kv`. One of the owner's writes that got no answer may have been applied; then this
+    /// moves to its version. `unanswered` has the [`hash`] of each of their values.
+    pub fn holds(&mut self, kv: &Kv, unanswered: &[u64]) -> bool {
+        if let Some(entry) = kv.get(self.key()).filter(|entry| unanswered.contains(&hash(&entry.value))) {
+            self.set_version(entry.version);
+        }
+        *self == Epoch::of(kv, self.key())
+    }
+
     /// Compare-and-swap: writes `value` to the key as JSON, in one transaction with `changes`, and moves on to the new epoch.
     pub async fn advance(
         &mut self,
@@ -64,6 +73,11 @@ impl Epoch {
         }
         Ok(())
     }
+}
+
+/// Identifies a value for [`Epoch::holds`].
+pub fn hash(value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, 0)
 }
 
 /// Selects the owner of `work` by rendezvous hashing: when a node joins or leaves, only its own work moves.
@@ -95,7 +109,28 @@ pub async fn leadership_lost(node: &Node) {
 mod tests {
     use std::collections::BTreeMap;
 
+    use raft::MetaCommand;
+
     use super::*;
+
+    #[test]
+    fn an_own_write_that_is_applied_late_does_not_end_the_epoch() {
+        let put = |value: &[u8]| MetaCommand::Write {
+            conditions: Vec::new(),
+            changes: vec![KvChange::Put { key: "k".to_owned(), value: value.to_vec() }],
+        };
+        let mut state = raft::MetaState::default();
+        let members = vec![raft::meta::NewMember { id: 1, grpc: "a:1".to_owned(), http: "a:2".to_owned() }];
+        state.apply(MetaCommand::Bootstrap { cluster_id: "c".to_owned(), hash_key: [0; 16], members, shards: 1, replication_factor: 3 });
+        let (mut epoch, unanswered) = (Epoch::of(&state.kv, "k"), [hash(b"first"), hash(b"second")]);
+        assert!(epoch.holds(&state.kv, &unanswered), "neither was applied");
+        state.apply(put(b"first"));
+        assert!(!epoch.holds(&state.kv, &[]));
+        assert!(epoch.holds(&state.kv, &unanswered));
+        assert_eq!(epoch, Epoch::of(&state.kv, "k"));
+        state.apply(put(b"of another node"));
+        assert!(!epoch.holds(&state.kv, &unanswered));
+    }
 
     #[test]
     fn work_is_spread_and_only_that_of_a_dead_node_moves() {

@@ -31,7 +31,7 @@ use super::metrics::GroupMetrics;
 use super::state::StoredState;
 use crate::clock;
 use crate::coordination::members::{MEMBERS, Members};
-use crate::coordination::ownership::Epoch;
+use crate::coordination::ownership::{self, Epoch};
 use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
@@ -60,6 +60,8 @@ struct Owner {
     memory: GroupMemory,
     /// The version of the state that was last read or written.
     epoch: Epoch,
+    /// The hashes of the states whose commit got no answer since then.
+    unanswered: Vec<u64>,
     /// When this task began.
     began_ms: i64,
     written_ms: Option<i64>,
@@ -85,6 +87,7 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         stored,
         memory,
         epoch,
+        unanswered: Vec::new(),
         began_ms: clock::now_ms(),
         written_ms: None,
         has_uncommitted_changes: false,
@@ -279,7 +282,7 @@ impl Owner {
             // The state is too large for the store. The owner sends the alerts anyway: a duplicate is better than a missed one.
             Err(StoreError::Refused(error)) => {
                 tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; set the group's limit");
-                confirm_owner(&self.evaluator, &self.group.id, &self.epoch).await
+                confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await
             }
             Err(error) => Err(error),
         };
@@ -300,18 +303,31 @@ impl Owner {
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
-        let meta = self.evaluator.node.meta();
-        check_owner(&self.evaluator, &meta, &self.group.id)?;
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
         // The state is lost with the thread that panicked. The task restarts from the store.
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
-        let conditions = vec![Members::epoch(&meta).condition(), self.epoch.condition()];
-        let version = self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value }).await?;
-        self.epoch.set_version(version);
-        Ok(())
+        loop {
+            let meta = self.evaluator.node.meta();
+            check_owner(&self.evaluator, &meta, &self.group.id)?;
+            let conditions = vec![Members::epoch(&meta).condition(), self.epoch.condition()];
+            match self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value: value.clone() }).await {
+                Ok(version) => {
+                    self.epoch.set_version(version);
+                    self.unanswered.clear();
+                    return Ok(());
+                }
+                // The group may still be this node's: the list has changed for other groups, or an own commit was applied late. A restart
+                // from the store would lose this evaluation's alerts.
+                Err(StoreError::Conflict(_)) => confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await?,
+                Err(error) => {
+                    self.unanswered.extend(matches!(error, StoreError::Unavailable(_)).then(|| ownership::hash(&value)));
+                    return Err(error);
+                }
+            }
+        }
     }
 
     async fn send_alerts(&mut self, evaluated_ms: i64, alerts: Vec<OutgoingAlert>) {
@@ -337,10 +353,10 @@ fn check_owner(evaluator: &Evaluator, meta: &MetaState, id: &RuleGroupId) -> Res
     if is_owner { Ok(()) } else { Err(StoreError::Conflict(MEMBERS.to_owned())) }
 }
 
-/// Checks the conditions of a commit by a linearizable read, for alerts whose state is not written.
-async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &Epoch) -> Result<(), StoreError> {
+/// Checks the conditions of a commit by a linearizable read.
+async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &mut Epoch, unanswered: &[u64]) -> Result<(), StoreError> {
     let kv = store::read(&evaluator.node, store::deadline()).await?;
-    if Epoch::of(&kv, epoch.key()) != *epoch {
+    if !epoch.holds(&kv, unanswered) {
         return Err(StoreError::Conflict(epoch.key().to_owned()));
     }
     check_owner(evaluator, &evaluator.node.meta(), id)
@@ -369,12 +385,12 @@ fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
 /// name still exists (a renamed group, a moved rule). Its state is deleted only then, so another node can take over.
 pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_slot: LastSlot) {
     let deleted_ms = clock::now_ms();
-    let (stored, epoch) = read(&evaluator, &id, &last_slot).await;
+    let (stored, mut epoch) = read(&evaluator, &id, &last_slot).await;
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
             // If this node is cut off, the group may exist again.
-            while let Err(error) = confirm_owner(&evaluator, &id, &epoch).await {
+            while let Err(error) = confirm_owner(&evaluator, &id, &mut epoch, &[]).await {
                 if matches!(error, StoreError::Conflict(_)) {
                     return;
                 }
@@ -462,6 +478,26 @@ fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Text
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_alerts_of_a_deleted_group_are_resolved_by_an_evaluation_at_the_time_of_the_deletion() {
+        let firing = |name: &'static str| Alert {
+            labels: Labels::from_pairs([(ALERT_NAME, name)]),
+            annotations: Texts::new(),
+            value: 1.0,
+            state: AlertState::Firing,
+            active_ms: 1,
+            fired_ms: Some(2),
+            keep_firing_since_ms: None,
+            resolved_ms: None,
+            sent_ms: Some(2),
+        };
+        let rules = vec![RuleState { alerts: vec![firing("Gone"), firing("Moved")], ..RuleState::default() }];
+        let (state, alive) = (GroupState { rules, ..GroupState::default() }, BTreeSet::from(["Moved".to_owned()]));
+        let alerts = resolved(&state, &alive, &Texts::new(), 5_000);
+        let stamps: Vec<_> = alerts.iter().map(|alert| (alert.labels[ALERT_NAME].as_str(), alert.evaluated_ms)).collect();
+        assert_eq!(stamps, [("Gone", Some(5_000))]);
+    }
 
     #[test]
     fn neighbours_begin_together_and_none_before_its_slot() {
