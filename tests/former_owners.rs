@@ -172,3 +172,30 @@ async fn the_slot_of_an_unchanged_alert_is_committed_before_it_is_resent() -> Te
     assert!(committed_ms >= sent_ms, "slot {sent_ms} is sent, and {committed_ms} is committed");
     cluster.finish()
 }
+
+async fn wait_for_managed_alerts(client: &Client, count: usize) -> TestResult {
+    wait::until(&format!("{count} alerts in the built-in alert manager"), LIMIT, || async {
+        let answer = client.get("/api/v2/alerts", &[]).await.map_err(|error| error.to_string())?;
+        let alerts = answer.json().map_err(|error| error.to_string())?;
+        if alerts.as_array().map(Vec::len) == Some(count) { Ok(()) } else { Err(alerts.to_string()) }
+    })
+    .await?;
+    Ok(())
+}
+
+/// The first slot of a slow group is up to an hour old, and the alert manager ignores an evaluation that is older than the one it has.
+#[tokio::test]
+async fn the_first_slot_of_a_new_owner_counts_as_later_than_what_the_former_one_has_sent() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    set_level(&client, 1).await?;
+    put_group(&client, "1s", "{alert: Moved, expr: level > 0}").await?;
+    wait_for_managed_alerts(&client, 1).await?;
+    set_level(&client, 0).await?;
+    wait_for_managed_alerts(&client, 0).await?;
+    expect_status(&client.send("DELETE", "/config/v1/rules/n/g", &[], "").await?, 202);
+    let slow = "{name: slow, interval: 1h, rules: [{alert: Moved, expr: vector(1)}]}";
+    expect_status(&client.post("/config/v1/rules/n", &[], slow).await?, 202);
+    wait_for_managed_alerts(&client, 1).await?;
+    cluster.finish()
+}
