@@ -67,6 +67,9 @@ const OWN_WITH_TENANT: [&str; 3] = ["/otlp", "/alertmanager", "/api/v1/rules"];
 const SEND_OTHERWISE: &str =
     "Tern does not read this protocol; send remote write to /api/v1/write, OTLP to /otlp/v1/metrics or InfluxDB lines to /write";
 const NO_LOGS_OR_TRACES: &str = "Tern stores metrics only; turn the export of logs and traces off, or send them elsewhere";
+/// How the paths of OpenTelemetry's other signals end, over HTTP and gRPC.
+const OTHER_SIGNALS: [&str; 6] =
+    ["/v1/logs", "/v1/traces", "/v1development/profiles", ".LogsService/Export", ".TraceService/Export", ".ProfilesService/Export"];
 const PAGE: &str = "the web page is at /ui/";
 const CLUSTER: &str = "use /api/v1/status/cluster, or tern admin status";
 
@@ -79,7 +82,7 @@ const ADVICE: [(&[&str], &str); 21] = [
     (&["/api/v1/import/native", "/api/v1/export/native"], "use JSON lines: /api/v1/export and /api/v1/import"),
     (&["/api/v3/write_lp"], "send InfluxDB lines to /api/v2/write or /write"),
     (&["/api/put", "/opentsdb", "/datadog", "/newrelic", "/zabbixconnector", "/api/v1/json/write"], SEND_OTHERWISE),
-    (&["/v1/logs", "/v1/traces", "/otlp/v1/logs", "/otlp/v1/traces", "/opentelemetry/v1/logs", "/loki"], NO_LOGS_OR_TRACES),
+    (&["/loki"], NO_LOGS_OR_TRACES),
     (
         &["/otlp", "/api/v1/otlp", "/opentelemetry", "/v1/metrics"],
         "send OTLP to /v1/metrics; an exporter adds that path to OTEL_EXPORTER_OTLP_ENDPOINT by itself",
@@ -161,11 +164,17 @@ fn without_double_slash<'a>(method: &Method, path: &'a str) -> Cow<'a, str> {
 
 /// A hint on what to use instead of an unknown path.
 pub fn advice(path: &str) -> Option<&'static str> {
+    if OTHER_SIGNALS.iter().any(|end| path.ends_with(end)) {
+        return Some(NO_LOGS_OR_TRACES);
+    }
     let rest = split_tenant(path).map_or(path, |(_, _, rest)| rest);
     let rest = below(rest, "/prometheus").or_else(|| below(rest, "/api/prom")).unwrap_or(rest);
     let prefixed = "below this prefix Tern serves only some calls; try the path without it, as listed in /api/v1/openapi.yaml";
     let has_stray_slash = path.contains("//") || path.ends_with('/');
-    known_advice(rest).or(has_stray_slash.then_some("look for a slash too many in the address")).or((rest != path).then_some(prefixed))
+    known_advice(rest)
+        .or(has_stray_slash.then_some("look for a slash too many in the address"))
+        .or((rest != path).then_some(prefixed))
+        .or(path.ends_with("write").then_some("send remote write to /api/v1/write, or InfluxDB lines to /write"))
 }
 
 /// The hint for a path that another system has.

@@ -59,6 +59,9 @@ async fn other_tenants_and_other_calls_are_refused_in_words() -> TestResult {
         ("POST", "/api/v1/write/", "", 404, "a slash too many"),
         ("POST", "/v1/metrics/v1/metrics", "", 404, "OTEL_EXPORTER_OTLP_ENDPOINT"),
         ("POST", "/v1/traces", "", 404, "metrics only"),
+        ("POST", "/api/v1/otlp/v1/logs", "", 404, "metrics only"),
+        ("POST", "/opentelemetry.proto.collector.trace.v1.TraceService/Export", "", 404, "metrics only"),
+        ("POST", "/workspaces/ws-1/api/v1/remote_write", "", 404, "send remote write to /api/v1/write"),
         ("GET", "/select/0/vmui/", "", 404, "/ui/"),
     ] {
         let answer = client.send(method, path, &[("x-scope-orgid", tenant)], "").await?;
