@@ -7,6 +7,11 @@ const BLOCK_BYTES: usize = 2 << 20;
 /// The longest line; VictoriaMetrics' own limit.
 const LINE_BYTES_MAX: usize = 10 << 20;
 
+/// PowerShell and .NET begin a text with a byte order mark.
+pub fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
 /// Some whole lines, and the number of the first one, from 1.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Block {

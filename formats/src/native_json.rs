@@ -22,6 +22,7 @@ use crate::columns::SampleColumns;
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor, TextVisitor};
 use crate::json_strings::{STRING_BYTES_MAX, has_long_string};
+use crate::line_blocks::without_byte_order_mark;
 use crate::time_text::{EARLIEST_MS, LATEST_MS, parse_time};
 
 /// From here on a number is milliseconds: as seconds it would lie past the year 5138.
@@ -33,6 +34,7 @@ pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "JSON body", limit_bytes: u32::MAX as usize });
     }
+    let body = without_byte_order_mark(body);
     columns.has_elements = true;
     let mut elements = Elements { columns, now_ms, element: 0 };
     match body.trim_ascii() {

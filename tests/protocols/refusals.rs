@@ -354,6 +354,23 @@ fn otlp_cases() -> Vec<Case> {
     cases.map(|(name, bodies, stored, entry)| (name, "/v1/metrics", "application/json", bodies, stored, entry)).into()
 }
 
+/// Texts as shells and editors leave them.
+fn handmade_cases() -> Vec<Case> {
+    let (import, lost) = ("/api/v1/import/prometheus", Some(("malformed", 1)));
+    let marked = |text: &str| vec![format!("\u{feff}{text}").into_bytes()];
+    let line = r#"{"metric":{"__name__":"NAME"},"values":[1],"timestamps":[SECOND000]}"#;
+    let otlp = r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"NAME","gauge":{"dataPoints":[{"timeUnixNano":"TIME","asInt":1}]}}]}]}]}"#;
+    vec![
+        ("joined_import", import, "text/plain", vec!["# TYPE NAME gaugeNAME 1".into()], 0, lost),
+        ("joined_push", "/metrics/job/joined", "text/plain", vec!["# HELP NAME x NAME 1\n".into()], 0, lost),
+        ("joined_rows", "/api/v1/import/csv?format=1:metric:joined_rows", "text/csv", vec!["1,a\r2,b\r".into()], 0, lost),
+        ("marked_text", import, "text/plain", marked("NAME 1\n"), 1, None),
+        ("marked_json", "/ingest/metrics", "application/json", marked(r#"[{"name":"NAME","value":1}]"#), 1, None),
+        ("marked_lines", "/api/v1/import", "text/plain", marked(line), 1, None),
+        ("marked_otlp", "/v1/metrics", "application/json", marked(otlp), 1, None),
+    ]
+}
+
 #[tokio::test]
 async fn odd_requests_lose_nothing_in_silence() -> TestResult {
     const PROTOBUF: &str = "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
@@ -390,7 +407,7 @@ async fn odd_requests_lose_nothing_in_silence() -> TestResult {
         ("no_value", "/metrics/job/x", PROTOBUF, vec![b"\x07\x0a\x01x\x18\x01\x22\x00".into()], 0, Some(("malformed", 1))),
     ];
     let mut wrong = Vec::new();
-    for (name, path, content_type, bodies, stored, entry) in cases.into_iter().chain(otlp_cases()) {
+    for (name, path, content_type, bodies, stored, entry) in cases.into_iter().chain(otlp_cases()).chain(handmade_cases()) {
         for body in bodies {
             let fill =
                 |text: String| text.replace("NAME", name).replace("TIME", "SECOND000000000").replace("SECOND", &at.to_string()).into();

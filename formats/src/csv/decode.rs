@@ -214,6 +214,10 @@ fn split_row<'a>(text: &'a str, fields: &mut Vec<Cow<'a, str>>) -> Result<&'a st
                 let end = rest.find([',', '\n']).unwrap_or(rest.len());
                 let field = &rest[..end];
                 let field = if rest[end..].starts_with(',') { field } else { field.strip_suffix('\r').unwrap_or(field) };
+                // Otherwise all further rows would pass as unused columns of this one.
+                if field.trim_end().contains('\r') {
+                    return Err("a carriage return without a line feed; end rows with LF or CRLF, or quote the field");
+                }
                 (Cow::Borrowed(field), &rest[end..])
             }
         };

@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::decode_error::{DecodeError, excerpt_up_to};
 use crate::label_forms::{self, LABELS_MAX, LabelProblem, SERIES_BYTES_MAX};
+use crate::line_blocks::without_byte_order_mark;
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
 pub use precision::Precision;
 
@@ -79,8 +80,7 @@ impl<'a> Staging<'a> {
     /// Returns the times of all well-formed points, as they were sent.
     fn run(mut self, options: Options) -> Result<Vec<PointTime>, DecodeError> {
         let is_utf8 = std::str::from_utf8(self.body).is_ok();
-        // PowerShell and .NET begin with a byte order mark.
-        let at = self.body.len() - self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.body).len();
+        let at = self.body.len() - without_byte_order_mark(self.body).len();
         let mut reader = Reader { body: self.body, is_utf8, at, line: Line::default(), first_text: None };
         loop {
             reader.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));

@@ -21,12 +21,13 @@ use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor};
+use crate::line_blocks::without_byte_order_mark;
 use crate::sample_text::{parse_histogram_text, parse_sample_text, quote_non_finite};
 
 /// Stages some lines; `first_line` is the number of the first one. Those that cannot be read are listed in `columns.refused`. Fails when
 /// there are too many lines.
 pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    for (position, line) in lines.split(|&byte| byte == b'\n').enumerate() {
+    for (position, line) in lines.split(|&byte| byte == b'\n').map(without_byte_order_mark).enumerate() {
         if line.trim_ascii().is_empty() {
             continue;
         }

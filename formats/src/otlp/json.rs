@@ -19,6 +19,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use storage::varint;
 
 use crate::decode_error::{DecodeError, excerpt};
+use crate::line_blocks::without_byte_order_mark;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
@@ -35,6 +36,7 @@ const PROBLEMS_MAX: usize = 64;
 
 /// An `ExportMetricsServiceRequest` as protobuf.
 pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let body = without_byte_order_mark(body);
     to_protobuf_as(&METRICS_REQUEST, body).or_else(|error| match quote_non_finite(&as_unicode(body)) {
         repaired if repaired == body => Err(error),
         repaired => to_protobuf_as(&METRICS_REQUEST, &repaired),

@@ -30,6 +30,14 @@ pub fn keyword(line: &[u8]) -> Option<(Keyword, &[u8])> {
     matches!(rest.first(), Some(b' ' | b'\t')).then_some((keyword, rest))
 }
 
+/// Whether `body` is a single comment with what looks like a value in it: a page whose line breaks were removed, as by `curl -d`.
+pub fn hides_samples(body: &[u8]) -> bool {
+    let line = body.trim_ascii_end();
+    line.starts_with(b"#")
+        && !line.contains(&b'\n')
+        && line.windows(2).any(|pair| pair[0] == b' ' && (pair[1].is_ascii_digit() || pair[1] == b'-'))
+}
+
 /// The type that a `TYPE` line gives; `rest` is the text after the keyword.
 pub fn metric_type(rest: &[u8]) -> MetricType {
     let word = rest.trim_ascii_end().rsplit(|byte| matches!(byte, b' ' | b'\t')).next().unwrap_or_default();
@@ -84,6 +92,16 @@ mod tests {
     fn read(text: &str, is_openmetrics: bool) -> Vec<(String, &'static str, String, String)> {
         let families = families(text.lines().map(str::as_bytes), is_openmetrics);
         families.into_iter().map(|family| (family.metric, family.metric_type.as_str(), family.help, family.unit)).collect()
+    }
+
+    #[test]
+    fn joined_lines_are_told_from_a_page_without_samples() {
+        for body in ["# TYPE a gaugea 1", "# HELP a x a -1\n", "# TYPE a gauge\\na 1\n", "# x\ra 1\r"] {
+            assert!(hides_samples(body.as_bytes()), "{body}");
+        }
+        for body in ["", "a 1", "# EOF\n", "# TYPE a gauge\n", "# HELP a Over 5 s.\n# TYPE a gauge\n"] {
+            assert!(!hides_samples(body.as_bytes()), "{body}");
+        }
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub enum Problem {
     NoEnd,
     #[error("text after # EOF")]
     AfterEnd,
+    #[error("the whole body is one comment, so its line breaks seem lost; use curl --data-binary, not -d, and printf, not echo")]
+    JoinedLines,
     #[error("the protobuf message is cut off or damaged: {0}")]
     Protobuf(&'static str),
     #[error("{0}")]

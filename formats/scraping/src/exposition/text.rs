@@ -43,9 +43,11 @@ pub struct Text<'b, 'f, S: Sink> {
 
 impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     pub fn new(body: &'b [u8], is_openmetrics: bool, options: HistogramOptions, feed: Feed<'f, S>) -> Self {
+        // PowerShell and .NET begin files with a byte order mark. Prometheus refuses it in a scrape.
+        let unmarked = body.strip_prefix("\u{feff}".as_bytes()).filter(|_| !S::IS_SCRAPE).unwrap_or(body);
         Text {
             body,
-            at: 0,
+            at: body.len() - unmarked.len(),
             is_openmetrics,
             options,
             feed,
@@ -72,6 +74,9 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
 
     fn lines(&mut self) -> Result<(), Problem> {
         let mut has_end = false;
+        if !S::IS_SCRAPE && comments::hides_samples(&self.body[self.at..]) {
+            self.skip_line(self.at, Problem::JoinedLines)?;
+        }
         loop {
             self.at = skip_blanks(self.body, self.at);
             match self.body.get(self.at) {
