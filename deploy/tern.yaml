@@ -287,6 +287,7 @@ query:
 bulk_read:
   # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time. The
   # labels of all reads, including those for other nodes, may take a quarter of a node's memory; a read that needs more gets 503.
+  # Federation has a queue of its own with the same limits, so that it does not wait for exports.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
   timeout: 1h

@@ -56,6 +56,8 @@ pub enum Lane {
     Metadata,
     /// Exports of whole series, which may take an hour.
     BulkRead,
+    /// Reads of whole series too, but a Prometheus that federates waits only seconds.
+    Federation,
     /// Lists that grow with the cluster's contents: alerts, rules, targets, dashboards.
     List,
     /// Status responses of bounded size, and the web UI.
@@ -68,7 +70,7 @@ impl Lane {
     fn body_bytes_max(self) -> usize {
         match self {
             // Prometheus' limit for a remote read request.
-            Lane::Query | Lane::Metadata | Lane::BulkRead => 32 << 20,
+            Lane::Query | Lane::Metadata | Lane::BulkRead | Lane::Federation => 32 << 20,
             // Prometheus sends 256 alerts at once.
             Lane::Change => 16 << 20,
             _ => 64 << 10,
@@ -77,13 +79,16 @@ impl Lane {
 
     /// How long a response may keep its slot while it waits for a slow client.
     fn delivery_timeout(self, settings: &Settings) -> Duration {
-        if self == Lane::BulkRead { settings.bulk_read.timeout } else { settings.query.timeout.saturating_add(settings.web.write_timeout) }
+        match self {
+            Lane::BulkRead | Lane::Federation => settings.bulk_read.timeout,
+            _ => settings.query.timeout.saturating_add(settings.web.write_timeout),
+        }
     }
 
     /// Whether a handler is cancelled when its client disconnects. Other handlers run to completion: cancelling them would leave work
     /// running without a slot.
     fn is_cancellable(self) -> bool {
-        matches!(self, Lane::Query | Lane::Metadata | Lane::BulkRead)
+        matches!(self, Lane::Query | Lane::Metadata | Lane::BulkRead | Lane::Federation)
     }
 }
 
@@ -92,6 +97,7 @@ pub struct Lanes {
     query: Admission,
     query_attempt: Admission,
     bulk_read: Admission,
+    federation: Admission,
     list: Admission,
     status: Admission,
     change: Admission,
@@ -106,6 +112,7 @@ impl Lanes {
             query: Admission::new("queries (query.concurrency)", query.concurrency, query.timeout),
             query_attempt: Admission::for_attempts("queries (query.concurrency)", query.concurrency, query.timeout),
             bulk_read: Admission::new("reads of whole series (bulk_read.concurrency)", bulk_read.concurrency, bulk_read.timeout),
+            federation: Admission::new("federations (bulk_read.concurrency)", bulk_read.concurrency, bulk_read.timeout),
             list: Admission::new("requests for lists", 4, query.timeout),
             status: Admission::new("requests for the status", 8, query.timeout),
             // These mostly wait for a commit.
@@ -119,6 +126,7 @@ impl Lanes {
             Lane::Write => None,
             Lane::Query | Lane::Metadata => Some(&self.query),
             Lane::BulkRead => Some(&self.bulk_read),
+            Lane::Federation => Some(&self.federation),
             Lane::List => Some(&self.list),
             Lane::Status => Some(&self.status),
             Lane::Change => Some(&self.change),

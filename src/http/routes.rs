@@ -34,6 +34,7 @@ pub fn router(app: Arc<App>) -> Router {
         .add(Policy::new(READ, Lane::Query).with_cors().with_tenants(), queries())
         .add(Policy::new(READ, Lane::Metadata).with_cors().with_tenants(), metadata())
         .add(Policy::new(READ, Lane::BulkRead).with_cors().with_tenants(), bulk_reads())
+        .add(Policy::new(READ, Lane::Federation).with_cors().with_tenants(), federation())
         .add(Policy::new(READ, Lane::List).with_cors(), rules().merge(targets()).merge(activity()).merge(documents()))
         .add(Policy::new(READ, Lane::Status).with_cors().with_tenants(), status())
         .add(Policy::new(READ, Lane::Status).with_cors(), node_details())
@@ -98,7 +99,10 @@ fn bulk_reads() -> Routes {
         .route("/api/v1/export", get(export::json_lines).post(export::json_lines))
         .route("/api/v1/export/csv", get(export::csv).post(export::csv))
         .route("/api/v1/export/digest", get(export::digest))
-        .route("/federate", get(federate::federate))
+}
+
+fn federation() -> Routes {
+    Router::new().route("/federate", get(federate::federate))
 }
 
 /// The calls that InfluxDB clients make before they write.

@@ -15,6 +15,8 @@ use crate::system::throttle;
 
 /// Queue length per slot.
 const WAITING_FACTOR: usize = 500;
+/// How many reads may hold much memory at once. One more is reserved for a client that has none.
+const LARGE_READS: usize = 2;
 /// How often a slot is taken from a stalled client while reads are queued.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a read that waits checks whether its client has disconnected.
@@ -23,6 +25,7 @@ const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 /// Limits the number of concurrent reads and their duration. Slots are shared fairly among clients; see [`FairSemaphore`].
 pub struct Admission {
     slots: Arc<FairSemaphore<Client>>,
+    large_reads: Arc<FairSemaphore<u64>>,
     timeout: Duration,
     /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
@@ -34,6 +37,8 @@ pub struct Admission {
 #[derive(Clone)]
 pub struct Admitted {
     slot: Arc<Permit<Client>>,
+    /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
+    pub large_reads: Arc<FairSemaphore<u64>>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
@@ -42,7 +47,13 @@ pub struct Admitted {
 impl Admission {
     pub fn new(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
         let slots = FairSemaphore::new(concurrency, concurrency * WAITING_FACTOR);
-        Admission { slots, timeout, name, next_eviction: Mutex::new(Instant::now()) }
+        Admission {
+            slots,
+            large_reads: FairSemaphore::new(LARGE_READS, usize::MAX),
+            timeout,
+            name,
+            next_eviction: Mutex::new(Instant::now()),
+        }
     }
 
     /// Slots for short attempts at reads that are queued in an [`Admission`] of this `concurrency`. A client's newest read goes first.
@@ -59,7 +70,13 @@ impl Admission {
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
         match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
-            Ok(Ok(slot)) => Ok(Admitted { slot: Arc::new(slot), began, waited: began.elapsed(), timeout: self.timeout }),
+            Ok(Ok(slot)) => Ok(Admitted {
+                slot: Arc::new(slot),
+                large_reads: Arc::clone(&self.large_reads),
+                began,
+                waited: began.elapsed(),
+                timeout: self.timeout,
+            }),
             Ok(Err(_)) => Err(QueryFailure::Unavailable(format!("too many {} are waiting; try again", self.name))),
             Err(_) => Err(QueryFailure::Timeout("query timed out in query queue".to_string())),
         }
@@ -212,6 +229,17 @@ mod tests {
         };
         futures::future::join_all((0..3).map(read)).await;
         assert_eq!(*calls.borrow(), [0, 0, 1, 1, 2, 2]);
+    }
+
+    #[tokio::test]
+    async fn large_reads_wait_only_for_those_of_their_own_queue() {
+        use futures::FutureExt;
+
+        let [exports, federations] = ["exports", "federations"].map(|name| Admission::new(name, 10, Duration::from_secs(60)));
+        let turn = |read: Admitted| read.large_reads.acquire(1).now_or_never();
+        let _held = [turn(exports.enter(&Client::Node).await.expect("free")), turn(exports.enter(&Client::Node).await.expect("free"))];
+        assert!(turn(exports.enter(&Client::Node).await.expect("free")).is_none());
+        assert!(turn(federations.enter(&Client::Node).await.expect("free")).is_some());
     }
 
     #[test]

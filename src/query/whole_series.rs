@@ -4,7 +4,7 @@
 //! and happen on the thread that writes the response ([`WholeSeries::select`]).
 
 use std::pin::pin;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
@@ -15,7 +15,7 @@ use proto::query::MatcherSet;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
-use crate::fairness::{FairSemaphore, Permit};
+use crate::fairness::Permit;
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
@@ -26,9 +26,8 @@ use crate::query::shards::source::ClusterSource;
 
 /// Limit on selectors for a remote shard: every series that arrives is matched against them.
 const REMOTE_SELECTORS_MAX: usize = 100;
-/// Reads that hold more memory than this need a permit. There are two, and one more is reserved for a client that has none.
+/// Reads that hold more memory than this need a permit of [`Admitted::large_reads`].
 const LARGE_BYTES: usize = 48 << 20;
-static LARGE_READS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 /// How often a waiting read checks for a permit and for its deadline.
 const TURN_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -59,7 +58,7 @@ impl Runner {
 impl WholeSeries {
     /// Reports the read's current memory use. A large read blocks until it gets a permit, and keeps it until the read is dropped.
     pub fn hold(&self, bytes: usize, deadline: &QueryDeadline) -> Result<(), QueryFailure> {
-        let mut waiting = pin!(LARGE_READS.acquire(self.admitted.queue_id()));
+        let mut waiting = pin!(self.admitted.large_reads.acquire(self.admitted.queue_id()));
         while bytes > LARGE_BYTES && self.turn.get().is_none() {
             deadline.check("waiting for other large reads of whole series")?;
             match waiting.as_mut().now_or_never() {

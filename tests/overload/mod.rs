@@ -3,6 +3,7 @@
 
 mod attention;
 mod balancer;
+mod federation;
 mod reads;
 mod unread_answers;
 mod writes;
