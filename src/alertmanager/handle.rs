@@ -50,6 +50,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a call waits for a node that still leads.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// By this time a call has ended by itself: it may wait for a leader, and then for its response.
+pub const CALL_TIME_MAX: Duration = LEADER_WAIT.saturating_add(ATTEMPT_TIMEOUT).saturating_add(LEADER_CHECK_INTERVAL);
 
 /// A handle to the cluster's alert manager. Cheap to clone.
 #[derive(Clone)]
@@ -420,5 +422,14 @@ mod tests {
         assert!(while_leading(slow(), || true).await.is_some());
         assert!(while_leading(slow(), || false).await.is_none());
         assert!(while_leading(std::future::pending::<()>(), || true).await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_that_waits_the_longest_time_of_a_call_sees_its_end() {
+        let call = async {
+            tokio::time::sleep(LEADER_WAIT).await;
+            while_leading(std::future::pending::<()>(), || true).await
+        };
+        assert!(tokio::time::timeout(CALL_TIME_MAX, call).await.is_ok());
     }
 }

@@ -27,7 +27,7 @@ mod check;
 
 pub use check::check_files;
 pub use configuration::{Document, LEFT_OUT};
-pub use handle::AlertManager;
+pub use handle::{AlertManager, CALL_TIME_MAX};
 pub use history::{Attempt, Episode, HistoryQuery};
 pub use peer_service::AlertingService;
 pub use reading::read_matchers;

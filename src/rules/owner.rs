@@ -29,6 +29,7 @@ use super::keys::{RuleGroupId, STATES};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
+use crate::alertmanager::CALL_TIME_MAX;
 use crate::clock;
 use crate::coordination::members::{MEMBERS, Members};
 use crate::coordination::ownership::{self, Epoch};
@@ -37,8 +38,9 @@ use crate::system::blocking::spawn_blocking;
 
 /// How often an unchanged state is committed.
 const WRITE_INTERVAL_MS: i64 = 60_000;
-/// The timeout for sending alerts. After it, they are sent again at the next slot.
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for sending alerts. After it, they are sent again at the next slot, from the first one. So it must not end a call that the
+/// alert manager would still finish, or the last alerts of a large group would never arrive.
+const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
 /// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slot older than this needs a new read barrier, so that it reads all data that exists now.
