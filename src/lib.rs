@@ -23,6 +23,7 @@ mod self_metrics;
 mod notifications;
 mod coordination;
 mod peers;
+mod large_calls;
 mod ingest;
 mod push;
 mod query;

@@ -10,6 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 use super::handle::{AlertManager, MESSAGE_BYTES_MAX};
+use crate::large_calls::LargeCalls;
 
 /// Registered before the manager exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone)]
@@ -29,8 +30,9 @@ impl AlertingService {
         let _ = self.manager.set(manager);
     }
 
-    pub fn into_server(self) -> AlertingServer<AlertingService> {
-        AlertingServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+    pub fn into_server(self) -> LargeCalls<AlertingServer<AlertingService>> {
+        let server = AlertingServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        LargeCalls::new(server, MESSAGE_BYTES_MAX)
     }
 
     async fn work<T, F>(&self, work: impl FnOnce(AlertManager) -> F) -> Result<Response<T>, Status>
@@ -43,7 +45,7 @@ impl AlertingService {
     }
 }
 
-/// Runs `work` until it ends or its caller has gone. Only the caller counts the memory of a request, so abandoned ones must leave the queues.
+/// Runs `work` until it ends or its caller has gone. A request counts only while its caller waits, so abandoned ones must leave the queues.
 async fn run_on<T, F>(workers: &Handle, work: F) -> Result<T, Status>
 where
     T: Send + 'static,

@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::series_limit::SeriesLimits;
+use crate::large_calls::LargeCalls;
 use crate::peers::{answer_peer, check_label_bytes};
 use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::{metadata_to_wire, series_to_wire};
@@ -80,8 +81,9 @@ impl PeerService {
         let _ = self.node.set(node);
     }
 
-    pub fn into_server(self) -> QueryServer<PeerService> {
-        QueryServer::new(self).max_decoding_message_size(QUESTION_BYTES_MAX).max_encoding_message_size(usize::MAX)
+    pub fn into_server(self) -> LargeCalls<QueryServer<PeerService>> {
+        let server = QueryServer::new(self).max_decoding_message_size(QUESTION_BYTES_MAX).max_encoding_message_size(usize::MAX);
+        LargeCalls::new(server, QUESTION_BYTES_MAX)
     }
 
     fn node(&self) -> Result<&Arc<Node>, Status> {

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use super::scraper::Scraper;
 use super::sharing::leader::receive_list;
 use super::sharing::target_list::{MESSAGE_BYTES_MAX, pack};
+use crate::large_calls::LargeCalls;
 use crate::peers::answer_peer;
 use crate::system::blocking::spawn_blocking;
 
@@ -29,8 +30,9 @@ impl ScrapeService {
         let _ = self.scraper.set(scraper);
     }
 
-    pub fn into_server(self) -> ScrapeServer<ScrapeService> {
-        ScrapeServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+    pub fn into_server(self) -> LargeCalls<ScrapeServer<ScrapeService>> {
+        let server = ScrapeServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        LargeCalls::new(server, MESSAGE_BYTES_MAX)
     }
 
     fn scraper(&self) -> Result<&Arc<Scraper>, Status> {

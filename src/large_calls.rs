@@ -1,0 +1,132 @@
+//! Counts the large messages that other nodes send, and decodes them on blocking threads. Calls arrive on the threads that carry
+//! heartbeats, and tonic would decode them there.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::{Request, Response};
+use tokio::sync::Semaphore;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::server::NamedService;
+use tower::Service;
+
+use crate::fairness::FairBudget;
+use crate::system::blocking::run_in_slot;
+
+/// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
+const SMALL_BYTES: usize = 256 << 10;
+static DECODERS: Semaphore = Semaphore::const_new(4);
+
+/// Wraps a generated gRPC server. Each of its calls must send one message: a request is read to its end before the server sees it.
+#[derive(Clone)]
+pub struct LargeCalls<S> {
+    server: S,
+    budget: Arc<FairBudget>,
+}
+
+impl<S> LargeCalls<S> {
+    /// The budget has room for one message of `message_bytes_max`, or several smaller ones.
+    pub fn new(server: S, message_bytes_max: usize) -> LargeCalls<S> {
+        LargeCalls { server, budget: FairBudget::new(message_bytes_max / 2 * 3, "the memory for large calls of other nodes") }
+    }
+}
+
+impl<S: NamedService> NamedService for LargeCalls<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+impl<S> Service<Request<Body>> for LargeCalls<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    /// Generated servers are always ready.
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Answer {
+        let mut server = self.server.clone();
+        let begin = Box::new(move |request: Request<Body>| -> Answer { Box::pin(server.call(request)) });
+        let answer = receive(Arc::clone(&self.budget), request, begin);
+        Box::pin(answer.map(|answer| Ok::<_, Infallible>(answer.unwrap_or_else(Status::into_http::<Body>))))
+    }
+}
+
+/// A large message counts until its call is answered. One that does not fit is `Unavailable`, so its sender tries again.
+async fn receive(
+    budget: Arc<FairBudget>,
+    request: Request<Body>,
+    begin: Box<dyn FnOnce(Request<Body>) -> Answer + Send>,
+) -> Result<Response<Body>, Status> {
+    let (head, mut body) = request.into_parts();
+    let (mut frames, mut bytes, mut memory) = (Vec::new(), 0, budget.share().lease());
+    while let Some(frame) = body.frame().await {
+        let frame = frame?;
+        bytes += frame.data_ref().map_or(0, Bytes::len);
+        if bytes > SMALL_BYTES {
+            memory.resize(bytes).map_err(|full| Status::unavailable(format!("{full}; try again")))?;
+        }
+        frames.push(Ok::<_, Infallible>(frame));
+    }
+    let mut call = begin(Request::from_parts(head, Body::new(StreamBody::new(futures::stream::iter(frames)))));
+    if bytes <= SMALL_BYTES {
+        let Ok(response) = call.await;
+        return Ok(response);
+    }
+    // The whole message is there, so the first poll decodes it. The handler then waits without a thread.
+    let decode = move || ((&mut call).now_or_never(), call, memory);
+    let (early, call, _memory) = run_in_slot(&DECODERS, decode).await.map_err(|error| Status::internal(error.to_string()))?;
+    let Ok(response) = match early {
+        Some(answer) => answer,
+        None => call.await,
+    };
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Full;
+    use tokio::sync::mpsc;
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_message_is_read_on_another_thread_and_counts_until_it_is_answered() {
+        let (sender, mut readers) = mpsc::unbounded_channel();
+        let never_answers = tower::service_fn(move |request: Request<Body>| {
+            let sender = sender.clone();
+            async move {
+                let bytes = request.into_body().collect().await.unwrap().to_bytes().len();
+                sender.send((bytes, std::thread::current().id())).unwrap();
+                std::future::pending::<Result<Response<Body>, Infallible>>().await
+            }
+        });
+        let (large, here) = (4 * SMALL_BYTES, std::thread::current().id());
+        let mut server = LargeCalls::new(never_answers, large);
+        let message = |bytes: usize| Request::new(Body::new(Full::new(Bytes::from(vec![0_u8; bytes]))));
+
+        let _first = tokio::spawn(server.call(message(large)));
+        assert!(readers.recv().await.is_some_and(|(bytes, thread)| bytes == large && thread != here));
+        assert_eq!(server.budget.used(), large);
+
+        let Ok(refused) = server.call(message(large)).await;
+        assert_eq!(Status::from_header_map(refused.headers()).map(|status| status.code()), Some(Code::Unavailable));
+
+        let _small = tokio::spawn(server.call(message(SMALL_BYTES)));
+        assert_eq!(readers.recv().await, Some((SMALL_BYTES, here)));
+    }
+}
