@@ -284,11 +284,11 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
 
 /// Sends the alerts of the cluster's own rules to the built-in alert manager and to external ones.
 fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
-    Arc::new(move |alerts| {
+    Arc::new(move |alerts, fence| {
         let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
         Box::pin(async move {
             let alerts = notifier.prepared(alerts).await;
-            notifier.queue(&alerts);
+            notifier.queue(&alerts, &fence);
             alertmanager.post(alerts).await
         })
     })
