@@ -4,8 +4,8 @@
 //! [`sender`] reads the samples after the checkpoint ([`entries`]), sends a round of requests to the [`endpoint`], and commits the
 //! checkpoint before the next round. All replicas retain their log from there, up to a limit ([`forwarder`]).
 //!
-//! So restarts, reloads and leader changes cause no duplicates. Only a request whose response is lost, for example when the sender is
-//! killed, is sent again.
+//! So restarts, reloads and leader changes cause no duplicates. A request is sent again if its response is lost, for example when the
+//! sender is killed. If no log reaches back to the checkpoint, samples are sent from storage, some of them again.
 //!
 //! Modules stand bottom-up: each imports only those above it.
 

@@ -1,8 +1,8 @@
 //! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
 //!
-//! Alerts are sent only after a commit, which fails on a former owner. If the node dies in between, the next owner sends them. An unchanged
-//! state with nothing to send is committed only once a minute; after a failover, the slots since then are evaluated again, unless the rules
-//! have changed.
+//! Alerts are sent after a commit, which fails on a former owner; if the state is too large to store, after a check of the ownership. If
+//! the node dies in between, the next owner sends them. An unchanged state with nothing to send is committed only once a minute; after a
+//! failover, the slots since then are evaluated again, unless the rules have changed.
 //!
 //! A slot that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile
 //! firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its slot is not repeated.
