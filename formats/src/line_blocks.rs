@@ -1,5 +1,7 @@
 //! Cuts a body that arrives in pieces into blocks of whole lines, so that a body of any length passes through bounded memory.
 
+use std::borrow::Cow;
+
 use crate::decode_error::{DecodeError, excerpt};
 
 /// A block is emitted when it reaches this size.
@@ -10,6 +12,16 @@ const LINE_BYTES_MAX: usize = 10 << 20;
 /// PowerShell and .NET begin a text with a byte order mark.
 pub fn without_byte_order_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
+/// Converts a body whose lines end with a carriage return alone. Positions stay the same.
+pub fn with_line_feeds(body: &[u8]) -> Cow<'_, [u8]> {
+    // Otherwise a carriage return is rather a stray one within a single line.
+    let has_lines = body.ends_with(b"\r") || without_byte_order_mark(body).starts_with(b"#");
+    if !has_lines || body.trim_ascii_end().contains(&b'\n') {
+        return Cow::Borrowed(body);
+    }
+    Cow::Owned(body.iter().map(|&byte| if byte == b'\r' { b'\n' } else { byte }).collect())
 }
 
 /// Some whole lines, and the number of the first one, from 1.

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::decode_error::{DecodeError, excerpt_up_to};
 use crate::label_forms::{self, LABELS_MAX, LabelProblem, SERIES_BYTES_MAX};
-use crate::line_blocks::without_byte_order_mark;
+use crate::line_blocks::{with_line_feeds, without_byte_order_mark};
 use milliseconds::{DELAY_MS_MAX, Move, PointTime};
 pub use precision::Precision;
 
@@ -52,6 +52,7 @@ pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Res
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "line protocol", limit_bytes: u32::MAX as usize });
     }
+    let body = &*with_line_feeds(body);
     let moves = milliseconds::moves(Staging::new(body, &[], columns).run(options)?);
     if !moves.is_empty() {
         columns.restart();
@@ -81,12 +82,21 @@ impl<'a> Staging<'a> {
     fn run(mut self, options: Options) -> Result<Vec<PointTime>, DecodeError> {
         let is_utf8 = std::str::from_utf8(self.body).is_ok();
         let at = self.body.len() - without_byte_order_mark(self.body).len();
-        let mut reader = Reader { body: self.body, is_utf8, at, line: Line::default(), first_text: None };
+        let mut reader = Reader {
+            body: self.body,
+            is_utf8,
+            at,
+            line: Line::default(),
+            first_text: None,
+            doubtful: None,
+            unclosed: None,
+            reread_bytes: 0,
+        };
         loop {
             reader.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
             match reader.peek() {
                 None => break,
-                Some(b'#') => reader.skip_while(|byte| byte != b'\n'),
+                Some(b'#') => reader.skip_while(|byte| !matches!(byte, b'\n' | b'\r')),
                 Some(_) => {
                     reader.line(options);
                     self.line(&mut reader.line)?;
@@ -253,6 +263,12 @@ struct Reader<'a> {
     line: Line,
     /// The name of the first field that holds a string.
     first_text: Option<String>,
+    /// The quotes around the line's first string that holds a line break and ends with `="`, which is also how a later string begins.
+    doubtful: Option<(usize, usize)>,
+    /// The position of a quote that was found to have no closing one.
+    unclosed: Option<usize>,
+    /// Bytes that were read in vain; limited, so that the work stays linear.
+    reread_bytes: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -278,6 +294,19 @@ impl<'a> Reader<'a> {
 
     /// Parses a line. The cursor starts at the measurement and ends at the end of the line.
     fn line(&mut self, options: Options) {
+        self.doubtful = None;
+        self.read_line(options);
+        let Some((opening, closing)) = self.doubtful else { return };
+        // If what follows the string makes no sense, its end was the beginning of a string on a later line.
+        let is_misread = self.line.problem.is_some() || (self.line.bad_values > 0 && self.body[closing + 1..self.at].contains(&b'"'));
+        if is_misread && self.reread_bytes / 4 < self.body.len() {
+            self.reread_bytes += self.at - self.line.start;
+            (self.at, self.unclosed) = (self.line.start, Some(opening));
+            self.read_line(options);
+        }
+    }
+
+    fn read_line(&mut self, options: Options) {
         self.line.begin(self.at);
         let measurement = self.word(|byte| matches!(byte, b',' | b' '));
         self.line.prefix.extend_from_slice(&measurement);
@@ -370,6 +399,9 @@ impl<'a> Reader<'a> {
     /// Quoted strings may contain line breaks. On error the cursor does not move, so that a missing quote does not swallow the following
     /// lines.
     fn skip_quoted(&mut self) -> Result<(), Problem> {
+        if self.unclosed == Some(self.at) {
+            return Err(Problem::Unterminated);
+        }
         let mut at = self.at + 1;
         loop {
             match self.body.get(at) {
@@ -381,6 +413,9 @@ impl<'a> Reader<'a> {
         }
         if !matches!(self.body.get(at + 1), None | Some(b',' | b' ' | b'\n' | b'\r')) {
             return Err(if self.body[self.at..at].contains(&b'\n') { Problem::Unterminated } else { Problem::NoComma });
+        }
+        if self.body[at - 1] == b'=' && self.body[self.at..at].contains(&b'\n') {
+            self.doubtful.get_or_insert((self.at, at));
         }
         self.at = at + 1;
         Ok(())
@@ -611,6 +646,33 @@ mod tests {
         for ((samples, reason), (expected_samples, beginning)) in refused.iter().zip(expected) {
             assert!(*samples == expected_samples && reason.starts_with(beginning), "{samples}: {reason}");
         }
+    }
+
+    #[test]
+    fn an_unclosed_quote_costs_only_its_line() {
+        for text in [",x", " x", ",x=1", ",x=", ",", ",x\ny", "x", ""] {
+            let body = format!("a e=1,s=\"open 5\nb f=2 5\nc t=\"{text}\",f=3 5\nd f=4 5\n");
+            let (staged, refused) = outcome(body.as_bytes(), "s", "");
+            assert_eq!(staged, ["__name__=b_f 2@5000", "__name__=c_f 3@5000", "__name__=d_f 4@5000"], "{text:?}");
+            assert_eq!(refused[0], (1, "line 1 'a e=1,s=\"open 5': unterminated quoted text".to_owned()), "{text:?}");
+            assert_eq!(refused.iter().map(|(samples, _)| samples).sum::<usize>(), 1, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_text_of_several_lines_may_end_with_an_equals_sign() {
+        for rest in ["", ",t=\"x\ny=\"", ",g=nan"] {
+            let body = format!("a s=\"one\nb f=2 5\nQQ==\",f=1{rest} 5\n");
+            assert_eq!(outcome(body.as_bytes(), "s", "").0, ["__name__=a_f 1@5000"], "{rest:?}");
+        }
+    }
+
+    #[test]
+    fn lines_may_end_with_a_carriage_return_alone() {
+        for text in ["# c\ra f=1 5\rb f=2 5\r", "# c\ra f=1 5\rb f=2 5", "a f=1 5\rb f=2 5\r", "a f=1 5\n# c\rb f=2 5\n"] {
+            assert_eq!(staged(text).unwrap(), ["__name__=a_f 1@5000", "__name__=b_f 2@5000"], "{text:?}");
+        }
+        assert_eq!(staged("m f=1\r 5").unwrap_err(), "line 1: unexpected text after the timestamp");
     }
 
     #[test]
