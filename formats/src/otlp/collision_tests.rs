@@ -37,6 +37,13 @@ fn attributes_named_like_the_identity_are_exported() {
 }
 
 #[test]
+fn an_attribute_named_like_the_metric_name_is_exported() {
+    let points: Value = ["a", "b"].iter().map(|name| point(1, &attributes(&json!({"__name__": name})))).collect();
+    let expected = ["m{exported___name__=a} 1 @1000", "m{exported___name__=b} 1 @1000"];
+    assert_eq!(lines(&settings(), &request(&json!({}), &json!([gauge("m", &points)]))), expected);
+}
+
+#[test]
 fn a_counter_of_two_scopes_keeps_its_labels_and_is_added_up() {
     let scope = |name: &str, time_ns: &str| json!({"scope": {"name": name}, "metrics": [counter("calls", &json!([{"timeUnixNano": time_ns, "asInt": 10}]))]});
     let of = |scopes: Value| lines(&settings(), &json!({"resourceMetrics": [{"scopeMetrics": scopes}]}));

@@ -2,8 +2,8 @@
 //!
 //! A series' labels are: the point's attributes (those whose names become the same are joined by `;`), promoted attributes of the resource
 //! where the point has none of that name, `job` and `instance` from the resource's identity, and the scope's labels. An attribute that has
-//! the name of one of the latter, or is `le` or `quantile` of a histogram or summary, is kept as `exported_…`, as in a scrape: otherwise
-//! points that differ only in it would overwrite each other.
+//! the name of one of the latter, or is `__name__`, or `le` or `quantile` of a histogram or summary, is kept as `exported_…`, as in a
+//! scrape: otherwise points that differ only in it would overwrite each other.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -95,7 +95,7 @@ impl<'a> AttributeLabels<'a> {
     /// The non-empty labels, without the metric name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let labels = self.labels.iter().map(|(name, value)| (&**name, &**value));
-        labels.filter(|(name, value)| !value.is_empty() && *name != METRIC_NAME)
+        labels.filter(|(_, value)| !value.is_empty())
     }
 
     fn bytes(&self) -> usize {
@@ -283,6 +283,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut AttributeLabels<'r>) {
+        labels.export(METRIC_NAME);
         for (name, value) in [(&self.job, &resource.job), (&self.instance, &resource.instance)] {
             if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
                 labels.impose(name, value);
@@ -291,7 +292,6 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     fn own_labels(&mut self, mut attributes: Attributes<'a>) -> Result<AttributeLabels<'a>, Fault> {
-        attributes.retain(|(key, _)| *key != METRIC_NAME);
         // In the order of the keys, so that what is joined does not depend on the sender's order.
         attributes.sort_by_key(|(key, _)| *key);
         let mut labels = AttributeLabels { labels: Vec::with_capacity(attributes.len() + 4) };

@@ -214,10 +214,10 @@ fn names_follow_the_strategy() {
     let point = json!([{"timeUnixNano": at(1), "asInt": 1, "attributes": labels}]);
     let request = request(&json!({}), &json!([{"name": "my.metric", "unit": "s", "gauge": {"dataPoints": point}}]));
     for (strategy, expected) in [
-        (TranslationStrategy::UnderscoreEscapingWithSuffixes, "my_metric_seconds{a_b=1;2,key_5d=5,key_c=3} 1 @1000"),
-        (TranslationStrategy::UnderscoreEscapingWithoutSuffixes, "my_metric{a_b=1;2,key_5d=5,key_c=3} 1 @1000"),
-        (TranslationStrategy::NoUtf8EscapingWithSuffixes, "my.metric_seconds{5d=5,_c=3,a.b=1,a_b=2} 1 @1000"),
-        (TranslationStrategy::NoTranslation, "my.metric{5d=5,_c=3,a.b=1,a_b=2} 1 @1000"),
+        (TranslationStrategy::UnderscoreEscapingWithSuffixes, "my_metric_seconds{a_b=1;2,exported___name__=4,key_5d=5,key_c=3} 1 @1000"),
+        (TranslationStrategy::UnderscoreEscapingWithoutSuffixes, "my_metric{a_b=1;2,exported___name__=4,key_5d=5,key_c=3} 1 @1000"),
+        (TranslationStrategy::NoUtf8EscapingWithSuffixes, "my.metric_seconds{5d=5,_c=3,a.b=1,a_b=2,exported___name__=4} 1 @1000"),
+        (TranslationStrategy::NoTranslation, "my.metric{5d=5,_c=3,a.b=1,a_b=2,exported___name__=4} 1 @1000"),
     ] {
         let got = lines(&OtlpSettings { strategy, ..settings() }, &request);
         assert_eq!(got[0], expected);
