@@ -30,12 +30,20 @@ pub fn keyword(line: &[u8]) -> Option<(Keyword, &[u8])> {
     matches!(rest.first(), Some(b' ' | b'\t')).then_some((keyword, rest))
 }
 
-/// Whether `body` is a single comment with what looks like a value in it: a page whose line breaks were removed, as by `curl -d`.
+/// Whether `body` is a page whose line breaks were removed, as by `curl -d`: a single comment with what looks like a value in it. A comment
+/// that ends as a line should may hold numbers, except after a carriage return or a type.
 pub fn hides_samples(body: &[u8]) -> bool {
-    let line = body.trim_ascii_end();
-    line.starts_with(b"#")
-        && !line.contains(&b'\n')
-        && line.windows(2).any(|pair| pair[0] == b' ' && (pair[1].is_ascii_digit() || pair[1] == b'-'))
+    let line = body.trim_ascii();
+    if !line.starts_with(b"#") || line.contains(&b'\n') {
+        return false;
+    }
+    let line = String::from_utf8_lossy(line);
+    let has_value = |text: &str| {
+        text.split(BLANKS).skip(1).any(|word| word == "NaN" || word.starts_with(|first: char| "0123456789+-.".contains(first)))
+    };
+    (!body.ends_with(b"\n") && has_value(&line))
+        || line.split_once('\r').is_some_and(|(_, rest)| has_value(rest))
+        || line.split_once("# TYPE ").and_then(|(_, rest)| name(rest)).is_some_and(|(_, rest)| has_value(rest))
 }
 
 /// The type that a `TYPE` line gives; `rest` is the text after the keyword.
@@ -96,10 +104,26 @@ mod tests {
 
     #[test]
     fn joined_lines_are_told_from_a_page_without_samples() {
-        for body in ["# TYPE a gaugea 1", "# HELP a x a -1\n", "# TYPE a gauge\\na 1\n", "# x\ra 1\r"] {
+        for body in [
+            "# TYPE a gaugea 1",
+            "# HELP a xa NaN",
+            "# HELP a x # TYPE a gauge a -1\n",
+            "# x\ra 1\n",
+            "# TYPE a gauge\\na 1\n",
+            "# x\ra 1\r",
+        ] {
             assert!(hides_samples(body.as_bytes()), "{body}");
         }
-        for body in ["", "a 1", "# EOF\n", "# TYPE a gauge\n", "# HELP a Over 5 s.\n# TYPE a gauge\n"] {
+        for body in [
+            "# HELP a Over 5 s.\n",
+            "# made 2026-01-01\r\n",
+            "# TYPE \"a 1\" gauge\n",
+            "",
+            "a 1",
+            "# EOF\n",
+            "# TYPE a gauge\n",
+            "# HELP a Over 5 s.\n# TYPE a gauge\n",
+        ] {
             assert!(!hides_samples(body.as_bytes()), "{body}");
         }
     }
