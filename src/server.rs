@@ -284,11 +284,11 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
 
 /// Sends the alerts of the cluster's own rules to the built-in alert manager and to external ones.
 fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
-    Arc::new(move |alerts, fence| {
+    Arc::new(move |alerts| {
         let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
         Box::pin(async move {
             let alerts = notifier.prepared(alerts).await;
-            notifier.queue(&alerts, &fence);
+            notifier.queue(&alerts);
             alertmanager.post(alerts).await
         })
     })

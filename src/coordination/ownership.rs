@@ -5,10 +5,8 @@
 //! [`Epoch`]. A write by a former owner fails with a conflict.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use raft::meta::kv::{Expect, Kv, KvChange, KvCondition};
 use raft::{Node, NodeId};
 use serde::Serialize;
@@ -19,9 +17,6 @@ use super::store::{self, StoreError};
 
 /// How often a node checks whether it leads the meta group.
 pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Tells whether what an owner has queued may still be sent. `None` while there is no quorum to ask.
-pub type Fence = Arc<dyn Fn() -> BoxFuture<'static, Option<bool>> + Send + Sync>;
 
 /// A fencing token: one version of one key. It ends when any node writes that key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,13 +1,11 @@
 //! Sends alerts to one external Alertmanager: `POST /api/v2/alerts`, in order, one request at a time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
-use futures::future::join_all;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use model::time_text::rfc3339;
 use parking_lot::Mutex;
@@ -15,7 +13,6 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::queue::{Queue, Queued};
-use crate::coordination::ownership::Fence;
 use crate::self_metrics::{Counter, DurationHistogram};
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
@@ -29,18 +26,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How much of a response is read for the log.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// An alert that waits to be sent.
-#[derive(Clone)]
-pub struct Message {
-    json: Bytes,
-    fence: Fence,
-}
-
 /// An external Alertmanager and its queue.
 #[derive(Default)]
 pub struct Alertmanager {
     pub url: String,
-    queue: Mutex<Queue<Message>>,
+    queue: Mutex<Queue<Bytes>>,
     /// Notified when something was queued.
     wake_up: Notify,
     pub sent: Counter,
@@ -61,7 +51,7 @@ impl Alertmanager {
         Alertmanager { url, ..Alertmanager::default() }
     }
 
-    pub fn queue(&self, alerts: impl IntoIterator<Item = Queued<Message>>) {
+    pub fn queue(&self, alerts: impl IntoIterator<Item = Queued<Bytes>>) {
         self.dropped.add(self.queue.lock().push(alerts) as u64);
         self.wake_up.notify_one();
     }
@@ -76,10 +66,6 @@ impl Alertmanager {
             let batch = self.next_batch();
             if batch.is_empty() {
                 self.wake_up.notified().await;
-                continue;
-            }
-            let batch = self.fenced(batch).await;
-            if batch.is_empty() {
                 continue;
             }
             let (start, count) = (Instant::now(), batch.len() as u64);
@@ -102,33 +88,17 @@ impl Alertmanager {
         }
     }
 
-    /// Leaves out the alerts that another owner of their rule group has taken over. Without a quorum, the batch is put back.
-    async fn fenced(&self, batch: Vec<Queued<Message>>) -> Vec<Queued<Message>> {
-        let runs: Vec<&[Queued<Message>]> = batch.chunk_by(|one, next| Arc::ptr_eq(&one.alert.fence, &next.alert.fence)).collect();
-        let checks: Vec<_> = runs.iter().map(|run| (run[0].alert.fence)()).collect();
-        let answers = join_all(checks).await;
-        let kept: Vec<Queued<Message>> =
-            runs.iter().zip(&answers).filter(|(_, answer)| **answer != Some(false)).flat_map(|(run, _)| run.iter().cloned()).collect();
-        if !answers.contains(&None) {
-            return kept;
-        }
-        tracing::warn!(url = self.url, "alerts for an Alertmanager wait for the meta group; retrying");
-        self.dropped.add(self.queue.lock().put_back(kept) as u64);
-        tokio::time::sleep(RETRY_INTERVAL).await;
-        Vec::new()
-    }
-
-    fn next_batch(&self) -> Vec<Queued<Message>> {
+    fn next_batch(&self) -> Vec<Queued<Bytes>> {
         let (mut count, mut bytes) = (0, 0);
-        self.queue.lock().take_while(|message| {
+        self.queue.lock().take_while(|json| {
             let has_room = count < BATCH_MAX && bytes < BATCH_BYTES;
-            (count, bytes) = (count + 1, bytes + message.json.len());
+            (count, bytes) = (count + 1, bytes + json.len());
             has_room
         })
     }
 
-    async fn post(&self, client: &WebClient, alerts: &[Queued<Message>]) -> Result<(), Failure> {
-        let alerts: Vec<&[u8]> = alerts.iter().map(|queued| &queued.alert.json[..]).collect();
+    async fn post(&self, client: &WebClient, alerts: &[Queued<Bytes>]) -> Result<(), Failure> {
+        let alerts: Vec<&[u8]> = alerts.iter().map(|queued| &queued.alert[..]).collect();
         let body = [&b"["[..], &alerts.join(&b','), b"]"].concat();
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let response = client.post(&self.url, headers, body).await.map_err(Failure::Failed)?;
@@ -147,9 +117,8 @@ impl Alertmanager {
 }
 
 /// An alert as JSON, ready for the queues.
-pub fn queued(alert: &PostedAlert, fence: &Fence) -> Queued<Message> {
-    let json = alert_json(alert).to_string().into_bytes().into_boxed_slice().into();
-    Queued::new(alert, Message { json, fence: Arc::clone(fence) })
+pub fn queued(alert: &PostedAlert) -> Queued<Bytes> {
+    Queued::new(alert, alert_json(alert).to_string().into_bytes().into_boxed_slice().into())
 }
 
 /// Without the label that is meant only for the built-in alert manager.
@@ -166,24 +135,7 @@ fn alert_json(alert: &PostedAlert) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use futures::future::BoxFuture;
-
     use super::*;
-
-    fn message(answer: Option<bool>) -> Queued<Message> {
-        let fence: Fence = Arc::new(move || -> BoxFuture<'static, Option<bool>> { Box::pin(std::future::ready(answer)) });
-        queued(&PostedAlert::default(), &fence)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_former_owners_alerts_are_dropped_and_those_without_a_quorum_wait() {
-        let alertmanager = Alertmanager::default();
-        let sent = alertmanager.fenced(vec![message(Some(false)), message(Some(true))]).await;
-        assert_eq!((sent.len(), alertmanager.waiting()), (1, 0));
-        assert_eq!((sent[0].alert.fence)().await, Some(true));
-        let sent = alertmanager.fenced(vec![message(None), message(Some(false)), message(Some(true))]).await;
-        assert_eq!((sent.len(), alertmanager.waiting()), (0, 2));
-    }
 
     #[test]
     fn alerts_have_the_form_of_the_api() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::NOTIFY_LABEL;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
 use scraping::labels::MutableLabels;
@@ -13,9 +14,8 @@ use scraping::relabel::{Rule, relabel};
 use scraping::target_group::TargetGroup;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::alertmanager::{Alertmanager, Message, queued};
+use super::alertmanager::{Alertmanager, queued};
 use super::queue::{Queue, Queued};
-use crate::coordination::ownership::Fence;
 use crate::scrape::{Discoverer, Provider, providers};
 use crate::web_client::WebClient;
 
@@ -34,7 +34,7 @@ struct Found {
     told: BTreeMap<String, SendLoop>,
     dropped: BTreeSet<String>,
     /// Alerts queued before discovery has a result. Discovered Alertmanagers get them at once, not at the resend a minute later.
-    early: Queue<Message>,
+    early: Queue<Bytes>,
 }
 
 /// An Alertmanager with the task that sends to it.
@@ -45,12 +45,12 @@ struct SendLoop {
 
 impl Section {
     /// Starts a section. The Alertmanagers that it finds get the `recent` alerts first.
-    pub fn begin(config: AlertmanagerConfig, recent: &[(PostedAlert, Fence)], search: impl Fn(Provider) -> Discoverer) -> Section {
+    pub fn begin(config: AlertmanagerConfig, recent: &[PostedAlert], search: impl Fn(Provider) -> Discoverer) -> Section {
         let discoverers = providers(&config.service_discovery).into_iter().map(search).collect();
         let client = Arc::new(WebClient::new(&config.http_config));
         let section = Section { config, client, discoverers, found: Mutex::default() };
         let mut found = section.found.lock();
-        found.early.push(recent.iter().flat_map(|(alert, fence)| section.shown(std::slice::from_ref(alert), fence)));
+        found.early.push(section.shown(recent));
         section.sync_alertmanagers(&mut found);
         drop(found);
         section
@@ -100,16 +100,16 @@ impl Section {
     }
 
     /// Alerts as this section's Alertmanagers get them.
-    fn shown(&self, alerts: &[PostedAlert], fence: &Fence) -> Vec<Queued<Message>> {
+    fn shown(&self, alerts: &[PostedAlert]) -> Vec<Queued<Bytes>> {
         let rules = &self.config.alert_relabel_configs;
         match rules.is_empty() {
-            true => alerts.iter().map(|alert| queued(alert, fence)).collect(),
-            false => relabelled(alerts.to_vec(), rules).iter().map(|alert| queued(alert, fence)).collect(),
+            true => alerts.iter().map(queued).collect(),
+            false => relabelled(alerts.to_vec(), rules).iter().map(queued).collect(),
         }
     }
 
-    pub fn queue(&self, alerts: &[PostedAlert], fence: &Fence) {
-        let alerts = self.shown(alerts, fence);
+    pub fn queue(&self, alerts: &[PostedAlert]) {
+        let alerts = self.shown(alerts);
         let mut found = self.found.lock();
         found.told.values().for_each(|told| told.alertmanager.queue(alerts.iter().cloned()));
         if !self.is_discovery_done(&found) {

@@ -18,7 +18,6 @@ use super::alertmanager::Alertmanager;
 use super::queue::{QUEUE_MAX, Queue, Queued};
 use super::section::{Section, relabelled};
 use crate::config::{AlertmanagerAddress, RuleSettings};
-use crate::coordination::ownership::Fence;
 use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page};
 use crate::web_client::read_http_config;
@@ -35,7 +34,7 @@ pub struct Notifier {
     own: Vec<AlertmanagerConfig>,
     sections: ArcSwap<Vec<Arc<Section>>>,
     /// The alerts sent within [`RESEND_WINDOW`], oldest first. A new section gets them at once instead of waiting for them to be resent.
-    recent: Mutex<Queue<(Instant, PostedAlert, Fence)>>,
+    recent: Mutex<Queue<(Instant, PostedAlert)>>,
 }
 
 impl Notifier {
@@ -71,11 +70,11 @@ impl Notifier {
         let before = self.sections.load_full();
         // The lock blocks `queue` until the sections are replaced. Otherwise the new sections could miss an alert.
         let recent = self.recent.lock();
-        let told: Vec<(PostedAlert, Fence)> = recent
+        let told: Vec<PostedAlert> = recent
             .iter()
             .map(|queued| &queued.alert)
-            .filter(|(at, ..)| at.elapsed() < RESEND_WINDOW)
-            .map(|(_, alert, fence)| (alert.clone(), Arc::clone(fence)))
+            .filter(|(at, _)| at.elapsed() < RESEND_WINDOW)
+            .map(|(_, alert)| alert.clone())
             .collect();
         // sigv4 is not supported; a warning is logged when the configuration is applied.
         let written = alerting.alertmanagers.into_iter().filter(|section| section.sigv4.is_none());
@@ -100,12 +99,12 @@ impl Notifier {
     }
 
     /// Queues alerts for all Alertmanagers.
-    pub fn queue(&self, alerts: &[PostedAlert], fence: &Fence) {
+    pub fn queue(&self, alerts: &[PostedAlert]) {
         let mut recent = self.recent.lock();
         let now = Instant::now();
-        recent.take_while(|(at, ..)| now.duration_since(*at) >= RESEND_WINDOW);
-        recent.push(alerts.iter().map(|alert| Queued::new(alert, (now, alert.clone(), Arc::clone(fence)))));
-        self.sections.load().iter().for_each(|section| section.queue(alerts, fence));
+        recent.take_while(|(at, _)| now.duration_since(*at) >= RESEND_WINDOW);
+        recent.push(alerts.iter().map(|alert| Queued::new(alert, (now, alert.clone()))));
+        self.sections.load().iter().for_each(|section| section.queue(alerts));
     }
 
     fn alertmanagers(&self) -> Vec<Arc<Alertmanager>> {

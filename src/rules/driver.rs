@@ -13,7 +13,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
-use super::fence::Fences;
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::metrics::RuleMetrics;
@@ -114,7 +113,6 @@ impl RuleDriver {
             external_url: settings.external_url(),
             metrics: Arc::clone(&metrics),
             send_alerts,
-            fences: Fences::default(),
         };
         Arc::new(RuleDriver {
             publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),

@@ -14,7 +14,6 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::catalog::RuleGroup;
-use super::fence::Fences;
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::{SampleWriter, WrittenSeries};
@@ -64,7 +63,6 @@ pub struct Evaluator {
     pub external_url: String,
     pub metrics: Arc<RuleMetrics>,
     pub send_alerts: SendAlerts,
-    pub fences: Fences,
 }
 
 /// Why a rule has no result.

@@ -12,7 +12,6 @@
 pub mod keys;
 pub mod native_rule;
 mod state;
-mod fence;
 pub mod catalog;
 mod views;
 mod files;
@@ -35,10 +34,8 @@ pub use files::{RuleSources, read as read_files};
 use futures::future::BoxFuture;
 pub use views::GroupView;
 
-use crate::coordination::ownership::Fence;
-
 /// Returns the current `external_labels` of the Prometheus configuration.
 pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;
 
 /// Sends alerts to the alert manager. After an error they are sent again at the group's next slot.
-pub type SendAlerts = Arc<dyn Fn(Vec<PostedAlert>, Fence) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type SendAlerts = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

@@ -156,9 +156,6 @@ async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_slot: &LastSlot) -> 
         tracing::error!(group = id.name, %error, "failed to decode the state of a rule group; alert state is reset");
         StoredState::default()
     });
-    if stored.node != evaluator.node.id() {
-        evaluator.fences.end(id);
-    }
     stored.state.done_ms = stored.state.done_ms.max(*last_slot.lock());
     (stored, epoch)
 }
@@ -340,8 +337,7 @@ impl Owner {
             return;
         }
         let alerts = alerts.into_iter().map(|alert| posted(alert, evaluated_ms)).collect();
-        let fence = self.evaluator.fences.of(&self.evaluator.node, &self.group.id, &self.epoch);
-        let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts, fence)).await;
+        let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
         if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {
             tracing::warn!(
                 group = self.group.id.name,
@@ -405,7 +401,7 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
             }
             let alive = names_of_all(&evaluator, &catalog).await;
             let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, deleted_ms);
-            if !resolved.is_empty() && (evaluator.send_alerts)(resolved, evaluator.fences.of(&evaluator.node, &id, &epoch)).await.is_err() {
+            if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
             }
             let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
