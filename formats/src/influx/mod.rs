@@ -298,7 +298,8 @@ impl<'a> Reader<'a> {
         self.read_line(options);
         let Some((opening, closing)) = self.doubtful else { return };
         // If what follows the string makes no sense, its end was the beginning of a string on a later line.
-        let is_misread = self.line.problem.is_some() || (self.line.bad_values > 0 && self.body[closing + 1..self.at].contains(&b'"'));
+        let has_stray_quote = self.body[closing + 1..self.at].iter().filter(|byte| **byte == b'"').count() % 2 == 1;
+        let is_misread = self.line.problem.is_some() || (self.line.bad_values > 0 && has_stray_quote);
         if is_misread && self.reread_bytes / 4 < self.body.len() {
             self.reread_bytes += self.at - self.line.start;
             (self.at, self.unclosed) = (self.line.start, Some(opening));
@@ -661,7 +662,7 @@ mod tests {
 
     #[test]
     fn a_text_of_several_lines_may_end_with_an_equals_sign() {
-        for rest in ["", ",t=\"x\ny=\"", ",g=nan"] {
+        for rest in ["", ",t=\"x\ny=\"", ",g=nan", ",g=nan,t=\"x\""] {
             let body = format!("a s=\"one\nb f=2 5\nQQ==\",f=1{rest} 5\n");
             assert_eq!(outcome(body.as_bytes(), "s", "").0, ["__name__=a_f 1@5000"], "{rest:?}");
         }
