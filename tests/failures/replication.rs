@@ -77,7 +77,8 @@ async fn series_of_all_shards_come_in_one_answer_from_every_node() -> TestResult
 #[tokio::test]
 async fn without_a_quorum_writes_and_strong_reads_are_refused_and_eventual_reads_warn() -> TestResult {
     // Longer than a client of these tests waits: raft.quorum_wait must end what has no majority.
-    let mut cluster = Cluster::start_with(TERN, 3, &["--ingest-timeout", "10m", "--query-barrier-timeout", "10m"]).await?;
+    let arguments = ["--ingest-timeout", "10m", "--query-barrier-timeout", "10m", "--ingest-concurrency", "8"];
+    let mut cluster = Cluster::start_with(TERN, 3, &arguments).await?;
     let at = recent_second();
     expect_status(&cluster.client(1).ingest(&json!([element("before", &[], at, 1)])).await?, 204);
     // The survivor must have applied it, or an eventual read might rightly be empty.
@@ -98,7 +99,7 @@ async fn without_a_quorum_writes_and_strong_reads_are_refused_and_eventual_reads
     assert!(remote_write.header("retry-after").is_some(), "no Retry-After: {:?}", remote_write.headers);
 
     // Nine times as many as are worked on at once: the last would take the time of nine if each waited for a leader anew.
-    let many = (0..600).map(|number| {
+    let many = (0..72).map(|number| {
         let client = alone.clone();
         async move { client.ingest(&json!([element("during", &[("number", &number.to_string())], at, 1)])).await }
     });
