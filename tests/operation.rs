@@ -213,3 +213,38 @@ async fn the_files_of_a_node_that_joins_are_in_force_only_after_a_reload() -> Te
     until_in_force(cluster.client(1), "its_own").await?;
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_file_that_was_read_earlier_does_not_undo_a_later_reload() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let (file, next) = (folder.path().join("prometheus.yml"), folder.path().join("next.yml"));
+    let job = |name: &str| format!("scrape_configs: [{{job_name: {name}}}]");
+    std::fs::write(&file, job("first"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &file.to_string_lossy(), "--web-lifecycle", "true"]).await?;
+    let client = cluster.client(1);
+    let reload = async || anyhow::Ok(client.post("/-/reload", &[], "").await?.status);
+    assert_eq!(reload().await?, 200);
+    // A pipe holds the earlier reload in the middle of reading.
+    assert!(std::process::Command::new("mkfifo").arg(&next).status()?.success());
+    std::fs::rename(&next, &file)?;
+    let later = async {
+        let path = file.clone();
+        let mut pipe = tokio::task::spawn_blocking(move || std::fs::File::options().write(true).open(path)).await??;
+        std::fs::write(&next, job("later"))?;
+        std::fs::rename(&next, &file)?;
+        let finish_earlier = async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            std::io::Write::write_all(&mut pipe, job("earlier").as_bytes())
+        };
+        let (status, written) = tokio::join!(reload(), finish_earlier);
+        written?;
+        status
+    };
+    assert_eq!(tokio::try_join!(reload(), later)?, (200, 200));
+    wait::until("the later file to be in force", LIMIT, || async {
+        let text = client.get("/api/v1/scrape_pools", &[]).await.map_err(|error| error.to_string())?.text();
+        if text.contains("later") { Ok(()) } else { Err(text) }
+    })
+    .await?;
+    cluster.finish()
+}

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -53,13 +52,14 @@ pub struct Publisher {
     node: Arc<Node>,
     name: &'static str,
     last: Mutex<Reload>,
-    is_loaded: AtomicBool,
+    /// Locked from reading the files until they are published, so that files which were read earlier never replace later ones.
+    is_loaded: tokio::sync::Mutex<bool>,
 }
 
 impl Publisher {
     /// `name` appears in the key of the record and in the log.
     pub fn new(node: Arc<Node>, name: &'static str) -> Publisher {
-        Publisher { node, name, last: Mutex::default(), is_loaded: AtomicBool::new(false) }
+        Publisher { node, name, last: Mutex::default(), is_loaded: tokio::sync::Mutex::new(false) }
     }
 
     pub fn last_reload(&self) -> Reload {
@@ -68,26 +68,35 @@ impl Publisher {
 
     /// Calls `read` on a blocking thread and publishes the result. The error has one line for each problem.
     pub async fn reload<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Send + 'static) -> Result<(), String> {
-        self.record(self.read_and_publish(read, PublishTrigger::Reload).await)
+        let mut is_loaded = self.is_loaded.lock().await;
+        let result = self.read_and_publish(read, PublishTrigger::Reload).await;
+        *is_loaded |= is_final(&result);
+        self.record(result)
     }
 
     /// Like [`Self::reload`], but waits for the cluster to form, and retries while there is no quorum. Does nothing once files were
     /// loaded: a task that is restarted must not undo a reload.
     pub async fn load_at_start<C: ConfigFiles>(&self, read: impl FnOnce() -> Result<C, String> + Clone + Send + 'static) {
-        while !self.is_loaded.load(Ordering::Relaxed) {
+        loop {
             while !(self.node.hears_majority() && self.node.meta().is_bootstrapped()) {
                 tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
             }
-            match self.read_and_publish(read.clone(), PublishTrigger::Start).await {
-                result @ (Ok(()) | Err(StoreError::Refused(_))) => return drop(self.record(result)),
-                Err(error) => tracing::debug!(files = self.name, %error, "publish the configuration"),
+            let mut is_loaded = self.is_loaded.lock().await;
+            if *is_loaded {
+                return;
             }
+            let result = self.read_and_publish(read.clone(), PublishTrigger::Start).await;
+            *is_loaded = is_final(&result);
+            match result {
+                Err(error) if !*is_loaded => tracing::debug!(files = self.name, %error, "publish the configuration"),
+                result => return drop(self.record(result)),
+            }
+            drop(is_loaded);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     fn record(&self, result: Result<(), StoreError>) -> Result<(), String> {
-        self.is_loaded.fetch_or(matches!(result, Ok(()) | Err(StoreError::Refused(_))), Ordering::Relaxed);
         let result = result.map_err(|error| error.to_string());
         let mut last = self.last.lock();
         last.error = result.clone().err();
@@ -154,6 +163,11 @@ impl Publisher {
         tracing::info!(files = self.name, "this node's configuration is in force in the whole cluster");
         Ok(())
     }
+}
+
+/// Whether another attempt with the same files would end the same way.
+fn is_final(result: &Result<(), StoreError>) -> bool {
+    matches!(result, Ok(()) | Err(StoreError::Refused(_)))
 }
 
 /// Why a node reads its files.
