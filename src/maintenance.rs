@@ -1,4 +1,4 @@
-//! Periodic maintenance: compacts the small tables of past hours and days, and verifies the checksums of all data.
+//! Periodic maintenance: compacts the small tables of seals into those of two hours and of days, and verifies the checksums of all data.
 //! Compaction uses one thread, so that it never takes more than one core from writes and queries.
 
 use std::cell::Cell;
@@ -17,12 +17,15 @@ use crate::system::disk_space;
 
 /// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
+/// Soon after the start, because a node that is restarted every minute seals all the same; but after the free space was measured.
+const FIRST_COMPACTION: Duration = Duration::from_secs(5);
 /// Compaction copies a day, so it skips one that is larger than the free space divided by this.
 const FREE_SHARE_OF_A_DAY: u64 = 4;
 
 /// Compacts until `stop` is cancelled, and returns once compaction has stopped. `folder` is the data directory.
 pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(COMPACTION_INTERVAL)).await.is_some() {
+    let mut pause = FIRST_COMPACTION;
+    while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         let job = {
             let (node, engine, folder, stop) = (Arc::clone(&node), Arc::clone(&engine), folder.clone(), stop.clone());
             spawn_blocking(move || {
@@ -33,17 +36,20 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
                     !has_ended.get()
                 };
+                // Merging a day can take long, and the present bucket must not wait for that. At the start of time, none is past.
+                compact(&engine, i64::MIN, &should_continue);
                 compact_days(&engine, &folder, &should_continue);
-                compact(&engine, &should_continue);
+                compact(&engine, clock::now_ms(), &should_continue);
             })
         };
         if let Err(error) = job.await {
             tracing::error!(%error, "maintenance");
         }
+        pause = COMPACTION_INTERVAL;
     }
 }
 
-/// Runs before [`compact`], whose output the compaction of a day would only rewrite.
+/// Runs before past buckets are compacted, because the compaction of their day would only rewrite them.
 fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX) {
@@ -63,9 +69,9 @@ fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bo
     }
 }
 
-fn compact(engine: &Engine, should_continue: &dyn Fn() -> bool) {
+fn compact(engine: &Engine, now_ms: i64, should_continue: &dyn Fn() -> bool) {
     for shard in engine.shards() {
-        for bucket in shard.compactable(clock::now_ms()) {
+        for bucket in shard.compactable(now_ms) {
             if !should_continue() {
                 return;
             }

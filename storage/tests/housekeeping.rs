@@ -76,6 +76,24 @@ fn a_bucket_is_merged_when_enough_of_it_is_new() {
     assert_eq!(shard.compactable(later).len(), 1, "many tables");
 }
 
+#[test]
+fn frequent_seals_never_leave_many_tables_in_a_bucket() {
+    // The present bucket, one in the future, and a past one; each is merged more often than there are levels.
+    for now_ms in [BUCKET * BUCKET_MS, BASE_MS - DAY_MS, BASE_MS + DAY_MS] {
+        let disk = MemoryDisk::new();
+        let (engine, shard) = open(&disk, options());
+        let times: Vec<i64> = (0..130 * 13).map(|at| BUCKET * BUCKET_MS + at * 1_000).collect();
+        for time in &times {
+            write(&shard, std::iter::once(*time));
+            seal(&shard);
+            shard.compactable(now_ms).into_iter().for_each(|bucket| assert!(shard.compact(bucket).unwrap() > 0));
+            assert!(shard.tables().len() <= 12, "{} tables at {time}", shard.tables().len());
+        }
+        drop((shard, engine));
+        assert_eq!(times_in(&open(&disk, options()).1, i64::MIN, i64::MAX), times);
+    }
+}
+
 /// The times of the first series in a range.
 fn times_in(shard: &Shard, start_ms: i64, end_ms: i64) -> Vec<i64> {
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());

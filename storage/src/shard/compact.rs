@@ -6,6 +6,9 @@
 //! Late samples keep adding tables to past buckets. A bucket is rewritten only when enough of it is new, or when it has many tables;
 //! otherwise a trickle of late samples would cause a full rewrite after each seal.
 //!
+//! A bucket that is not past yet is merged too if seals leave many tables in it. Each late sample is looked up in all of them while its
+//! entry is applied, so their number must not grow with the frequency of seals.
+//!
 //! A query over weeks pays for each table (a file, an iterator) and each chunk (a checksum, a header) more than for the samples of two hours. So
 //! a past day becomes one *day table*. Late samples stay in tables of their buckets, until there are enough to rewrite the day.
 //! The price: each sample is written once more, a short range of a past day reads chunks of the whole day, and a day expires as a whole.
@@ -43,18 +46,22 @@ const DAY_SERIES_SAMPLES_MAX: usize = 4 << 20;
 const NEW_SHARE_MIN: u64 = 4;
 /// or when a bucket has more than this: a reader visits each of them.
 const TABLES_MAX: usize = 12;
+/// That also holds for a bucket that is not past, if its tables are smaller than this on average: then rewriting them costs little.
+const SMALL_TABLE_BYTES: u64 = 4 << 20;
+/// With more tables than this it is merged at any size. Those of three shards fit among the 512 files that RocksDB keeps open.
+const LARGE_TABLES_MAX: usize = 160;
 /// With more tombstones than this, tables are rewritten to remove them, since every reader checks them all.
 const TOMBSTONES_MAX: usize = 64;
 
 impl ShardState {
-    /// Past buckets that are worth merging, oldest first; with many tombstones, those that hold hidden samples too.
+    /// Buckets that are worth merging, oldest first; with many tombstones, past ones that hold hidden samples too.
     pub fn compactable(&self, now_ms: i64) -> Vec<TimeBucket> {
         let list = self.tables.list();
         let past = |bucket: TimeBucket| bucket_last(bucket).saturating_add(SETTLED_MS) < now_ms;
         let clean = list.tombstones.len() > TOMBSTONES_MAX;
         let wanted = |bucket: &TimeBucket| {
             let tables = list.in_bucket(*bucket);
-            past(*bucket) && (tables.len() > TABLES_MAX || is_much_new(tables) || clean && list.is_unclean(tables))
+            is_crowded(tables) || past(*bucket) && (tables.len() > TABLES_MAX || is_much_new(tables) || clean && list.is_unclean(tables))
         };
         list.buckets().map(|(bucket, _)| bucket).filter(wanted).collect()
     }
@@ -94,8 +101,8 @@ impl ShardState {
         let Some(newest) = tables.last().filter(|_| tables.len() > 1 || list.is_unclean(tables)) else {
             return Ok(0);
         };
-        // A table must never take the name of one that it replaces: at the highest level the bucket stays as it is.
-        let level = tables.iter().map(|table| table.key.level).max().unwrap_or(0) + 1;
+        // The new table must sort after all that it replaces. The next seal begins at level 0 again, so a bucket never runs out of levels.
+        let level = newest.key.level + 1;
         if level >= LEVEL_DAY {
             return Ok(0);
         }
@@ -187,6 +194,12 @@ impl ShardState {
         self.forget_tombstones();
         Ok(())
     }
+}
+
+/// Whether a bucket has too many tables to wait until it is past.
+fn is_crowded(tables: &[Arc<SortedTable>]) -> bool {
+    let total: u64 = tables.iter().map(|table| table.bytes).sum();
+    tables.len() > LARGE_TABLES_MAX || tables.len() > TABLES_MAX && total < tables.len() as u64 * SMALL_TABLE_BYTES
 }
 
 fn is_much_new(tables: &[Arc<SortedTable>]) -> bool {

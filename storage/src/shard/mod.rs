@@ -341,7 +341,7 @@ impl Shard {
         is_forgotten
     }
 
-    /// Past buckets (last sample more than 15 minutes ago) that `compact` would improve, oldest first.
+    /// Buckets that `compact` would improve, oldest first: those that ended over 15 minutes ago, and others with many tables.
     pub fn compactable(&self, now_ms: i64) -> Vec<TimeBucket> {
         self.state().compactable(now_ms)
     }

@@ -53,7 +53,7 @@ pub struct TableInfo {
     pub shard: ShardId,
     pub generation: u32,
     pub seal: u32,
-    /// How often its samples were merged into longer chunks.
+    /// 0 for a seal. How often its newest samples were merged into longer chunks.
     pub level: u8,
     /// Its samples lie in `start_ms..end_ms`.
     pub start_ms: i64,
