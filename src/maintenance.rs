@@ -36,10 +36,10 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
                     !has_ended.get()
                 };
-                // Merging a day can take long, and the present bucket must not wait for that. At the start of time, none is past.
-                compact(&engine, i64::MIN, &should_continue);
-                compact_days(&engine, &folder, &should_continue);
-                compact(&engine, clock::now_ms(), &should_continue);
+                // After a backfill a round takes hours, so before each of its merges the buckets with too many tables get their turn.
+                let compact_crowded = || compact(&engine, i64::MIN, &should_continue, &|| {});
+                compact_days(&engine, &folder, &should_continue, &compact_crowded);
+                compact(&engine, clock::now_ms(), &should_continue, &compact_crowded);
             })
         };
         if let Err(error) = job.await {
@@ -50,9 +50,10 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
 }
 
 /// Runs before past buckets are compacted, because the compaction of their day would only rewrite them.
-fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
+fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool, before_each: &dyn Fn()) {
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX) {
+            before_each();
             if !should_continue() {
                 return;
             }
@@ -69,9 +70,11 @@ fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bo
     }
 }
 
-fn compact(engine: &Engine, now_ms: i64, should_continue: &dyn Fn() -> bool) {
+/// With `i64::MIN` as the time no bucket is past, and only those with too many tables are merged.
+fn compact(engine: &Engine, now_ms: i64, should_continue: &dyn Fn() -> bool, before_each: &dyn Fn()) {
     for shard in engine.shards() {
         for bucket in shard.compactable(now_ms) {
+            before_each();
             if !should_continue() {
                 return;
             }
