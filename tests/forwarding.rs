@@ -260,7 +260,9 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
         Ok(())
     };
     let configure = async |text: &str| -> TestResult {
-        std::fs::write(&file, text)?;
+        // In one step: a node that has just started may be reading it.
+        std::fs::write(file.with_extension("new"), text)?;
+        std::fs::rename(file.with_extension("new"), &file)?;
         expect_status(&client.post("/-/reload", &[], "").await?, 200);
         Ok(())
     };
@@ -278,6 +280,13 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
     })
     .await?;
     if is_recovered {
+        wait::until("a checkpoint for each shard", LIMIT, || async {
+            let lines = cluster.log_lines("a new endpoint gets samples").map_err(|error| error.to_string())?;
+            (lines.len() >= 3).then_some(()).ok_or(format!("{lines:?}"))
+        })
+        .await?;
+        // Only node 1 survives. These two are linearizable reads: afterwards it has the checkpoints and the samples.
+        configure(&to("127.0.0.1:1")).await?;
         wait_count(&client, "sum(count_over_time(sent[5h]))", 60 * SERIES).await?;
         cluster.kill_all()?;
         recover(&cluster, 1, &["--lost", "2,3"])?.map_err(anyhow::Error::msg)?;

@@ -241,6 +241,8 @@ async fn a_file_that_was_read_earlier_does_not_undo_a_later_reload() -> TestResu
         status
     };
     assert_eq!(tokio::try_join!(reload(), later)?, (200, 200));
+    // A node applies a configuration a moment after it was committed.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     wait::until("the later file to be in force", LIMIT, || async {
         let text = client.get("/api/v1/scrape_pools", &[]).await.map_err(|error| error.to_string())?.text();
         if text.contains("later") { Ok(()) } else { Err(text) }

@@ -81,6 +81,7 @@ impl Checkpoint {
         let unused: Vec<&str> = meta.kv.list(PREFIX).map(|(key, _)| key).filter(|key| !is_used(key)).collect();
         for key in unused {
             Epoch::of(&meta.kv, key).write(node, vec![KvChange::Delete { key: key.to_owned() }]).await?;
+            tracing::info!(key, "remote write: the endpoint is no longer configured; what it has not received will not be sent");
         }
         Ok(())
     }

@@ -85,6 +85,7 @@ impl Sender {
             let replica = self.node.replica(self.shard);
             let log_start = replica.as_ref().map(|replica| self.log_start(self.shard, replica));
             let first = Position::after(log_start.unwrap_or(0));
+            let is_new = found.is_none();
             let mut checkpoint = found.unwrap_or(Checkpoint { sent: first.max(Position::after(self.start)), ..Checkpoint::default() });
             // Missing entries that stored no samples can be skipped, such as the gap that `tern recover` leaves.
             if replica.is_some_and(|replica| replica.oldest_stored_after(checkpoint.sent.index).is_none()) {
@@ -107,6 +108,9 @@ impl Sender {
                 && since.elapsed() >= wait
                 && let Some(lease) = self.claim(checkpoint, epoch).await
             {
+                if is_new {
+                    tracing::info!(store = self.endpoint.name, shard = self.shard, "remote write: a new endpoint gets samples from now on");
+                }
                 return lease;
             }
             sleep(POLL_INTERVAL).await;
