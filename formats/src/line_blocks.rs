@@ -9,7 +9,7 @@ const BLOCK_BYTES: usize = 2 << 20;
 /// The longest line; VictoriaMetrics' own limit.
 const LINE_BYTES_MAX: usize = 10 << 20;
 
-/// PowerShell and .NET begin a text with a byte order mark.
+/// Excel, PowerShell and .NET begin a text with a byte order mark.
 pub fn without_byte_order_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }

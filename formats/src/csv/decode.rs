@@ -11,6 +11,7 @@ use storage::histogram::ordinary;
 use crate::columns::{RefusalCause, SampleColumns, arena_bytes_max};
 use crate::csv::time::TimeForm;
 use crate::decode_error::{DecodeError, excerpt};
+use crate::line_blocks::without_byte_order_mark;
 use crate::sample_text::parse_sample_text;
 
 /// Limit on the columns of a description.
@@ -19,6 +20,7 @@ const COLUMNS_MAX: usize = 1024;
 /// Limit on failed searches for the end of a quoted field on later lines. Each search may read the whole block.
 const FAILED_SEARCHES_MAX: usize = 8;
 const UNTERMINATED: &str = "unterminated quoted field";
+const LONE_RETURN: &str = "a carriage return without a line feed; end rows with LF or CRLF, or quote the field";
 
 /// What a column holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,14 +99,13 @@ fn begins_description(text: &str) -> bool {
 /// Stages some rows; `first_line` is the number of the first line. Rows and values that cannot be read are listed in `columns.refused`.
 /// Fails when the rows are too many or their labels too large.
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
-    let text = String::from_utf8_lossy(rows);
+    let text = String::from_utf8_lossy(if first_line == 1 { without_byte_order_mark(rows) } else { rows });
     let is_damaged = matches!(text, Cow::Owned(_));
     // Each metric of a row has all of its labels, so legitimate rows expand more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();
     let (mut line, mut searches_left) = (first_line, FAILED_SEARCHES_MAX);
-    // Excel begins a file with a byte order mark.
-    let mut rest = text.strip_prefix('\u{feff}').filter(|_| first_line == 1).unwrap_or(&text);
+    let mut rest: &str = &text;
     let mut fields = Vec::new();
     while !rest.is_empty() {
         fields.clear();
@@ -213,10 +214,12 @@ fn split_row<'a>(text: &'a str, fields: &mut Vec<Cow<'a, str>>) -> Result<&'a st
             None => {
                 let end = rest.find([',', '\n']).unwrap_or(rest.len());
                 let field = &rest[..end];
-                let field = if rest[end..].starts_with(',') { field } else { field.strip_suffix('\r').unwrap_or(field) };
+                let is_last = !rest[end..].starts_with(',');
+                let field = if is_last { field.strip_suffix('\r').unwrap_or(field) } else { field };
+                let within_row = if is_last { field.trim_end() } else { field };
                 // Otherwise all further rows would pass as unused columns of this one.
-                if field.trim_end().contains('\r') {
-                    return Err("a carriage return without a line feed; end rows with LF or CRLF, or quote the field");
+                if within_row.contains('\r') {
+                    return Err(LONE_RETURN);
                 }
                 (Cow::Borrowed(field), &rest[end..])
             }
@@ -231,6 +234,7 @@ fn split_row<'a>(text: &'a str, fields: &mut Vec<Cow<'a, str>>) -> Result<&'a st
             [b'\n', ..] => return Ok(&after[1..]),
             [b'\r', b'\n', ..] => return Ok(&after[2..]),
             [b'\r'] => return Ok(""),
+            [b'\r', ..] => return Err(LONE_RETURN),
             _ => return Err("text behind a closing quotation mark"),
         }
     }
@@ -294,6 +298,19 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_no_part_of_a_label() {
         assert_eq!(staged("1:label:x,2:metric:m", "\u{feff}a,1").expect("valid"), [format!("__name__=m|x=a 1@{NOW}")]);
+    }
+
+    #[test]
+    fn a_carriage_return_within_a_row_is_refused_unless_quoted() {
+        let format = "2:metric:m,3:label:x";
+        for rows in [",1,a\r,2,b\r", ",1,a\r ,2,b", ",1,a\r\r,2,b\r\n", ",1,\r,2,\r", ",1,a\rq,2,b", ",1,\"a\"\r,2,\"b\"\r"] {
+            let error = staged(format, rows).expect_err(rows);
+            assert!(error.starts_with(&format!("line 1: {LONE_RETURN}")), "{error}");
+        }
+        // Python's `csv` module on Windows ends rows with CR CR LF.
+        for rows in [",1,a\r", ",1,a,\r\r\n", "\"\r\",1,a\r\n"] {
+            assert_eq!(staged(format, rows).expect(rows), [format!("__name__=m|x=a 1@{NOW}")]);
+        }
     }
 
     #[test]
