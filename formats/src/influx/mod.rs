@@ -324,6 +324,14 @@ mod tests {
     }
 
     #[test]
+    fn points_that_were_joined_to_a_comment_are_refused() {
+        assert!(staged("# DMLa f=1 5b f=2 5").unwrap_err().starts_with("line 1: the whole body is one comment"));
+        for text in ["# nothing", "# a f=1 5\n", "# c\n# a f=1 5"] {
+            assert!(staged(text).unwrap().is_empty(), "{text:?}");
+        }
+    }
+
+    #[test]
     fn many_bad_lines_are_all_counted() {
         let (_, refused) = outcome(format!("{}\n", "x".repeat(1000)).repeat(1000).as_bytes(), "", "");
         assert_eq!(refused.iter().map(|(samples, _)| samples).sum::<usize>(), 1000);

@@ -54,6 +54,8 @@ pub(super) enum Problem {
     TimestampRange,
     #[error("unexpected text after the timestamp")]
     Trailing,
+    #[error("the whole body is one comment, so its line breaks seem lost; use curl's --data-binary instead of -d")]
+    JoinedLines,
     #[error("{0}")]
     Labels(LabelProblem),
     #[error(
@@ -129,7 +131,7 @@ impl<'a> Reader<'a> {
         Reader { body, is_utf8, at, line: Line::default(), first_text: None, doubtful: None, unclosed: None, reread_bytes: 0 }
     }
 
-    /// The next line that is neither empty nor a comment.
+    /// The next line that is neither empty nor a harmless comment.
     pub fn next_line(&mut self, options: Options) -> Option<&mut Line> {
         loop {
             self.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
@@ -137,7 +139,14 @@ impl<'a> Reader<'a> {
                 self.line(options);
                 return Some(&mut self.line);
             }
+            let start = self.at;
             self.skip_while(|byte| !matches!(byte, b'\n' | b'\r'));
+            // `curl -d @file` removes line breaks, so a leading comment swallows all points.
+            if self.peek().is_none() && !self.body.contains(&b'\n') && self.body[start..].contains(&b'=') {
+                self.line.begin(start);
+                self.line.fail(Problem::JoinedLines);
+                return Some(&mut self.line);
+            }
         }
     }
 
