@@ -5,8 +5,6 @@
 //! step.
 //!
 //! The only public items are [`run`], for the binary, and `fuzzing`, for fuzz targets.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod clock;
 mod version;

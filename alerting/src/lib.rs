@@ -6,8 +6,6 @@
 //! The path of an alert: `rules` parses rule files. At each evaluation time (slot) of a group, the driver runs each rule's query and passes
 //! the result to `rules::step`, which returns the new state, the alerts to send and the samples to write. `manager` routes and groups the
 //! alerts and decides which receiver is notified when; `template` renders the messages.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod duration;
 mod zone;

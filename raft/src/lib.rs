@@ -1,8 +1,8 @@
 //! Replication: many Raft groups on one node. The only crate that depends on openraft.
 //!
-//! A write, from the gateway: [`Node::write`] → `requests/proposals` → `requests/leaders` knows who leads (this node, or another one through
-//! `requests/forward`) → `groups/proposer` joins what waits into one entry → Raft → `log/log_store` → `log/log_writer`, one fsync for all
-//! groups → a majority has it → `state_machine` applies it to the shard and answers.
+//! A write, from the gateway: [`Node::write`] → `requests/proposals` → `requests/leaders` knows who leads (this node, or another one
+//! through `requests/forward`) → `groups/proposer` joins what waits into one entry → Raft → `log/log_store` → `log/log_writer`, one fsync
+//! for all groups → a majority has it → `state_machine` applies it to the shard and answers.
 //! A read: [`Node::barrier`] → `requests/read_barrier` shares one round among all who wait → `requests/confirmation` asks the peers who
 //! leads → the caller reads [`Node::replica`].
 //!
@@ -13,8 +13,6 @@
 //!
 //! Terms: the *meta group* is group 0, and its leader the *meta leader*. To *seal* is to write a shard's head to disk. The result is the
 //! shard's *image*, which is also its Raft snapshot. The *marker*, stored with the log, says which entry the image reaches.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod meta;
 pub mod settings;

@@ -5,8 +5,6 @@
 //!
 //! The path of an alert: [`AlertManager::post`] → the leader's `state` → commit → a flush is due → commit the intent → `sender` → commit
 //! the outcome, with an entry in the `history`.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod reading;
 pub mod keys;

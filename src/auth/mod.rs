@@ -2,8 +2,6 @@
 //!
 //! Tokens are long and random, so their plain SHA-256 is stored and compared in constant time. Passwords are stored as argon2id. That is
 //! slow on purpose, so it runs on blocking threads, a few at a time, and successful checks are cached under a keyed hash.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod roles;
 mod password;

@@ -2,9 +2,8 @@
 //! (ARCHITECTURE.md, decision 15).
 //!
 //! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes among clients, and [`FairBudget`] among
-//! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the same way.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
+//! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the
+//! same way.
 
 mod client;
 mod shares;

@@ -2,8 +2,6 @@
 //!
 //! A request passes through: `transport::listener` → `other_systems` → `observe` (id, metrics, panics) → `gate` (`access`, `admission`) →
 //! one handler file → `ingest` or `query` → `transport::answer`. Handlers only convert requests and responses.
-//!
-//! Modules are listed bottom-up: each imports only those above it (and [`App`]).
 
 pub mod failure;
 pub mod transport;

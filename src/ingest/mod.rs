@@ -2,8 +2,6 @@
 //!
 //! Start at [`writer`], which gives a request a slot and threads, and takes it through three steps: decode (a decoder of `formats`, which
 //! the caller passes in), route ([`router`]: shards, series ids, batches) and commit ([`committer`]: the shards' logs).
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod budget;
 pub mod series_limit;

@@ -1,6 +1,4 @@
 //! The `tern` commands for operators: create a cluster, show its state, and import, back up and restore samples.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod cluster_folder;
 mod new_cluster;

@@ -11,8 +11,6 @@
 //! - Ended series stay in the document until their stale markers are written.
 //!
 //! Source: <https://github.com/prometheus/pushgateway#api>, version 1.11. deploy/README.md lists the differences.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod failure;
 mod group;

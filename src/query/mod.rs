@@ -1,10 +1,8 @@
 //! Reading: PromQL and labels over all shards of the cluster.
 //!
-//! A query passes through: [`admission`] → [`runner`] (parse, read barrier, `results_cache`, `split`) → `promql`'s engine → (trait `Source`)
-//! [`shards::source`] → for each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where [`pushdown`]
-//! evaluates parts of other nodes' queries.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
+//! A query passes through: [`admission`] → [`runner`] (parse, read barrier, `results_cache`, `split`) → `promql`'s engine → (trait
+//! `Source`) [`shards::source`] → for each shard `local` or `remote` → storage. [`peer_service`] is the other end of `remote`, where
+//! [`pushdown`] evaluates parts of other nodes' queries.
 
 pub mod failure;
 mod inline_execution;

@@ -6,8 +6,6 @@
 //!
 //! So restarts, reloads and leader changes cause no duplicates. A request is sent again if its response is lost, for example when the
 //! sender is killed. If no log reaches back to the checkpoint, samples are sent from storage, some of them again.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod checkpoint;
 mod endpoint;

@@ -6,8 +6,6 @@
 //! semantics of rules; this module adds time, storage and network.
 //!
 //! A *slot* is one of a group's evaluation timestamps. Slots depend only on the group, so they are the same on every node.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 pub mod keys;
 pub mod native_rule;

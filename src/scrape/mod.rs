@@ -6,8 +6,6 @@
 //!
 //! The crate `scraping` has the pure logic: the configuration file, relabeling, parsing and staleness. This module adds time, storage and
 //! network.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod metrics;
 mod configuration;

@@ -8,8 +8,6 @@
 //! (`connection`: `destinations`, `proxy`, TLS) → the caller reads the body with `answer`.
 //!
 //! No error shows a URL: it may contain a password or, for a webhook, be a secret itself.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod address;
 pub mod destinations;

@@ -1,7 +1,6 @@
 //! One node's storage: the Raft log, and the head, index and chunks of each shard.
 //!
-//! Plain synchronous Rust: no network, no Raft, no async runtime. The modules are listed from the bottom up; a module uses only modules
-//! listed above it.
+//! Plain synchronous Rust: no network, no Raft, no async runtime.
 //!
 //! Terms: the *head* holds a shard's samples in memory. A *seal* writes it to disk as *tables* (SST files), one for each *bucket* of two
 //! hours. Everything sealed is the shard's *image*. A *rollup* holds the aggregates that replace old samples. A series' *number* is its id

@@ -7,8 +7,6 @@
 //! [`Authority`] creates a CA and certificates for `tern init`.
 //!
 //! This crate does no authorization, and contains no HTTP or gRPC code.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 #![forbid(unsafe_code)]
 
 mod watched;

@@ -3,8 +3,6 @@
 //! The path of one scrape: [`prometheus_config`] parses the file that defines the jobs; [`discovery`] turns the responses of Kubernetes,
 //! Consul and others into target groups; [`scrape_target`] builds targets from them with the rules of [`relabel`], and decides what to
 //! write for each scrape response; [`exposition`] parses the response itself. [`alertmanagers`] finds the URLs to which alerts are sent.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod labels;
 pub mod duration;

@@ -5,8 +5,6 @@
 //! aliases that would blow up the document are rejected.
 //!
 //! [`section!`] declares a section of a configuration, and [`http_config`] is the one that Prometheus' and Alertmanager's files share.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod error;
 mod node;

@@ -18,8 +18,6 @@
 //!
 //! This module does not call openraft and has no timers (the rest of the crate does). It does not split shards: their number is fixed when
 //! the cluster is bootstrapped.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod ids;
 pub mod kv;

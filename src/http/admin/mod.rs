@@ -1,6 +1,4 @@
 //! Endpoints for operators and their tools: health, the node's own metrics, cluster membership, deletion and the key-value store.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod health;
 pub mod file_problems;

@@ -1,6 +1,4 @@
 //! The web UI, and the API calls that were added for it. Other clients may use them too.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod account;
 pub mod cluster_nodes;

@@ -1,6 +1,4 @@
 //! The Prometheus HTTP API, as Grafana and other clients use it.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod envelope;
 pub mod json_writer;

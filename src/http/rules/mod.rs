@@ -1,8 +1,6 @@
 //! The rule APIs: Prometheus' read endpoints, the ruler API that Grafana and mimirtool use for editing, and the native API.
 //!
 //! Every node returns the same response, because rules and their state are in the replicated store.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod shown;
 pub mod list;

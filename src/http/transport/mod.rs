@@ -1,6 +1,4 @@
 //! Connections, request bodies and responses, independent of the API.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod client;
 pub mod encoding;

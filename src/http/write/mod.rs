@@ -1,6 +1,4 @@
 //! Write endpoints, one file per protocol.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod log_entries;
 pub mod origin;

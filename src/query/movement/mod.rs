@@ -1,10 +1,8 @@
 //! Finds the series that changed most around a given time, for "What changed?" in the web UI.
 //!
-//! PromQL cannot ask this: functions drop the metric name, so series of different metrics collide, and counters need another comparison than
-//! gauges. Here each series is read once into one buffer, compared ([`compare`]) and discarded; only the highest-scoring groups are kept
-//! ([`ranking`]).
-//!
-//! Modules are listed bottom-up: each imports only those above it.
+//! PromQL cannot ask this: functions drop the metric name, so series of different metrics collide, and counters need another comparison
+//! than gauges. Here each series is read once into one buffer, compared ([`compare`]) and discarded; only the highest-scoring groups are
+//! kept ([`ranking`]).
 
 pub mod compare;
 pub mod ranking;

@@ -1,8 +1,6 @@
 //! Service discovery. Only the leader of the meta group runs it, so all nodes have the same targets and the registry has one client.
 //!
 //! `scraping::discovery` interprets the responses; this module makes the requests. After a failure, the previous targets are kept.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 mod results;
 mod dns_client;

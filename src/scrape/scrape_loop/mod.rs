@@ -1,6 +1,4 @@
 //! Scrapes one target: sends the request, parses the response, and writes the samples.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 pub mod keys;
 pub mod staging;

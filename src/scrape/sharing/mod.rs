@@ -1,6 +1,4 @@
 //! Distributes the targets: one node discovers them, all nodes get the list, and one node scrapes each.
-//!
-//! Modules stand bottom-up: each imports only those above it.
 
 pub mod target_list;
 pub mod pools;
