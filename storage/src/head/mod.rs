@@ -291,7 +291,7 @@ impl Head {
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             while let Some((series, time)) = samples.next_if(|&(series, _)| series < series_count && series / STRIPE_SERIES == number) {
                 let sample_order = stripe.sample_order(series - first, time, &hidden);
-                is_known.push(sample_order != SampleOrder::Here);
+                is_known.push(sample_order != SampleOrder::InHead);
                 late.extend((sample_order == SampleOrder::Late).then_some((series, time)));
             }
         }

@@ -47,8 +47,8 @@ pub(crate) enum AppendOutcome {
 pub(crate) enum SampleOrder {
     /// It is newer than everything of its series.
     Newest,
-    /// The head has a sample at this time.
-    Here,
+    /// The head has a sample at this time, or the series is gone: there is nothing to look up on disk.
+    InHead,
     /// It is out of order, and any existing sample at this time is sealed.
     Late,
 }
@@ -249,14 +249,14 @@ impl Stripe {
     /// Classifies a sample's timestamp without reading the disk.
     pub fn sample_order(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> SampleOrder {
         let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else {
-            return SampleOrder::Here;
+            return SampleOrder::InHead;
         };
         if timestamp_ms > entry.time_max {
             return SampleOrder::Newest;
         }
-        let is_here =
+        let is_in_head =
             self.open.find(place, &entry.chain, timestamp_ms).is_some() || self.find_frozen(place, timestamp_ms, hidden).is_some();
-        if is_here { SampleOrder::Here } else { SampleOrder::Late }
+        if is_in_head { SampleOrder::InHead } else { SampleOrder::Late }
     }
 
     /// Whether all series of the stripe were removed: nothing can be appended.
@@ -308,8 +308,9 @@ impl Stripe {
             if entry.time_max >= start_ms || entry.time_max == i64::MIN {
                 continue;
             }
-            let is_here = has_frozen || entry.chain.count > 0 || self.open.out_of_order.range(place, i64::MIN, i64::MAX).next().is_some();
-            match is_here {
+            let is_in_head =
+                has_frozen || entry.chain.count > 0 || self.open.out_of_order.range(place, i64::MIN, i64::MAX).next().is_some();
+            match is_in_head {
                 true => drop(self.unmarked.insert(place)),
                 false => entry.time_max = i64::MIN,
             }
