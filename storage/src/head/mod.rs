@@ -393,7 +393,7 @@ fn append_run(
         let (timestamp_ms, bits) = (columns.timestamps[*next], columns.values[*next].to_bits());
         context.position = *next;
         let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
-        if outcome == AppendOutcome::Unknown {
+        if outcome == AppendOutcome::NeedsLookup {
             return false;
         }
         if !matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
@@ -418,7 +418,7 @@ fn append_run(
                 tally.first_conflict.get_or_insert((target, timestamp_ms, bits));
             }
             AppendOutcome::Removed => tally.add_unknown(target),
-            AppendOutcome::Unknown => {}
+            AppendOutcome::NeedsLookup => {}
         }
     }
 }

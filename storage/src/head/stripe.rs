@@ -39,7 +39,7 @@ pub(crate) enum AppendOutcome {
     /// The series was removed.
     Removed,
     /// Nothing was done: the sample needs a lookup on disk first.
-    Unknown,
+    NeedsLookup,
 }
 
 /// How a sample's timestamp relates to the samples in the head.
@@ -226,7 +226,7 @@ impl Stripe {
             Some(older) => Some(older),
             None => match (context.sealed)(context.position, place, timestamp_ms) {
                 Some(sealed) => sealed,
-                None => return AppendOutcome::Unknown,
+                None => return AppendOutcome::NeedsLookup,
             },
         };
         let outcome = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
