@@ -160,8 +160,8 @@ impl Proposer {
             (META_GROUP, [only]) => only.proposal.payload.clone(),
             _ => batch::join(&waiting.iter().map(|waiting| waiting.proposal.payload.clone()).collect::<Vec<_>>()),
         };
-        let names: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
-        Payload { batch_ids: batch_id::encode(&names), body }
+        let ids: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
+        Payload { batch_ids: batch_id::encode(&ids), body }
     }
 }
 

@@ -67,22 +67,22 @@ impl AppliedBatches {
         payload: &Payload,
         apply: impl FnOnce(&[u8]) -> Result<Vec<PartOutcome>, E>,
     ) -> Result<Vec<PartAnswer>, E> {
-        let names: Vec<BatchId> = batch_id::decode(&payload.batch_ids).collect();
-        let verdicts = self.judge_all(&names);
+        let ids: Vec<BatchId> = batch_id::decode(&payload.batch_ids).collect();
+        let verdicts = self.judge_all(&ids);
         if verdicts.iter().all(|verdict| matches!(verdict, Verdict::Apply)) {
             let outcomes = apply(&payload.body)?;
-            let answers = names.into_iter().zip(outcomes).map(|(name, outcome)| self.remember(name, index, Proposed::Written(outcome)));
+            let answers = ids.into_iter().zip(outcomes).map(|(id, outcome)| self.remember(id, index, Proposed::Written(outcome)));
             return Ok(answers.collect());
         }
         // The proposer only makes joins with one part for each id; any other entry is not applied.
         let parts: Vec<&[u8]> = batch::parts(&payload.body).map(Iterator::collect).unwrap_or_default();
         let fresh = parts.iter().zip(&verdicts).map(|(part, verdict)| if matches!(verdict, Verdict::Apply) { *part } else { &[] });
         let mut outcomes = apply(&batch::join(&fresh.map(Bytes::copy_from_slice).collect::<Vec<_>>()))?.into_iter();
-        let mut answers: Vec<PartAnswer> = Vec::with_capacity(names.len());
-        for (name, verdict) in names.into_iter().zip(verdicts) {
+        let mut answers: Vec<PartAnswer> = Vec::with_capacity(ids.len());
+        for (id, verdict) in ids.into_iter().zip(verdicts) {
             let outcome = outcomes.next().unwrap_or_default();
             let answer = match verdict {
-                Verdict::Apply => self.remember(name, index, Proposed::Written(outcome)),
+                Verdict::Apply => self.remember(id, index, Proposed::Written(outcome)),
                 Verdict::Known(answer) => answer,
                 Verdict::SameAs(place) => answers[place].clone(),
             };
@@ -99,67 +99,67 @@ impl AppliedBatches {
         apply: impl FnOnce(&[u8]) -> Result<Bytes, E>,
     ) -> Result<PartAnswer, E> {
         // Invariant: entries without ids are refused where they are decoded, by `batch_id::encoded_length`.
-        let name = batch_id::decode(&payload.batch_ids).next().expect("a command has an id");
-        match self.judge(name) {
+        let id = batch_id::decode(&payload.batch_ids).next().expect("a command has an id");
+        match self.judge(id) {
             Some(answer) => Ok(answer),
             None => {
                 let answer = Proposed::Meta(apply(&payload.body)?);
-                Ok(self.remember(name, index, answer))
+                Ok(self.remember(id, index, answer))
             }
         }
     }
 
-    fn judge_all(&self, names: &[BatchId]) -> Vec<Verdict> {
+    fn judge_all(&self, ids: &[BatchId]) -> Vec<Verdict> {
         let mut seen: BTreeMap<BatchId, usize> = BTreeMap::new();
-        let mut verdicts = Vec::with_capacity(names.len());
-        for (place, name) in names.iter().enumerate() {
-            let first = *seen.entry(*name).or_insert(place);
-            verdicts.push(match (first < place, self.judge(*name)) {
+        let mut verdicts = Vec::with_capacity(ids.len());
+        for (place, id) in ids.iter().enumerate() {
+            let first = *seen.entry(*id).or_insert(place);
+            verdicts.push(match (first < place, self.judge(*id)) {
                 (true, _) => Verdict::SameAs(first),
                 (false, Some(answer)) => Verdict::Known(answer),
                 (false, None) => Verdict::Apply,
             });
         }
         // For batches of an older and a newer start in one entry, their order decides, as it would in two entries.
-        self.forget_older_starts(names, &mut verdicts);
+        self.forget_older_starts(ids, &mut verdicts);
         verdicts
     }
 
-    fn forget_older_starts(&self, names: &[BatchId], verdicts: &mut [Verdict]) {
+    fn forget_older_starts(&self, ids: &[BatchId], verdicts: &mut [Verdict]) {
         let mut newest: BTreeMap<NodeId, u64> = BTreeMap::new();
-        for (name, verdict) in names.iter().zip(verdicts) {
-            let start = newest.entry(name.node).or_insert(name.start);
-            if name.start < *start && matches!(verdict, Verdict::Apply) {
+        for (id, verdict) in ids.iter().zip(verdicts) {
+            let start = newest.entry(id.node).or_insert(id.start);
+            if id.start < *start && matches!(verdict, Verdict::Apply) {
                 *verdict = Verdict::Known(Err(Forgotten { start: *start }));
             }
-            *start = name.start.max(*start);
+            *start = id.start.max(*start);
         }
     }
 
     /// The answer for a batch that must not be applied; `None` for a new one.
-    fn judge(&self, name: BatchId) -> Option<PartAnswer> {
-        let row = self.rows.get(&name.node)?;
+    fn judge(&self, id: BatchId) -> Option<PartAnswer> {
+        let row = self.rows.get(&id.node)?;
         let forgotten = Err(Forgotten { start: row.start });
-        match name.start.cmp(&row.start) {
+        match id.start.cmp(&row.start) {
             std::cmp::Ordering::Greater => None,
             std::cmp::Ordering::Less => Some(forgotten),
-            std::cmp::Ordering::Equal => match row.answers.get(&name.sequence) {
+            std::cmp::Ordering::Equal => match row.answers.get(&id.sequence) {
                 Some(answer) => Some(Ok(answer.clone())),
-                None if name.sequence <= row.floor => Some(forgotten),
+                None if id.sequence <= row.floor => Some(forgotten),
                 None => None,
             },
         }
     }
 
-    fn remember(&mut self, name: BatchId, index: u64, answer: Proposed) -> PartAnswer {
-        let row = self.rows.entry(name.node).or_default();
-        if name.start > row.start {
-            *row = Row { start: name.start, ..Row::default() };
+    fn remember(&mut self, id: BatchId, index: u64, answer: Proposed) -> PartAnswer {
+        let row = self.rows.entry(id.node).or_default();
+        if id.start > row.start {
+            *row = Row { start: id.start, ..Row::default() };
         }
         row.used = index;
         let was_silent = row.answers.is_empty();
-        let earlier = row.answers.insert(name.sequence, answer.clone());
-        assert!(earlier.is_none(), "invariant: {name:?} is applied a second time, by entry {index}");
+        let earlier = row.answers.insert(id.sequence, answer.clone());
+        assert!(earlier.is_none(), "invariant: {id:?} is applied a second time, by entry {index}");
         if row.answers.len() > ANSWERS_MAX
             && let Some((oldest, _)) = row.answers.pop_first()
         {
@@ -167,7 +167,7 @@ impl AppliedBatches {
             row.floor = row.floor.max(oldest);
         }
         if was_silent {
-            self.limit_rows(name.node);
+            self.limit_rows(id.node);
         }
         Ok(answer)
     }
@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// A replica whose content is the order in which batches were applied; a batch is the text of its name.
+    /// A replica whose content is the order in which batches were applied; a batch is the text of its id.
     #[derive(Clone, Default)]
     struct Replica {
         memory: AppliedBatches,
@@ -255,9 +255,9 @@ mod tests {
         applied: Vec<String>,
     }
 
-    fn entry(names: &[BatchId]) -> Payload {
-        let bodies: Vec<Bytes> = names.iter().map(|name| Bytes::from(format!("{name:?}"))).collect();
-        Payload { batch_ids: batch_id::encode(names), body: batch::join(&bodies) }
+    fn entry(ids: &[BatchId]) -> Payload {
+        let bodies: Vec<Bytes> = ids.iter().map(|id| Bytes::from(format!("{id:?}"))).collect();
+        Payload { batch_ids: batch_id::encode(ids), body: batch::join(&bodies) }
     }
 
     impl Replica {
@@ -265,7 +265,7 @@ mod tests {
             let applied = &mut self.applied;
             let apply = |body: &[u8]| {
                 let parts = batch::parts(body).expect("a join").map(|part| {
-                    applied.extend(String::from_utf8(part.to_vec()).ok().filter(|name| !name.is_empty()));
+                    applied.extend(String::from_utf8(part.to_vec()).ok().filter(|id| !id.is_empty()));
                     PartOutcome { accepted: applied.len() as u64, ..PartOutcome::default() }
                 });
                 Ok::<_, Infallible>(parts.collect())
@@ -319,30 +319,30 @@ mod tests {
             for step in steps {
                 match step {
                     Step::Append(batches) => {
-                        let mut names = Vec::new();
+                        let mut ids = Vec::new();
                         for (node, repeated) in batches {
                             let (start, sequence) = starts.get_mut(&node).expect("a sender");
                             let old = repeated.and_then(|back| sent.len().checked_sub(back + 1)).map(|at| sent[at]);
-                            let name = old.unwrap_or_else(|| {
+                            let id = old.unwrap_or_else(|| {
                                 *sequence += 1;
                                 BatchId { node, start: *start, sequence: *sequence }
                             });
                             // Of an older start nothing new may be applied once a newer one was heard of.
-                            let heard = sent.iter().any(|other| other.node == name.node && other.start > name.start);
-                            if !sent.contains(&name) && !heard {
-                                once.push(format!("{name:?}"));
+                            let heard = sent.iter().any(|other| other.node == id.node && other.start > id.start);
+                            if !sent.contains(&id) && !heard {
+                                once.push(format!("{id:?}"));
                             }
-                            sent.push(name);
-                            names.push(name);
+                            sent.push(id);
+                            ids.push(id);
                         }
-                        let payload = entry(&names);
+                        let payload = entry(&ids);
                         let answers = first.apply(log.len(), &payload);
                         prop_assert_eq!(&answers, &second.apply(log.len(), &payload));
-                        prop_assert_eq!(answers.len(), names.len());
-                        for (name, answer) in names.iter().zip(answers) {
+                        prop_assert_eq!(answers.len(), ids.len());
+                        for (id, answer) in ids.iter().zip(answers) {
                             if let Ok(Proposed::Written(outcome)) = answer {
                                 let place = outcome.accepted as usize - 1;
-                                prop_assert_eq!(&first.applied[place], &format!("{name:?}"), "the answer of the first application");
+                                prop_assert_eq!(&first.applied[place], &format!("{id:?}"), "the answer of the first application");
                             }
                         }
                         log.push(payload);
