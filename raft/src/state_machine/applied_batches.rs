@@ -157,7 +157,7 @@ impl AppliedBatches {
             *row = Row { start: id.start, ..Row::default() };
         }
         row.used = index;
-        let was_silent = row.answers.is_empty();
+        let had_no_answers = row.answers.is_empty();
         let earlier = row.answers.insert(id.sequence, answer.clone());
         assert!(earlier.is_none(), "invariant: {id:?} is applied a second time, by entry {index}");
         if row.answers.len() > ANSWERS_MAX
@@ -166,7 +166,7 @@ impl AppliedBatches {
             // An earlier batch of the same entry may have raised the floor above this one.
             row.floor = row.floor.max(oldest);
         }
-        if was_silent {
+        if had_no_answers {
             self.limit_rows(id.node);
         }
         Ok(answer)
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_nodes_the_longest_silent_is_forgotten_but_never_applied_again() {
+    fn of_many_nodes_the_longest_idle_is_forgotten_but_never_applied_again() {
         let mut replica = Replica::default();
         let nodes = ROWS_WITH_ANSWERS_MAX as u64 + 1;
         for node in 1..=nodes {
