@@ -3,8 +3,8 @@
 //! `alerting::manager` has the logic as a pure function of time; this module adds time, storage and network. The leader of the meta group
 //! runs it ([`leadership`]). All other nodes forward alerts and API calls to the leader ([`AlertManager`]).
 //!
-//! The path of an alert: [`AlertManager::post`] → the leader's `state` → commit → a flush is due → commit the intent → `sender` → commit
-//! the outcome, with an entry in the `history`.
+//! The path of an alert: [`AlertManager::post`] → the leader's `state` → commit → a flush is due → commit the notification as pending →
+//! `sender` → commit the outcome, with an entry in the `history`.
 
 mod reading;
 pub mod keys;

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::hash::{json_id, sha256};
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
-use super::notification_log::{Fingerprints, Intent, NotificationLogEntry, Reason, UnmutedAlerts};
+use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts};
 use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
 use super::silence::Slots;
 use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
@@ -103,7 +103,7 @@ impl Manager {
             }
             let trigger = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
             match trigger {
-                Some(trigger) if entry.intent.is_some() => entry.missed_flush |= trigger == FlushTrigger::Flush,
+                Some(trigger) if entry.pending.is_some() => entry.missed_flush |= trigger == FlushTrigger::Flush,
                 Some(trigger) => changed |= self.decide((id, &group), recipient, &mut entry, &visible, trigger, now_ms),
                 None => {}
             }
@@ -134,7 +134,7 @@ impl Manager {
         }
     }
 
-    /// Opens an intent if a recipient needs a notification. Returns whether anything changed.
+    /// Creates a pending notification if a recipient needs one. Returns whether anything changed.
     fn decide(
         &self,
         (id, group): (&str, &Group),
@@ -160,7 +160,7 @@ impl Manager {
             entry.memory.clear();
         }
         entry.note_firing(&firing);
-        entry.intent = Some(Intent {
+        entry.pending = Some(PendingNotification {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
             reason,
             firing,
@@ -212,28 +212,28 @@ impl Manager {
         let mut due = Vec::new();
         for (id, group) in &self.groups {
             for (name, entry) in &group.log {
-                let intent = entry.intent.as_ref().filter(|intent| !intent.in_flight && intent.next_attempt_ms <= now_ms);
-                let Some(intent) = intent else { continue };
-                let records = intent.firing.0.iter().chain(&intent.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
+                let pending = entry.pending.as_ref().filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms);
+                let Some(pending) = pending else { continue };
+                let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
                 let queue = SendQueue { receiver: group.route.receiver.clone(), integration: name.clone(), is_large };
-                due.push((intent.deadline_ms, id.clone(), queue));
+                due.push((pending.deadline_ms, id.clone(), queue));
             }
         }
         due.sort();
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
         for (_, id, queue) in due {
-            let Some(intent) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.intent.as_mut()) else {
+            let Some(pending) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.pending.as_mut()) else {
                 continue;
             };
             let bytes = held.entry(queue.clone()).or_default();
             if *bytes >= IN_FLIGHT_BYTES_MAX {
                 // Rounded, so that all postponed attempts are due together and keep their order.
-                intent.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
+                pending.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
                 continue;
             }
-            intent.in_flight = true;
-            intent.attempts += 1;
+            pending.in_flight = true;
+            pending.attempts += 1;
             let Some(notification) = self.notification(&id, &queue.integration, now_ms) else { continue };
             if notification.alerts.is_empty() {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
@@ -257,12 +257,12 @@ impl Manager {
     fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {
         let group = self.groups.get(id)?;
         let entry = group.log.get(name)?;
-        let intent = entry.intent.as_ref()?;
+        let pending = entry.pending.as_ref()?;
         let Recipient { receiver, integration, fallback_reason, .. } = recipient(self.config(), group, name)?;
         let settings = &integration.settings;
-        let resolved = if settings.send_resolved() { &intent.resolved.0 } else { &BTreeSet::new() };
+        let resolved = if settings.send_resolved() { &pending.resolved.0 } else { &BTreeSet::new() };
         let members =
-            intent.firing.0.iter().map(|fingerprint| (fingerprint, true)).chain(resolved.iter().map(|fingerprint| (fingerprint, false)));
+            pending.firing.0.iter().map(|fingerprint| (fingerprint, true)).chain(resolved.iter().map(|fingerprint| (fingerprint, false)));
         let known = members.filter_map(|(fingerprint, firing)| {
             self.current.alerts.get(fingerprint).map(|record| (*fingerprint, &record.alert, record.bytes, firing))
         });
@@ -273,17 +273,17 @@ impl Manager {
         let held_bytes = ATTEMPT_BYTES + 2 * pairs_bytes(&group.labels) + alerts.iter().map(|alert| alert.bytes).sum::<usize>();
         Some(Notification {
             held_bytes: Arc::new(held_bytes),
-            id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: intent.key.clone() },
+            id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: pending.key.clone() },
             receiver: receiver.name.clone(),
             settings: settings.clone(),
-            reason: intent.reason,
+            reason: pending.reason,
             group_key: group.key(),
             group_labels: group.labels.clone(),
             route_labels: group.node.map(|index| self.current.tree.nodes()[index].labels.clone()).unwrap_or_default(),
             alerts,
             left_out,
-            attempt: intent.attempts,
-            deadline_ms: intent.deadline_ms,
+            attempt: pending.attempts,
+            deadline_ms: pending.deadline_ms,
             memory: entry.memory.clone(),
             fallback_reason,
             text_fault: None,
@@ -303,7 +303,7 @@ impl Manager {
         let Some(group) = self.groups.get_mut(&id.group) else { return true };
         let Some(recipient) = recipient(&config, group, &id.integration) else { return true };
         let Some(entry) = group.log.get_mut(&id.integration) else { return true };
-        let Some(intent) = entry.intent.as_mut().filter(|intent| intent.key == id.key) else { return true };
+        let Some(pending) = entry.pending.as_mut().filter(|pending| pending.key == id.key) else { return true };
         self.changed.insert(Key::Group(id.group.clone()));
         let (has_fallback, is_done) = (recipient.receiver.fallback_receiver.is_some(), matches!(outcome, Outcome::Done { .. }));
         match outcome {
@@ -312,10 +312,10 @@ impl Manager {
                 entry.memory.extend(memory);
             }
             Outcome::Retry { cause, after_ms } => {
-                let pause_ms = pause_ms(&intent.key, intent.attempts).max(after_ms.unwrap_or(0));
-                intent.next_attempt_ms = now_ms + pause_ms;
-                intent.in_flight = false;
-                let is_retried = intent.next_attempt_ms < intent.deadline_ms;
+                let pause_ms = pause_ms(&pending.key, pending.attempts).max(after_ms.unwrap_or(0));
+                pending.next_attempt_ms = now_ms + pause_ms;
+                pending.in_flight = false;
+                let is_retried = pending.next_attempt_ms < pending.deadline_ms;
                 if has_fallback {
                     entry.fail(&cause, now_ms.saturating_add(recipient.receiver.fallback_after_ms));
                 }
@@ -326,7 +326,7 @@ impl Manager {
             }
             Outcome::Refused { cause } => {
                 // An earlier attempt may have arrived without a response.
-                let was_retried = intent.attempts > 1;
+                let was_retried = pending.attempts > 1;
                 if has_fallback {
                     entry.fail(&cause, now_ms);
                 }
@@ -371,7 +371,7 @@ fn owe_missed_alerts<'a>(
     visible: &UnmutedAlerts,
 ) {
     for failing in before.filter(|entry| entry.failure.is_some()) {
-        let offered = failing.intent.iter().flat_map(|intent| &intent.firing.0).chain(&failing.owed.0);
+        let offered = failing.pending.iter().flat_map(|pending| &pending.firing.0).chain(&failing.owed.0);
         let missed = offered.filter(|alert| visible.resolved.contains(alert) && !entry.resolved.0.contains(alert));
         entry.owed.0.extend(missed);
     }

@@ -152,7 +152,7 @@ impl Group {
     }
 
     pub fn is_sending(&self) -> bool {
-        self.log.values().any(|entry| entry.intent.is_some())
+        self.log.values().any(|entry| entry.pending.is_some())
     }
 }
 

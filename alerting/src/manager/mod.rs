@@ -1,9 +1,9 @@
 //! The alert manager: decides which receiver is notified of which alerts, and when.
 //!
 //! The path of an alert: [`Manager::take`] merges it with the stored alert and adds it to the groups of its routes. When a group is due,
-//! [`Manager::tick`] drops muted alerts, decides for each integration whether a notification is needed, and opens an intent (a notification
-//! that is recorded before it is sent). The driver commits [`Manager::changes`], makes the requests that [`receivers::step`] returns, and
-//! reports the [`Outcome`]. Readers use a [`Snapshot`].
+//! [`Manager::tick`] drops muted alerts, decides for each integration whether a notification is needed, and creates a pending notification
+//! (one that is recorded before it is sent). The driver commits [`Manager::changes`], makes the requests that [`receivers::step`] returns,
+//! and reports the [`Outcome`]. Readers use a [`Snapshot`].
 //!
 //! ```
 //! use std::sync::Arc;

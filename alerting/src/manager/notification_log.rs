@@ -59,12 +59,12 @@ pub struct NotificationLogEntry {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub memory: BTreeMap<String, String>,
     /// The notification being sent. It is committed before the first request goes out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub intent: Option<Intent>,
+    #[serde(rename = "intent", skip_serializing_if = "Option::is_none")]
+    pub pending: Option<PendingNotification>,
     /// Set if an attempt has failed since the last delivery. Recorded only if there is a fallback receiver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// A flush was due while the intent was open; it runs when the intent ends.
+    /// A flush was due while a notification was pending; it runs when that ends.
     #[serde(skip)]
     pub missed_flush: bool,
 }
@@ -79,7 +79,7 @@ pub struct Failure {
 
 /// A notification that was decided and is not yet delivered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Intent {
+pub struct PendingNotification {
     /// The idempotency key: the same for every attempt, even by another leader.
     pub key: String,
     pub reason: Reason,
@@ -174,17 +174,17 @@ impl NotificationLogEntry {
         self.count += 1;
     }
 
-    /// Records that the intent was delivered.
+    /// Records that the pending notification was delivered.
     pub fn record_delivery(&mut self, send_resolved: bool, now_ms: i64) {
         self.failure = None;
-        let Some(intent) = self.intent.take() else { return };
-        if !intent.is_apart {
-            return self.succeed(intent.firing, intent.resolved, send_resolved, now_ms);
+        let Some(pending) = self.pending.take() else { return };
+        if !pending.is_apart {
+            return self.succeed(pending.firing, pending.resolved, send_resolved, now_ms);
         }
-        for fingerprint in &intent.resolved.0 {
+        for fingerprint in &pending.resolved.0 {
             self.forget(*fingerprint);
         }
-        self.resolved = intent.resolved;
+        self.resolved = pending.resolved;
         self.count += 1;
     }
 
@@ -203,12 +203,12 @@ impl NotificationLogEntry {
         self.failure.as_ref()?.fallback_ms
     }
 
-    /// Abandons the intent. If it may have been delivered without a response, the resolution of its firing alerts will still be sent, and
-    /// its resolved alerts count as new if they fire again.
+    /// Abandons the pending notification. If it may have been delivered without a response, the resolution of its firing alerts will still
+    /// be sent, and its resolved alerts count as new if they fire again.
     pub fn give_up(&mut self, may_have_arrived: bool) {
-        if let Some(intent) = self.intent.take().filter(|_| may_have_arrived) {
-            self.owed.0.extend(intent.firing.0);
-            for fingerprint in intent.resolved.0 {
+        if let Some(pending) = self.pending.take().filter(|_| may_have_arrived) {
+            self.owed.0.extend(pending.firing.0);
+            for fingerprint in pending.resolved.0 {
                 self.note_unconfirmed_end(fingerprint);
             }
         }
@@ -225,10 +225,10 @@ impl NotificationLogEntry {
         }
     }
 
-    /// All sets of alerts: four, and two more while there is an intent.
+    /// All sets of alerts: four, and two more while there is a pending notification.
     pub fn sets_mut(&mut self) -> impl Iterator<Item = &mut Fingerprints> {
-        let of_intent = self.intent.iter_mut().flat_map(|intent| [&mut intent.firing, &mut intent.resolved]);
-        [&mut self.firing, &mut self.resolved, &mut self.owed, &mut self.ended].into_iter().chain(of_intent)
+        let of_pending = self.pending.iter_mut().flat_map(|pending| [&mut pending.firing, &mut pending.resolved]);
+        [&mut self.firing, &mut self.resolved, &mut self.owed, &mut self.ended].into_iter().chain(of_pending)
     }
 
     /// Removes an alert that has resolved or was evicted, so that it counts as new if it fires again. Returns whether anything changed.
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_notification_without_a_response_counts_as_possibly_delivered() {
-        let intent = Intent {
+        let pending = PendingNotification {
             key: String::new(),
             reason: Reason::FirstNotification,
             firing: set(&[1]),
@@ -295,23 +295,23 @@ mod tests {
             deadline_ms: 0,
             in_flight: false,
         };
-        let mut entry = NotificationLogEntry { intent: Some(intent.clone()), ..NotificationLogEntry::default() };
+        let mut entry = NotificationLogEntry { pending: Some(pending.clone()), ..NotificationLogEntry::default() };
         entry.give_up(true);
         assert_eq!(decide(&entry, &[], &[1], 0), Some(Reason::AllResolved));
         assert_eq!(decide(&entry, &[1], &[], 0), Some(Reason::FirstNotification));
-        let resolution = Intent { firing: set(&[]), resolved: set(&[1]), ..intent.clone() };
-        let mut closed = NotificationLogEntry { at_ms: Some(0), firing: set(&[1]), intent: Some(resolution), ..Default::default() };
+        let resolution = PendingNotification { firing: set(&[]), resolved: set(&[1]), ..pending.clone() };
+        let mut closed = NotificationLogEntry { at_ms: Some(0), firing: set(&[1]), pending: Some(resolution), ..Default::default() };
         closed.give_up(true);
         assert_eq!(decide(&closed, &[1], &[], 0), Some(Reason::NewAlerts), "the receiver may have closed the incident");
         assert_eq!((decide(&closed, &[], &[1], 0), closed.count), (Some(Reason::AllResolved), 0), "it is sent again under its key");
-        entry.intent = Some(Intent { firing: set(&[]), resolved: set(&[1]), ..intent.clone() });
+        entry.pending = Some(PendingNotification { firing: set(&[]), resolved: set(&[1]), ..pending.clone() });
         entry.give_up(true);
         assert_eq!(entry.count, 0);
         for _ in 0..2 {
             entry.note_firing(&set(&[1]));
             assert_eq!(entry.count, 1, "firing again gets one new key");
         }
-        let mut refused = NotificationLogEntry { intent: Some(intent), ..NotificationLogEntry::default() };
+        let mut refused = NotificationLogEntry { pending: Some(pending), ..NotificationLogEntry::default() };
         refused.give_up(false);
         assert_eq!(decide(&refused, &[], &[1], 0), None);
     }

@@ -1,8 +1,8 @@
 //! The recipients of a group: the integrations of its receiver, and those of the receiver's chain of fallback receivers.
 //!
-//! Each has its own entry in the group, so intents, keys and failovers work the same for all. A fallback receiver is *in charge* while an
-//! integration of the previous receiver is failing, and then gets every notification that the failing one should get. Otherwise it gets
-//! only the resolutions of alerts that it was notified of, so that no incident stays open there.
+//! Each has its own entry in the group, so pending notifications, keys and failovers work the same for all. A fallback receiver is *in
+//! charge* while an integration of the previous receiver is failing, and then gets every notification that the failing one should get.
+//! Otherwise it gets only the resolutions of alerts that it was notified of, so that no incident stays open there.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ pub enum FlushTrigger {
 pub struct PendingNotification {
     pub reason: Reason,
     pub alerts: UnmutedAlerts,
-    /// See [`Intent::is_apart`](super::notification_log::Intent::is_apart).
+    /// See [`PendingNotification::is_apart`](super::notification_log::PendingNotification::is_apart).
     pub is_apart: bool,
 }
 

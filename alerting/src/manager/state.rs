@@ -81,9 +81,9 @@ impl Manager {
         for group in manager.groups.values_mut() {
             group.due_ms = i64::MAX;
             let retry_timeout_ms = group.retry_timeout_ms();
-            for intent in group.log.values_mut().filter_map(|entry| entry.intent.as_mut()) {
-                intent.next_attempt_ms = now_ms;
-                intent.deadline_ms = intent.deadline_ms.max(now_ms + retry_timeout_ms);
+            for pending in group.log.values_mut().filter_map(|entry| entry.pending.as_mut()) {
+                pending.next_attempt_ms = now_ms;
+                pending.deadline_ms = pending.deadline_ms.max(now_ms + retry_timeout_ms);
             }
         }
         for (fingerprint, mut record) in loaded.alerts {
@@ -147,8 +147,8 @@ impl Manager {
     pub fn next_notification(&self, id: &NotificationId) -> Option<i64> {
         let group = self.groups.get(&id.group)?;
         let entry = group.log.get(&id.integration)?;
-        if let Some(intent) = &entry.intent {
-            return Some(intent.next_attempt_ms);
+        if let Some(pending) = &entry.pending {
+            return Some(pending.next_attempt_ms);
         }
         if group.failed {
             return Some(group.due_ms);
@@ -190,8 +190,8 @@ impl Manager {
         if !self.unmatched.is_empty() {
             return i64::MIN;
         }
-        let attempts = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.intent.as_ref());
-        let attempts = attempts.filter(|intent| !intent.in_flight).map(|intent| intent.next_attempt_ms);
+        let attempts = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.pending.as_ref());
+        let attempts = attempts.filter(|pending| !pending.in_flight).map(|pending| pending.next_attempt_ms);
         let flushes = self.groups.values().map(Group::next_ms);
         attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.maintenance_ms + MAINTENANCE_MS)
     }
@@ -212,7 +212,7 @@ impl Manager {
             // These integrations no longer exist, so no outcome will be reported.
             let known = recipients(&self.current.setup.config, group);
             for (_, entry) in group.log.iter_mut().filter(|(name, _)| !known.iter().any(|recipient| recipient.name == **name)) {
-                (entry.intent, entry.failure) = (None, None);
+                (entry.pending, entry.failure) = (None, None);
             }
             group.ends_due_ms = None;
         }
@@ -338,7 +338,7 @@ impl Manager {
         let nothing = NotificationLogEntry::default();
         recipients(self.config(), group).iter().any(|recipient| {
             let entry = group.log.get(&recipient.name).unwrap_or(&nothing);
-            entry.intent.is_none()
+            entry.pending.is_none()
                 && recipient.pending_notification(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
         })
     }

@@ -241,7 +241,7 @@ proptest! {
 }
 
 #[test]
-fn notifications_wait_as_intents_while_their_receiver_is_behind() {
+fn notifications_stay_pending_while_their_receiver_is_behind() {
     let mut world = World::new(
         "route: {receiver: slow, group_by: [i], routes: [{receiver: other, matchers: [i=real]}]}
 receivers: [{name: slow, webhook_configs: [{url: '${sink}/a'}]}, {name: other, webhook_configs: [{url: '${sink}/b'}]}]",

@@ -13,8 +13,8 @@ use crate::manager::notification_log::{Fingerprints, NotificationLogEntry};
 
 /// A group up to this size is always written whole.
 const SMALL_BYTES: usize = 2 << 10;
-/// The position of `intent.firing` in [`NotificationLogEntry::sets_mut`].
-const INTENT_FIRING: usize = 4;
+/// The position of `pending.firing` in [`NotificationLogEntry::sets_mut`].
+const PENDING_FIRING: usize = 4;
 
 /// The stored state of one large group.
 pub struct GroupLog {
@@ -23,7 +23,7 @@ pub struct GroupLog {
     last: u64,
     /// The bytes of updates that may still be written before the group is rewritten whole.
     bytes_left: usize,
-    /// The stored sets by integration. An intent's sets are kept after it ends, because the next intent is usually similar.
+    /// The stored sets by integration. A pending notification's sets are kept after it ends, because the next one is usually similar.
     sets: BTreeMap<String, [Fingerprints; 6]>,
 }
 
@@ -35,7 +35,7 @@ impl GroupLog {
         }
         let sets_of = |entry: &mut NotificationLogEntry| {
             let mut sets: [Fingerprints; 6] = Default::default();
-            sets[INTENT_FIRING] = entry.firing.clone();
+            sets[PENDING_FIRING] = entry.firing.clone();
             sets.iter_mut().zip(entry.sets_mut()).for_each(|(stored, set)| stored.clone_from(set));
             sets
         };

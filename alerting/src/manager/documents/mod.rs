@@ -26,7 +26,7 @@ pub const SILENCES: &str = "silence/";
 pub const GROUP_UPDATES: &str = "group-update/";
 /// Approximate bytes that an alert adds to each of its groups, apart from the group's labels.
 const MEMBER_BYTES: usize = 128;
-/// The same for each integration after the first: the alert is in the log entry and the intent, and again in updates of both.
+/// The same for each integration after the first: the alert is in the log entry and the pending notification, and again in updates of both.
 const MEMBER_ENTRY_BYTES: usize = 48;
 /// The same for a group, and for each of its integrations.
 const GROUP_BYTES: usize = 320;
