@@ -174,20 +174,20 @@ impl AppliedBatches {
 
     /// Makes room for a new node by evicting those that have been idle the longest.
     fn limit_rows(&mut self, newcomer: NodeId) {
-        let silent = |rows: &BTreeMap<NodeId, Row>, wanted: &dyn Fn(&Row) -> bool| {
+        let longest_idle = |rows: &BTreeMap<NodeId, Row>, wanted: &dyn Fn(&Row) -> bool| {
             let others = rows.iter().filter(|(node, row)| **node != newcomer && wanted(row));
             others.min_by_key(|(node, row)| (row.used, **node)).map(|(node, _)| *node)
         };
         let with_answers = self.rows.values().filter(|row| !row.answers.is_empty()).count();
         if with_answers > ROWS_WITH_ANSWERS_MAX
-            && let Some(node) = silent(&self.rows, &|row| !row.answers.is_empty())
+            && let Some(node) = longest_idle(&self.rows, &|row| !row.answers.is_empty())
             && let Some(row) = self.rows.get_mut(&node)
         {
             row.floor = row.answers.last_key_value().map_or(row.floor, |(sequence, _)| row.floor.max(*sequence));
             row.answers.clear();
         }
         if self.rows.len() > ROWS_MAX
-            && let Some(node) = silent(&self.rows, &|_| true)
+            && let Some(node) = longest_idle(&self.rows, &|_| true)
         {
             self.rows.remove(&node);
         }
