@@ -11,9 +11,9 @@ const BATCH_ID_BYTES: usize = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
     pub node: NodeId,
-    /// Grows with each start of the sending node.
-    pub start: u64,
-    /// Counts the batches sent to the group since that start.
+    /// The session id of the sending node. It grows each time that node starts.
+    pub session: u64,
+    /// Counts the batches sent to the group in that session.
     pub sequence: u64,
 }
 
@@ -23,7 +23,7 @@ pub fn encode(batch_ids: &[BatchId]) -> Bytes {
     bytes.put_u32_le(batch_ids.len() as u32);
     for batch_id in batch_ids {
         bytes.put_u64_le(batch_id.node);
-        bytes.put_u64_le(batch_id.start);
+        bytes.put_u64_le(batch_id.session);
         bytes.put_u64_le(batch_id.sequence);
     }
     bytes.freeze()
@@ -42,7 +42,7 @@ pub fn decode(bytes: &[u8]) -> impl Iterator<Item = BatchId> {
     names.chunks_exact(BATCH_ID_BYTES).map(|name| {
         // Invariant: a chunk has 24 bytes.
         let word = |at: usize| u64::from_le_bytes(name[at..at + 8].try_into().expect("eight bytes"));
-        BatchId { node: word(0), start: word(8), sequence: word(16) }
+        BatchId { node: word(0), session: word(8), sequence: word(16) }
     })
 }
 
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn names_that_are_cut_off_are_noticed() {
-        let ids = [BatchId { node: 1, start: 3, sequence: 2 }, BatchId { node: 2, start: 1, sequence: 9 }];
+        let ids = [BatchId { node: 1, session: 3, sequence: 2 }, BatchId { node: 2, session: 1, sequence: 9 }];
         let names = encode(&ids);
         assert_eq!(encoded_length(&names), Some(names.len()));
         assert_eq!(decode(&names).collect::<Vec<_>>(), ids);

@@ -250,11 +250,11 @@ pub fn transfer_answer_from_proto(answer: wire::TransferLeaderAnswer) -> Result<
 }
 
 pub fn batch_id_to_proto(batch_id: &BatchId) -> wire::BatchId {
-    wire::BatchId { node_id: batch_id.node, start: batch_id.start, sequence: batch_id.sequence }
+    wire::BatchId { node_id: batch_id.node, start: batch_id.session, sequence: batch_id.sequence }
 }
 
 pub fn batch_id_from_proto(batch_id: wire::BatchId) -> BatchId {
-    BatchId { node: batch_id.node_id, start: batch_id.start, sequence: batch_id.sequence }
+    BatchId { node: batch_id.node_id, session: batch_id.start, sequence: batch_id.sequence }
 }
 
 pub fn outcome_to_proto(outcome: PartOutcome) -> wire::WriteOutcome {

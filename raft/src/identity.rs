@@ -93,16 +93,16 @@ pub async fn save_founders(writer: &LogWriter, founders: &wire::Founders) -> io:
     write(writer, KEY_FOUNDERS, founders).await
 }
 
-/// Raises the start number, also above `known`, one that others have seen. Durable on return.
+/// Returns a new session id, above the last one and above `known`, one that others have seen. Durable on return.
 ///
-/// Batch ids contain the number, and a batch with a repeated id would be acknowledged and not stored. A counter would repeat when the disk
-/// is set back to a copy or a snapshot, so the number follows the clock, and takes a random step in case the clock is wrong.
-pub async fn count_start(writer: &LogWriter, known: u64) -> io::Result<u64> {
+/// Batch ids contain it, and a batch with a repeated id would be acknowledged and not stored. A counter would repeat when the disk
+/// is set back to a copy or a snapshot, so it follows the clock, and takes a random step in case the clock is wrong.
+pub async fn next_session_id(writer: &LogWriter, known: u64) -> io::Result<u64> {
     let counted: wire::Starts = read(writer.db(), KEY_STARTS)?.unwrap_or_default();
     let now_ns = (crate::runtime::clock_ms().max(0) as u64).saturating_mul(1_000_000).min(u64::MAX / 2);
-    let start = counted.starts.max(known).max(now_ns) + rand::random_range(1..1_000_000);
-    write(writer, KEY_STARTS, &wire::Starts { starts: start }).await?;
-    Ok(start)
+    let session = counted.starts.max(known).max(now_ns) + rand::random_range(1..1_000_000);
+    write(writer, KEY_STARTS, &wire::Starts { starts: session }).await?;
+    Ok(session)
 }
 
 /// The identity and the peers' addresses, kept as text outside the log for when the log can no longer be read.

@@ -74,14 +74,14 @@ impl Node {
         peers.learn(known.map_err(|e| NodeError::storage("load addresses", e))?);
         peers.learn([(identity.node_id, config.grpc_address.clone())]);
         data_copy::bump_if_restored(identity.node_id, &writer, &settings).await.map_err(|e| NodeError::storage("start from a copy", e))?;
-        let start = identity::count_start(&writer, 0).await.map_err(|e| NodeError::storage("count this start", e))?;
+        let session = identity::next_session_id(&writer, 0).await.map_err(|e| NodeError::storage("count this start", e))?;
 
         let (stopped, stopped_groups) = mpsc::unbounded_channel();
         let (meta_sender, meta) = watch::channel(Arc::<MetaState>::default());
         let shard_map = watch::Sender::new(Arc::new(ShardMap::of(&meta.borrow())));
         let (space, replayed) = Default::default();
         let common = Common { node: identity.node_id, settings, peers, writer, engine, meta: meta_sender, space, replayed, stopped };
-        let context = NodeContext::new(common, start, meta.clone(), shard_map.subscribe());
+        let context = NodeContext::new(common, session, meta.clone(), shard_map.subscribe());
         let node = Arc::new(Self { context, tasks: Mutex::default() });
         let closing = node.context.closing.clone();
         node.spawn(async move {

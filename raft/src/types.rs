@@ -84,8 +84,8 @@ pub struct Written {
 /// A batch was not applied, and it is no longer known whether an earlier copy was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forgotten {
-    /// The newest start of the sender that the group knows of.
-    pub start: u64,
+    /// The newest session of the sender that the group knows of.
+    pub session: u64,
 }
 
 /// One entry of a group's log on disk, for checkers that compare logs.

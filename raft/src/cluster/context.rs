@@ -42,13 +42,18 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
-    /// `start` is the start number of this node; see [`crate::identity::count_start`].
-    pub fn new(common: Common, start: u64, meta: watch::Receiver<Arc<MetaState>>, shard_map: watch::Receiver<Arc<ShardMap>>) -> Arc<Self> {
+    /// `session` is the session id of this node; see [`crate::identity::next_session_id`].
+    pub fn new(
+        common: Common,
+        session: u64,
+        meta: watch::Receiver<Arc<MetaState>>,
+        shard_map: watch::Receiver<Arc<ShardMap>>,
+    ) -> Arc<Self> {
         let closing = CancellationToken::new();
         let groups = Arc::new(OpenGroups::new(common.clone(), closing.clone()));
         let leaders = Arc::new(Leaders::new(common.clone(), Arc::clone(&groups)));
         let barriers = ReadBarriers::new(common.clone(), Arc::clone(&groups), Arc::clone(&leaders), closing.clone());
-        let proposals = Proposals::new(common.clone(), Arc::clone(&groups), leaders, start, closing.clone());
+        let proposals = Proposals::new(common.clone(), Arc::clone(&groups), leaders, session, closing.clone());
         let (ready, time) = (AtomicBool::new(false), ClusterTime::begin());
         let started_ms = runtime::clock_ms();
         Arc::new(Self {

@@ -103,7 +103,7 @@ mod tests {
         prop_oneof![
             Just(EntryPayload::Blank),
             (proptest::collection::vec(any::<u8>(), 0..2_000), 1_u64..4).prop_map(|(bytes, count)| {
-                let batch_ids = batch_id::encode(&Vec::from_iter((0..count).map(|sequence| BatchId { node: 7, start: 2, sequence })));
+                let batch_ids = batch_id::encode(&Vec::from_iter((0..count).map(|sequence| BatchId { node: 7, session: 2, sequence })));
                 EntryPayload::Normal(Payload { batch_ids, body: Bytes::from(bytes) })
             }),
             (proptest::collection::vec(voters, 1..3), proptest::collection::btree_set(0u64..50, 0..5)).prop_map(

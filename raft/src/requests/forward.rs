@@ -61,9 +61,9 @@ pub fn answer_to_proto(id: u64, answer: Result<Applied, Rejected>) -> wire::Prop
             message.leader = leader;
         }
         Err(Rejected::Unknown) => message.set_outcome(wire::ProposeOutcome::Unknown),
-        Err(Rejected::Forgotten(Forgotten { start })) => {
+        Err(Rejected::Forgotten(Forgotten { session })) => {
             message.set_outcome(wire::ProposeOutcome::Forgotten);
-            message.forgotten_start = start;
+            message.forgotten_start = session;
         }
         Err(Rejected::DiskFull) => message.set_outcome(wire::ProposeOutcome::DiskFull),
         Err(Rejected::NoGroup) => message.set_outcome(wire::ProposeOutcome::NoGroup),
@@ -88,7 +88,7 @@ fn answer_from_proto(answer: wire::ProposeAnswer) -> Result<Applied, Rejected> {
         wire::ProposeOutcome::NotLeader => Err(Rejected::NotLeader(answer.leader)),
         wire::ProposeOutcome::NoGroup => Err(Rejected::NoGroup),
         wire::ProposeOutcome::Refused => Err(Rejected::Refused(answer.problem)),
-        wire::ProposeOutcome::Forgotten => Err(Rejected::Forgotten(Forgotten { start: answer.forgotten_start })),
+        wire::ProposeOutcome::Forgotten => Err(Rejected::Forgotten(Forgotten { session: answer.forgotten_start })),
         wire::ProposeOutcome::DiskFull => Err(Rejected::DiskFull),
         wire::ProposeOutcome::Unknown => Err(Rejected::Unknown),
     }

@@ -45,11 +45,11 @@ pub struct Proposals {
 }
 
 impl Proposals {
-    /// `start` is the start number of this node; see [`identity::count_start`].
-    pub fn new(common: Common, open_groups: Arc<OpenGroups>, leaders: Arc<Leaders>, start: u64, closing: CancellationToken) -> Self {
+    /// `session` is the session id of this node; see [`identity::next_session_id`].
+    pub fn new(common: Common, open_groups: Arc<OpenGroups>, leaders: Arc<Leaders>, session: u64, closing: CancellationToken) -> Self {
         let forwarder = Forwarder::new(Arc::clone(&common.peers));
         let budget = Semaphore::new(common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
-        let batch_ids = BatchIds { start: AtomicU64::new(start), sequences: Mutex::default() };
+        let batch_ids = BatchIds { session: AtomicU64::new(session), sequences: Mutex::default() };
         Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings: RateLimitedLog::default(), closing }
     }
 
@@ -130,7 +130,7 @@ impl Proposals {
                 Ok(Ok(applied)) => return Ok(applied),
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
-                    self.raise_start_number(forgotten).await;
+                    self.raise_session_id(forgotten).await;
                     return Err(WriteError::Forgotten { what: name_of(group) });
                 }
                 Ok(Err(Rejected::NotLeader(Some(leader)))) if Some(leader) != target => {
@@ -150,15 +150,15 @@ impl Proposals {
         }
     }
 
-    /// A group that has seen a later start of this node refuses all its batches: the directory was restored from an older copy. The node
-    /// continues under a new, higher start number.
-    async fn raise_start_number(&self, forgotten: Forgotten) {
-        if forgotten.start <= self.batch_ids.start.load(Ordering::Acquire) {
+    /// A group that has seen a later session of this node refuses all its batches: the directory was restored from an older copy. The node
+    /// continues under a new, higher session id.
+    async fn raise_session_id(&self, forgotten: Forgotten) {
+        if forgotten.session <= self.batch_ids.session.load(Ordering::Acquire) {
             return;
         }
-        match identity::count_start(&self.common.writer, forgotten.start).await {
-            Ok(start) => drop(self.batch_ids.start.fetch_max(start, Ordering::AcqRel)),
-            Err(error) => tracing::warn!(%error, "failed to raise this node's start number"),
+        match identity::next_session_id(&self.common.writer, forgotten.session).await {
+            Ok(session) => drop(self.batch_ids.session.fetch_max(session, Ordering::AcqRel)),
+            Err(error) => tracing::warn!(%error, "failed to raise this node's session id"),
         }
     }
 
@@ -216,7 +216,7 @@ fn grows(batch: &BatchReader<'_>) -> bool {
 
 /// Assigns batch ids.
 struct BatchIds {
-    start: AtomicU64,
+    session: AtomicU64,
     sequences: Mutex<HashMap<GroupId, u64>>,
 }
 
@@ -225,7 +225,7 @@ impl BatchIds {
         let mut sequences = self.sequences.lock();
         let sequence = sequences.entry(group).or_default();
         *sequence += 1;
-        BatchId { node, start: self.start.load(Ordering::Acquire), sequence: *sequence }
+        BatchId { node, session: self.session.load(Ordering::Acquire), sequence: *sequence }
     }
 }
 

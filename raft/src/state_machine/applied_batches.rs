@@ -2,11 +2,13 @@
 //!
 //! A node that gets no answer for a batch (the leader died, a stream broke) sends it again, and both copies may end up in the log. With
 //! last-write-wins the second would undo what was written between the two, and a repeated deletion would delete what was written after the
-//! first. So every batch has a [`BatchId`]: the sending node, its start number, and a sequence number. Entries carry the ids beside the
+//! first. So every batch has a [`BatchId`]: the sending node, its session id, and a sequence number. Entries carry the ids beside the
 //! batches, and every replica remembers, in log order, its answers to the last [`ANSWERS_MAX`] batches of each node.
 //!
+//! These are the client sessions of the Raft dissertation (section 6.3). A node opens a new session, with a higher id, each time it starts.
+//!
 //! A batch that may have been applied but is no longer remembered is refused ([`Forgotten`]), never applied: one that is older than the
-//! oldest remembered one, or from an earlier start of the node. So eviction can fail a write, but never applies it twice.
+//! oldest remembered one, or from an earlier session of the node. So eviction can fail a write, but never applies it twice.
 //!
 //! This table is part of the replicated state and depends only on the log. It is persisted in the marker, because it must match exactly the
 //! point from which the log is replayed.
@@ -38,9 +40,9 @@ pub struct AppliedBatches {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Row {
-    /// The node's highest start number so far.
-    start: u64,
-    /// The answers to sequence numbers up to this one, within that start, are no longer remembered.
+    /// The node's highest session id so far.
+    session: u64,
+    /// The answers to sequence numbers up to this one, within that session, are no longer remembered.
     floor: u64,
     /// Index of the last entry with a batch of this node.
     used: u64,
@@ -120,27 +122,27 @@ impl AppliedBatches {
                 (false, None) => Verdict::Apply,
             });
         }
-        // For batches of an older and a newer start in one entry, their order decides, as it would in two entries.
-        self.forget_older_starts(ids, &mut verdicts);
+        // For batches of an older and a newer session in one entry, their order decides, as it would in two entries.
+        self.forget_older_sessions(ids, &mut verdicts);
         verdicts
     }
 
-    fn forget_older_starts(&self, ids: &[BatchId], verdicts: &mut [Verdict]) {
+    fn forget_older_sessions(&self, ids: &[BatchId], verdicts: &mut [Verdict]) {
         let mut newest: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (id, verdict) in ids.iter().zip(verdicts) {
-            let start = newest.entry(id.node).or_insert(id.start);
-            if id.start < *start && matches!(verdict, Verdict::Apply) {
-                *verdict = Verdict::Known(Err(Forgotten { start: *start }));
+            let session = newest.entry(id.node).or_insert(id.session);
+            if id.session < *session && matches!(verdict, Verdict::Apply) {
+                *verdict = Verdict::Known(Err(Forgotten { session: *session }));
             }
-            *start = id.start.max(*start);
+            *session = id.session.max(*session);
         }
     }
 
     /// The answer for a batch that must not be applied; `None` for a new one.
     fn judge(&self, id: BatchId) -> Option<PartAnswer> {
         let row = self.rows.get(&id.node)?;
-        let forgotten = Err(Forgotten { start: row.start });
-        match id.start.cmp(&row.start) {
+        let forgotten = Err(Forgotten { session: row.session });
+        match id.session.cmp(&row.session) {
             std::cmp::Ordering::Greater => None,
             std::cmp::Ordering::Less => Some(forgotten),
             std::cmp::Ordering::Equal => match row.answers.get(&id.sequence) {
@@ -153,8 +155,8 @@ impl AppliedBatches {
 
     fn remember(&mut self, id: BatchId, index: u64, answer: Proposed) -> PartAnswer {
         let row = self.rows.entry(id.node).or_default();
-        if id.start > row.start {
-            *row = Row { start: id.start, ..Row::default() };
+        if id.session > row.session {
+            *row = Row { session: id.session, ..Row::default() };
         }
         row.used = index;
         let had_no_answers = row.answers.is_empty();
@@ -197,7 +199,7 @@ impl AppliedBatches {
     pub fn encode(&self) -> Bytes {
         let rows = self.rows.iter().map(|(&node_id, row)| wire::CallerRow {
             node_id,
-            start: row.start,
+            start: row.session,
             floor: row.floor,
             used: row.used,
             answers: row.answers.iter().map(|(&sequence, answer)| answer_to_proto(sequence, answer)).collect(),
@@ -210,7 +212,7 @@ impl AppliedBatches {
         let memory = wire::AppliedBatches::decode(bytes)?;
         let rows = memory.rows.into_iter().map(|row| {
             let answers = row.answers.into_iter().map(|answer| (answer.sequence, answer_from_proto(answer))).collect();
-            (row.node_id, Row { start: row.start, floor: row.floor, used: row.used, answers })
+            (row.node_id, Row { session: row.start, floor: row.floor, used: row.used, answers })
         });
         Ok(Self { rows: rows.collect() })
     }
@@ -296,7 +298,7 @@ mod tests {
         /// The second replica takes the first one's image.
         Install,
         /// A sender starts again.
-        NewStart(u64),
+        NewSession(u64),
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -306,7 +308,7 @@ mod tests {
             1 => Just(Step::Restart),
             1 => Just(Step::Seal),
             1 => Just(Step::Install),
-            1 => (1_u64..4).prop_map(Step::NewStart),
+            1 => (1_u64..4).prop_map(Step::NewSession),
         ]
     }
 
@@ -315,20 +317,20 @@ mod tests {
         fn whatever_is_repeated_ends_as_if_it_was_sent_once(steps in prop::collection::vec(step(), 1..60)) {
             let (mut first, mut second) = (Replica::default(), Replica::default());
             let (mut log, mut sent, mut once) = (Vec::new(), Vec::<BatchId>::new(), Vec::<String>::new());
-            let mut starts = BTreeMap::from([(1, (1, 0)), (2, (1, 0)), (3, (1, 0))]);
+            let mut sessions = BTreeMap::from([(1, (1, 0)), (2, (1, 0)), (3, (1, 0))]);
             for step in steps {
                 match step {
                     Step::Append(batches) => {
                         let mut ids = Vec::new();
                         for (node, repeated) in batches {
-                            let (start, sequence) = starts.get_mut(&node).expect("a sender");
+                            let (session, sequence) = sessions.get_mut(&node).expect("a sender");
                             let old = repeated.and_then(|back| sent.len().checked_sub(back + 1)).map(|at| sent[at]);
                             let id = old.unwrap_or_else(|| {
                                 *sequence += 1;
-                                BatchId { node, start: *start, sequence: *sequence }
+                                BatchId { node, session: *session, sequence: *sequence }
                             });
-                            // Of an older start nothing new may be applied once a newer one was heard of.
-                            let heard = sent.iter().any(|other| other.node == id.node && other.start > id.start);
+                            // Of an older session nothing new may be applied once a newer one was heard of.
+                            let heard = sent.iter().any(|other| other.node == id.node && other.session > id.session);
                             if !sent.contains(&id) && !heard {
                                 once.push(format!("{id:?}"));
                             }
@@ -353,9 +355,9 @@ mod tests {
                         second.sealed = first.sealed.clone();
                         second.restart(&log);
                     }
-                    Step::NewStart(node) => {
-                        let (start, sequence) = starts.get_mut(&node).expect("a sender");
-                        (*start, *sequence) = (*start + 1, 0);
+                    Step::NewSession(node) => {
+                        let (session, sequence) = sessions.get_mut(&node).expect("a sender");
+                        (*session, *sequence) = (*session + 1, 0);
                     }
                 }
                 prop_assert_eq!(&first.applied, &once);
@@ -365,7 +367,7 @@ mod tests {
     }
 
     fn batch_id(node: NodeId, sequence: u64) -> BatchId {
-        BatchId { node, start: 1, sequence }
+        BatchId { node, session: 1, sequence }
     }
 
     #[test]
@@ -375,7 +377,7 @@ mod tests {
         for sequence in 1..=sent {
             assert!(replica.apply(sequence as usize, &entry(&[batch_id(1, sequence)]))[0].is_ok());
         }
-        assert_eq!(replica.apply(5000, &entry(&[batch_id(1, 10)])), [Err(Forgotten { start: 1 })]);
+        assert_eq!(replica.apply(5000, &entry(&[batch_id(1, 10)])), [Err(Forgotten { session: 1 })]);
         assert!(replica.apply(5001, &entry(&[batch_id(1, 11)]))[0].is_ok(), "the oldest that is remembered");
         assert_eq!(replica.applied.len() as u64, sent);
         assert_eq!(replica.memory.rows[&1].answers.len(), ANSWERS_MAX);
@@ -389,7 +391,7 @@ mod tests {
             replica.apply(sequence as usize, &entry(&[batch_id(1, sequence)]));
         }
         assert!(replica.apply(5000, &entry(&[batch_id(1, last + 1), batch_id(1, 1)])).iter().all(Result::is_ok));
-        assert_eq!(replica.apply(5001, &entry(&[batch_id(1, 2)])), [Err(Forgotten { start: 1 })]);
+        assert_eq!(replica.apply(5001, &entry(&[batch_id(1, 2)])), [Err(Forgotten { session: 1 })]);
     }
 
     #[test]
@@ -399,7 +401,7 @@ mod tests {
         for node in 1..=nodes {
             replica.apply(node as usize, &entry(&[batch_id(node, 1)]));
         }
-        assert_eq!(replica.apply(1000, &entry(&[batch_id(1, 1)])), [Err(Forgotten { start: 1 })]);
+        assert_eq!(replica.apply(1000, &entry(&[batch_id(1, 1)])), [Err(Forgotten { session: 1 })]);
         assert!(replica.apply(1001, &entry(&[batch_id(1, 2)]))[0].is_ok(), "the node itself may go on");
         assert_eq!(replica.applied.len() as u64, nodes + 1);
     }

@@ -370,7 +370,7 @@ mod tests {
     }
 
     fn entry(index: u64, sequence: u64, batch: Bytes) -> Entry {
-        let batch_ids = batch_id::encode(&[BatchId { node: 1, start: 1, sequence }]);
+        let batch_ids = batch_id::encode(&[BatchId { node: 1, session: 1, sequence }]);
         let payload = Payload { batch_ids, body: batch::join(&[batch]) };
         Entry::new(LogId::new(LeaderId { term: 1, node_id: 1 }, index), EntryPayload::Normal(payload))
     }
