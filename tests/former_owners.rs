@@ -15,9 +15,9 @@ use tern_jepsen::wait;
 use crate::rules::{LIMIT, Sink, owner, set_level, time_ms, wait_for_evaluators};
 use crate::support::*;
 
-/// An alert that is not sent again expires this long after its slot.
+/// An alert that is not sent again expires this long after its iteration.
 const EXPIRY_MS: i64 = 240_000;
-/// There is no mail server, so the built-in alert manager answers with an error, and the group's alerts are sent again at every slot.
+/// There is no mail server, so the built-in alert manager answers with an error, and the group's alerts are sent again at every iteration.
 const RESENT: &str = "{alert: Resent, expr: vector(1), labels: {__notify__: nobody@example.com}}";
 /// As the first rule of a group, it keeps the beginning of an outage from changing the health of any rule, which would be committed.
 const FAILING: &str = r#"{record: failing, expr: 'vector(1) + on () (vector(1) or label_replace(vector(1), "a", "b", "", ""))'}"#;
@@ -159,9 +159,10 @@ async fn an_owner_that_is_cut_off_does_not_resolve_the_alerts_of_a_deleted_group
     site.cluster.finish()
 }
 
-/// Reads of the shards do not show who owns a group. And the next owner must not evaluate a slot again whose alerts may be on their way.
+/// Reads of the shards do not show who owns a group. And the next owner must not evaluate an iteration again whose alerts may be on their
+/// way.
 #[tokio::test]
-async fn the_slot_of_an_unchanged_alert_is_committed_before_it_is_resent() -> TestResult {
+async fn the_iteration_of_an_unchanged_alert_is_committed_before_it_is_resent() -> TestResult {
     let sink = Sink::start().await?;
     let cluster = Cluster::start_with(TERN, 1, &["--alerting-alertmanagers", &sink.address]).await?;
     let client = cluster.client(1);
@@ -169,7 +170,7 @@ async fn the_slot_of_an_unchanged_alert_is_committed_before_it_is_resent() -> Te
     wait_for_messages(&sink, "Resent", |firing| firing.len() >= 3).await?;
     let sent_ms = time_ms(&sink.of("Resent")[2]["endsAt"])? - EXPIRY_MS;
     let committed_ms = time_ms(&client.get("/api/v1/rules", &[]).await?.data()?["groups"][0]["lastEvaluation"])?;
-    assert!(committed_ms >= sent_ms, "slot {sent_ms} is sent, and {committed_ms} is committed");
+    assert!(committed_ms >= sent_ms, "iteration {sent_ms} is sent, and {committed_ms} is committed");
     cluster.finish()
 }
 
@@ -183,9 +184,9 @@ async fn wait_for_managed_alerts(client: &Client, count: usize) -> TestResult {
     Ok(())
 }
 
-/// The first slot of a slow group is up to an hour old, and the alert manager ignores an evaluation that is older than the one it has.
+/// The first iteration of a slow group is up to an hour old, and the alert manager ignores an evaluation that is older than the one it has.
 #[tokio::test]
-async fn the_first_slot_of_a_new_owner_counts_as_later_than_what_the_former_one_has_sent() -> TestResult {
+async fn the_first_iteration_of_a_new_owner_counts_as_later_than_what_the_former_one_has_sent() -> TestResult {
     let cluster = one_node().await?;
     let client = cluster.client(1);
     set_level(&client, 1).await?;

@@ -22,7 +22,7 @@ use tern_jepsen::wait;
 
 use crate::support::*;
 
-/// For everything that takes an election, or a few slots, on a busy machine.
+/// For everything that takes an election, or a few iterations, on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(60);
 const FOR_MS: i64 = 6_000;
 /// Until another node has taken a dead one's groups, and evaluated them.

@@ -16,7 +16,7 @@ use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::metrics::RuleMetrics;
-use super::owner::{self, LastSlot};
+use super::owner::{self, LastEvalTime};
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::views::{GroupView, Views};
@@ -68,7 +68,7 @@ pub struct RuleParts {
 struct Task {
     version: Option<u64>,
     handle: AbortOnDropHandle<()>,
-    last_slot: LastSlot,
+    last_eval: LastEvalTime,
 }
 
 /// A cheap summary that changes when groups or their owners change.
@@ -207,13 +207,13 @@ impl RuleDriver {
         let deleted: BTreeSet<&str> = deleted.collect();
         let owned: BTreeMap<&str, &Arc<RuleGroup>> =
             all.iter().filter(|(path, _)| is_own(path)).map(|(path, group)| (path.as_str(), *group)).collect();
-        let mut last_slots: HashMap<String, LastSlot> = HashMap::new();
+        let mut last_evals: HashMap<String, LastEvalTime> = HashMap::new();
         tasks.retain(|path, task| {
             let version = owned.get(path.as_str()).map(|group| group.version);
             let is_wanted = version.is_some() || deleted.contains(path.as_str());
             let stays = is_wanted && version == task.version && !task.handle.is_finished();
             if !stays {
-                last_slots.insert(path.clone(), Arc::clone(&task.last_slot));
+                last_evals.insert(path.clone(), Arc::clone(&task.last_eval));
             }
             stays
         });
@@ -222,18 +222,18 @@ impl RuleDriver {
             if tasks.contains_key(path) {
                 continue;
             }
-            let (metrics, last_slot) = (self.metrics.group(group), last_slots.remove(path).unwrap_or_default());
+            let (metrics, last_eval) = (self.metrics.group(group), last_evals.remove(path).unwrap_or_default());
             let work =
-                owner::own(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), Arc::clone(group), metrics, Arc::clone(&last_slot));
+                owner::own(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), Arc::clone(group), metrics, Arc::clone(&last_eval));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
-            tasks.insert(path.to_owned(), Task { version: Some(group.version), handle, last_slot });
+            tasks.insert(path.to_owned(), Task { version: Some(group.version), handle, last_eval });
         }
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
-            let last_slot = last_slots.remove(path).unwrap_or_default();
-            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_slot));
+            let last_eval = last_evals.remove(path).unwrap_or_default();
+            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_eval));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
-            tasks.insert(path.to_owned(), Task { version: None, handle, last_slot });
+            tasks.insert(path.to_owned(), Task { version: None, handle, last_eval });
         }
     }
 

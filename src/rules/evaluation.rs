@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerting::rules::{Group, GroupState, OutgoingAlert, Rule, RuleKind, RuleState, Slot, Step, Texts, template_samples};
+use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, Texts, template_samples};
 use model::labels::METRIC_NAME;
 use promql::ast::{Expr, VectorSelector};
 use promql::engine::StatsDetail;
@@ -67,9 +67,9 @@ pub struct Evaluator {
 
 /// Why a rule has no result.
 enum EvalError {
-    /// An error of the rule. It is reported, and the slot counts as evaluated.
+    /// An error of the rule. It is reported, and the iteration counts as evaluated.
     Rule(String),
-    /// A shard has no quorum. The slot must be evaluated again.
+    /// A shard has no quorum. The iteration must be evaluated again.
     Unavailable(String),
 }
 
@@ -95,22 +95,22 @@ pub struct Outcome {
     pub rule_seconds: Vec<f64>,
 }
 
-/// Which rules of a slot are evaluated.
+/// Which rules of an iteration are evaluated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
     All,
-    /// For backfilling missed slots.
+    /// For backfilling missed iterations.
     Recording,
 }
 
 impl Evaluator {
-    /// Evaluates one slot. `state` is updated rule by rule, so an incomplete slot can be repeated. Queries see all writes acknowledged
-    /// before `since`, which advances when the group writes.
+    /// Evaluates one iteration. `state` is updated rule by rule, so an incomplete iteration can be repeated. Queries see all writes
+    /// acknowledged before `since`, which advances when the group writes.
     pub async fn evaluate(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (slot_ms, rules, since): (i64, Rules, &mut Instant),
+        (eval_ms, rules, since): (i64, Rules, &mut Instant),
         metrics: &GroupMetrics,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
@@ -127,7 +127,7 @@ impl Evaluator {
                 }
             }
             let start = Instant::now();
-            let is_available = self.evaluate_rule(group, index, (state, memory), (slot_ms, *since), (&mut outcome, &mut unwritten)).await;
+            let is_available = self.evaluate_rule(group, index, (state, memory), (eval_ms, *since), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -144,7 +144,7 @@ impl Evaluator {
         if !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
             return outcome;
         }
-        let ended = state.finish_slot(&group.group, slot_ms, rules == Rules::All);
+        let ended = state.finish_iteration(&group.group, eval_ms, rules == Rules::All);
         if !self.write_stale_markers(&group.id.name, ended.clone()).await {
             state.keep_stale_markers(&ended);
         }
@@ -152,10 +152,10 @@ impl Evaluator {
     }
 
     /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
-    pub fn alerts_to_resend(&self, group: &RuleGroup, state: &mut GroupState, slot_ms: i64) -> Vec<OutgoingAlert> {
+    pub fn alerts_to_resend(&self, group: &RuleGroup, state: &mut GroupState, eval_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
-        let slot = self.slot(group, &external_labels, slot_ms, false);
-        group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.alerts_to_resend(state, &slot)).collect()
+        let iteration = self.iteration(group, &external_labels, eval_ms, false);
+        group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.alerts_to_resend(state, &iteration)).collect()
     }
 
     /// Returns false if the cluster is unavailable.
@@ -164,21 +164,21 @@ impl Evaluator {
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (slot_ms, since): (i64, Instant),
+        (eval_ms, since): (i64, Instant),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
-        let time_ms = slot_ms - group.group.query_offset_ms;
+        let time_ms = eval_ms - group.group.query_offset_ms;
         let result = self.query(RuleQuery::of(rule), (time_ms, since), timeout).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
-        let is_settling = state.is_settling(slot_ms);
+        let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (mut step, allowance) = self.step((group, index), before, result, (slot_ms, is_settling), memory.allow(timeout)).await;
+        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling), memory.allow(timeout)).await;
         if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
             memory.keep(index, allowance);
         }
@@ -232,7 +232,7 @@ impl Evaluator {
         (group, index): (&Arc<RuleGroup>, usize),
         state: RuleState,
         result: Result<Value, String>,
-        (slot_ms, is_settling): (i64, bool),
+        (eval_ms, is_settling): (i64, bool),
         allowance: EvaluationBudget,
     ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
@@ -246,8 +246,11 @@ impl Evaluator {
         let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
             let reserve = |bytes| allowance.reserve(bytes);
-            let step =
-                rule.step(state, result, &Slot { reserve: Some(&reserve), ..self.slot(group, &external_labels, slot_ms, is_settling) });
+            let step = rule.step(
+                state,
+                result,
+                &Iteration { reserve: Some(&reserve), ..self.iteration(group, &external_labels, eval_ms, is_settling) },
+            );
             return (step, Some(allowance));
         }
         let kept = state.clone();
@@ -257,7 +260,7 @@ impl Evaluator {
             let held_bytes = Cell::new(0);
             let query = |text: &str| {
                 allowance.reserve(0)?;
-                let answer = Handle::current().block_on(evaluator.query_text(text, slot_ms))?;
+                let answer = Handle::current().block_on(evaluator.query_text(text, eval_ms))?;
                 held_bytes.set(held_bytes.get() + copied_bytes(&answer));
                 if held_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
                     return Err(format!(
@@ -271,14 +274,17 @@ impl Evaluator {
                 held_bytes.set(0);
                 allowance.reserve(bytes)
             };
-            let slot =
-                Slot { query: Some(&query), reserve: Some(&reserve), ..evaluator.slot(&group, &external_labels, slot_ms, is_settling) };
-            let step = group.group.rules[index].step(state, result, &slot);
+            let iteration = Iteration {
+                query: Some(&query),
+                reserve: Some(&reserve),
+                ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)
+            };
+            let step = group.group.rules[index].step(state, result, &iteration);
             (step, Some(allowance))
         });
         work.await.unwrap_or_else(|error| {
             let error = Some(format!("a fault of this node: {error}"));
-            (Step { state: RuleState { error, evaluated_ms: Some(slot_ms), ..kept }, has_failed: true, ..Step::default() }, None)
+            (Step { state: RuleState { error, evaluated_ms: Some(eval_ms), ..kept }, has_failed: true, ..Step::default() }, None)
         })
     }
 
@@ -289,13 +295,14 @@ impl Evaluator {
         labels
     }
 
-    fn slot<'s>(&'s self, group: &RuleGroup, external_labels: &'s Texts, slot_ms: i64, is_settling: bool) -> Slot<'s> {
+    fn iteration<'s>(&'s self, group: &RuleGroup, external_labels: &'s Texts, eval_ms: i64, is_settling: bool) -> Iteration<'s> {
         let alert_labels = &self.own_labels;
-        Slot { is_settling, alert_labels, ..Slot::of(&group.group, slot_ms, external_labels, &self.external_url) }
+        Iteration { is_settling, alert_labels, ..Iteration::of(&group.group, eval_ms, external_labels, &self.external_url) }
     }
 
-    /// Recomputes which series the recording rules wrote in the last evaluated slot, because the stored state omits them. If that fails,
-    /// series that have disappeared get no stale markers and end after the lookback delta. Returns false if the cluster is unavailable.
+    /// Recomputes which series the recording rules wrote in the last evaluated iteration, because the stored state omits them. If that
+    /// fails, series that have disappeared get no stale markers and end after the lookback delta. Returns false if the cluster is
+    /// unavailable.
     pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) -> bool {
         let Some(done_ms) = state.done_ms else { return true };
         let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
@@ -315,7 +322,7 @@ impl Evaluator {
             rule.restore_series(
                 state,
                 result,
-                &Slot { reserve: Some(&reserve), ..Slot::of(group, done_ms, &external_labels, &self.external_url) },
+                &Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) },
             );
             if state.series.is_some() {
                 memory.keep(index, allowance);

@@ -42,7 +42,7 @@ impl GroupMemory {
 }
 
 impl EvaluationBudget {
-    /// See [`alerting::rules::Slot::reserve`]. It is called after every template, so it also enforces the timeout.
+    /// See [`alerting::rules::Iteration::reserve`]. It is called after every template, so it also enforces the timeout.
     pub fn reserve(&self, bytes: usize) -> Result<(), String> {
         if self.began.elapsed() > self.timeout {
             return Err(format!("labels and annotations took longer than {:?}; simplify their templates", self.timeout));

@@ -31,16 +31,16 @@ pub struct GroupMetrics {
 
 #[derive(Clone, Copy, Default)]
 struct LastIteration {
-    slot_ms: i64,
+    eval_ms: i64,
     duration: Duration,
     samples: usize,
 }
 
 impl GroupMetrics {
-    pub fn iterated(&self, slot_ms: i64, duration: Duration, samples: usize) {
+    pub fn iterated(&self, eval_ms: i64, duration: Duration, samples: usize) {
         self.iterations.add(1);
         self.duration.observe(duration);
-        *self.last.lock() = LastIteration { slot_ms, duration, samples };
+        *self.last.lock() = LastIteration { eval_ms, duration, samples };
     }
 }
 
@@ -100,7 +100,7 @@ const FAMILIES: [GroupFamily; 9] = [
         group.last.lock().duration.as_secs_f64()
     }),
     ("prometheus_rule_group_last_evaluation_timestamp_seconds", "gauge", "The time of the last evaluation.", |group| {
-        group.last.lock().slot_ms as f64 / 1000.0
+        group.last.lock().eval_ms as f64 / 1000.0
     }),
     ("prometheus_rule_group_last_evaluation_samples", "gauge", "Samples that the last evaluation gave.", |group| {
         group.last.lock().samples as f64

@@ -5,7 +5,7 @@
 //! evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`SendAlerts`]). The crate `alerting` has the
 //! semantics of rules; this module adds time, storage and network.
 //!
-//! A *slot* is one of a group's evaluation timestamps. Slots depend only on the group, so they are the same on every node.
+//! An *iteration* is one scheduled evaluation of a group. Its timestamp depends only on the group, so it is the same on every node.
 
 pub mod keys;
 pub mod native_rule;
@@ -35,5 +35,5 @@ pub use views::GroupView;
 /// Returns the current `external_labels` of the Prometheus configuration.
 pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;
 
-/// Sends alerts to the alert manager. After an error they are sent again at the group's next slot.
+/// Sends alerts to the alert manager. After an error they are sent again at the group's next iteration.
 pub type SendAlerts = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

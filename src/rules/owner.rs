@@ -1,11 +1,12 @@
-//! The loop of a group's owner. For each slot: evaluate, commit the state, send the alerts.
+//! The loop of a group's owner. For each iteration: evaluate, commit the state, send the alerts.
 //!
 //! Alerts are sent after a commit, which fails on a former owner; if the state is too large to store, after a check of the ownership. If
 //! the node dies in between, the next owner sends them. An unchanged state with nothing to send is committed only once a minute; after a
-//! failover, the slots since then are evaluated again, unless the rules have changed.
+//! failover, the iterations since then are evaluated again, unless the rules have changed.
 //!
-//! A slot that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 slots. Meanwhile
-//! firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its slot is not repeated.
+//! An iteration that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 iterations.
+//! Meanwhile firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its iteration is not
+//! repeated.
 //!
 //! Without a quorum of the meta group nothing is sent, because a node cannot tell an outage from a partition in which another node has its
 //! groups. The built-in alert manager adds that time to the ends of its alerts. In an external Alertmanager they expire.
@@ -38,18 +39,18 @@ use crate::system::blocking::spawn_blocking;
 
 /// How often an unchanged state is committed.
 const WRITE_INTERVAL_MS: i64 = 60_000;
-/// The timeout for sending alerts. After it, they are sent again at the next slot, from the first one. So it must not end a call that the
-/// alert manager would still finish, or the last alerts of a large group would never arrive.
+/// The timeout for sending alerts. After it, they are sent again at the next iteration, from the first one. So it must not end a call that
+/// the alert manager would still finish, or the last alerts of a large group would never arrive.
 const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
-/// Missed slots are backfilled in order for this long. Then the newest slot goes first, so that its alerts are not delayed.
+/// Missed iterations are backfilled in order for this long. Then the newest iteration goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A slot older than this needs a new read barrier, so that it reads all data that exists now.
+/// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
-/// The last slot that this node has completed for a group, which may be newer than the committed one. The group's next task reads it.
-pub type LastSlot = Arc<Mutex<Option<i64>>>;
+/// The last iteration that this node has completed for a group, which may be newer than the committed one. The group's next task reads it.
+pub type LastEvalTime = Arc<Mutex<Option<i64>>>;
 
 /// This node no longer owns the group, or another node has written its state.
 struct NotOwner;
@@ -69,19 +70,25 @@ struct Owner {
     written_ms: Option<i64>,
     /// A change to an alert is not committed yet.
     has_uncommitted_changes: bool,
-    /// Whether slots may have been missed.
-    may_have_missed_slots: bool,
-    /// Slots of recording rules that are still to be backfilled, oldest first.
+    /// Whether iterations may have been missed.
+    may_have_missed_iterations: bool,
+    /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
-    last_slot: LastSlot,
+    last_eval: LastEvalTime,
 }
 
 /// Evaluates a group until it moves to another node or the task is dropped.
-pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>, last_slot: LastSlot) {
+pub async fn own(
+    evaluator: Arc<Evaluator>,
+    catalog: Arc<Catalog>,
+    group: Arc<RuleGroup>,
+    metrics: Arc<GroupMetrics>,
+    last_eval: LastEvalTime,
+) {
     let mut memory = GroupMemory::new(&evaluator.memory);
-    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory, &last_slot).await;
+    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory, &last_eval).await;
     let mut owner = Owner {
         evaluator,
         group,
@@ -93,10 +100,10 @@ pub async fn own(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, group: Arc<Ru
         began_ms: clock::now_ms(),
         written_ms: None,
         has_uncommitted_changes: false,
-        may_have_missed_slots: true,
+        may_have_missed_iterations: true,
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
-        last_slot,
+        last_eval,
     };
     if owner.stored.error.is_some() {
         return owner.report_error().await;
@@ -110,9 +117,9 @@ async fn take_over(
     catalog: &Arc<Catalog>,
     group: &RuleGroup,
     memory: &mut GroupMemory,
-    last_slot: &LastSlot,
+    last_eval: &LastEvalTime,
 ) -> (StoredState, Epoch) {
-    let (mut stored, epoch) = read(evaluator, &group.id, last_slot).await;
+    let (mut stored, epoch) = read(evaluator, &group.id, last_eval).await;
     stored.node = evaluator.node.id();
     stored.error = group.error.as_ref().map(|error| format!("node {} {error}", evaluator.node.id()));
     if stored.error.is_some() {
@@ -133,8 +140,8 @@ async fn take_over(
             }
         }
         // Changed rules must not replace samples that the previous ones have written since the last commit.
-        let previous_ms = group.group.slots().at_or_before(clock::now_ms()) - group.group.interval_ms;
-        let uncommitted_ms = if last_slot.lock().is_some() { 0 } else { WRITE_INTERVAL_MS };
+        let previous_ms = group.group.schedule().at_or_before(clock::now_ms()) - group.group.interval_ms;
+        let uncommitted_ms = if last_eval.lock().is_some() { 0 } else { WRITE_INTERVAL_MS };
         stored.state.done_ms = stored.state.done_ms.map(|done_ms| previous_ms.clamp(done_ms, done_ms + uncommitted_ms));
     }
     stored.definition.clone_from(&group.text);
@@ -146,7 +153,7 @@ async fn group_of_state(catalog: &Arc<Catalog>, id: &RuleGroupId, stored: &Store
     spawn_blocking(move || catalog.group_of_state(&id, &definition)).await.map_err(|error| error.to_string())?
 }
 
-async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_slot: &LastSlot) -> (StoredState, Epoch) {
+async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_eval: &LastEvalTime) -> (StoredState, Epoch) {
     let meta = evaluator.node.meta();
     let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
     let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
@@ -156,7 +163,7 @@ async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_slot: &LastSlot) -> 
         tracing::error!(group = id.name, %error, "failed to decode the state of a rule group; alert state is reset");
         StoredState::default()
     });
-    stored.state.done_ms = stored.state.done_ms.max(*last_slot.lock());
+    stored.state.done_ms = stored.state.done_ms.max(*last_eval.lock());
     (stored, epoch)
 }
 
@@ -177,76 +184,76 @@ impl Owner {
         }
     }
 
-    /// Waits for the next slot, or evaluates it.
+    /// Waits for the next iteration, or evaluates it.
     async fn next_iteration(&mut self) -> Result<(), NotOwner> {
         if !self.evaluator.node.is_time_confirmed() {
-            self.may_have_missed_slots = true;
+            self.may_have_missed_iterations = true;
             tokio::time::sleep(SLEEP_MAX).await;
             return Ok(());
         }
-        let slots = self.group.group.slots();
+        let schedule = self.group.group.schedule();
         let now_ms = clock::now_ms();
-        if self.stored.state.follow_clock_back(&slots, now_ms) {
+        if self.stored.state.follow_clock_back(&schedule, now_ms) {
             tracing::warn!(group = self.group.id.name, "the clock was ahead when a rule group was evaluated last; it goes on from now");
             (self.began_ms, self.written_ms) = (now_ms, None);
         }
         let due = match self.stored.state.done_ms {
-            Some(done_ms) if !self.may_have_missed_slots => slots.due_after(done_ms, now_ms),
-            done_ms => slots.due_after_absence(done_ms, now_ms),
+            Some(done_ms) if !self.may_have_missed_iterations => schedule.due_after(done_ms, now_ms),
+            done_ms => schedule.due_after_absence(done_ms, now_ms),
         };
-        let begin_ms = aligned_start_ms(due.newest.unwrap_or_else(|| slots.next(now_ms)), self.group.group.interval_ms);
-        let Some(slot_ms) = due.newest.filter(|_| begin_ms <= now_ms) else {
+        let begin_ms = aligned_start_ms(due.newest.unwrap_or_else(|| schedule.next(now_ms)), self.group.group.interval_ms);
+        let Some(eval_ms) = due.newest.filter(|_| begin_ms <= now_ms) else {
             let wait = Duration::from_millis((begin_ms - now_ms).unsigned_abs());
             tokio::time::sleep(wait.min(SLEEP_MAX)).await;
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
         let Ok(permit) = evaluator.permits.acquire().await else { return Err(NotOwner) };
-        if self.may_have_missed_slots {
-            self.stored.state.end_absence(slot_ms, self.group.group.interval_ms);
+        if self.may_have_missed_iterations {
+            self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
         if !self.backfill(due).await {
-            let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, slot_ms);
-            return self.commit_and_send(slot_ms, Outcome { alerts, ..Outcome::default() }).await;
+            let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms);
+            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }).await;
         }
         let start = Instant::now();
-        let mut outcome = self.evaluate(slot_ms, Rules::All).await;
-        self.may_have_missed_slots = !outcome.is_complete;
-        if self.may_have_missed_slots {
-            outcome.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, slot_ms));
+        let mut outcome = self.evaluate(eval_ms, Rules::All).await;
+        self.may_have_missed_iterations = !outcome.is_complete;
+        if self.may_have_missed_iterations {
+            outcome.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
         }
-        self.metrics.iterated(slot_ms, start.elapsed(), outcome.samples);
+        self.metrics.iterated(eval_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_send(slot_ms, outcome).await?;
+        self.commit_and_send(eval_ms, outcome).await?;
         self.continue_backfill().await;
         drop(permit);
         Ok(())
     }
 
-    async fn evaluate(&mut self, slot_ms: i64, rules: Rules) -> Outcome {
-        let ago = Duration::from_millis((clock::now_ms() - slot_ms).unsigned_abs());
-        // Backfilled slots read all data that exists now.
+    async fn evaluate(&mut self, eval_ms: i64, rules: Rules) -> Outcome {
+        let ago = Duration::from_millis((clock::now_ms() - eval_ms).unsigned_abs());
+        // Backfilled iterations read all data that exists now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
         let mut since = due.max(self.wrote);
         let outcome = self
             .evaluator
-            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (slot_ms, rules, &mut since), &self.metrics)
+            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics)
             .await;
         self.wrote = since;
-        *self.last_slot.lock() = self.stored.state.done_ms;
+        *self.last_eval.lock() = self.stored.state.done_ms;
         outcome
     }
 
-    /// Backfills the recording rules of missed slots. Returns false if the cluster is unavailable.
+    /// Backfills the recording rules of missed iterations. Returns false if the cluster is unavailable.
     async fn backfill(&mut self, due: Due) -> bool {
         self.metrics.iterations_missed.add(due.missed);
         let start = Instant::now();
         let mut missing: VecDeque<i64> = due.records.into();
         while start.elapsed() < BACKFILL_TIMEOUT
-            && let Some(slot_ms) = missing.pop_front()
+            && let Some(eval_ms) = missing.pop_front()
         {
-            if !self.evaluate(slot_ms, Rules::Recording).await.is_complete {
+            if !self.evaluate(eval_ms, Rules::Recording).await.is_complete {
                 return false;
             }
         }
@@ -254,23 +261,23 @@ impl Owner {
         true
     }
 
-    /// Continues the backfill until the next slot is due. It starts from an empty state, so it writes no stale markers.
+    /// Continues the backfill until the next iteration is due. It starts from an empty state, so it writes no stale markers.
     async fn continue_backfill(&mut self) {
-        let next_ms = self.group.group.slots().next(clock::now_ms());
+        let next_ms = self.group.group.schedule().next(clock::now_ms());
         while clock::now_ms() < next_ms
-            && let Some(slot_ms) = self.to_backfill.pop_front()
+            && let Some(eval_ms) = self.to_backfill.pop_front()
         {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             let outcome =
-                self.evaluator.evaluate(&self.group, nothing, (slot_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
+                self.evaluator.evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
             if !outcome.is_complete {
-                return self.to_backfill.push_front(slot_ms);
+                return self.to_backfill.push_front(eval_ms);
             }
         }
     }
 
-    async fn commit_and_send(&mut self, slot_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
-        let is_old = self.written_ms.is_none_or(|written_ms| slot_ms - written_ms >= WRITE_INTERVAL_MS);
+    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
+        let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
         let needs_commit = outcome.has_changes || self.has_uncommitted_changes || is_old || !outcome.alerts.is_empty();
         if !needs_commit {
             return Ok(());
@@ -278,7 +285,7 @@ impl Owner {
         self.has_uncommitted_changes = true;
         let confirmed = match self.commit().await {
             Ok(()) => {
-                (self.has_uncommitted_changes, self.written_ms) = (false, Some(slot_ms));
+                (self.has_uncommitted_changes, self.written_ms) = (false, Some(eval_ms));
                 Ok(())
             }
             // The state is too large for the store. The owner sends the alerts anyway: a duplicate is better than a missed one.
@@ -289,8 +296,8 @@ impl Owner {
             Err(error) => Err(error),
         };
         match confirmed {
-            // The first slot is older than this task, and what a former owner said about it may still be on its way.
-            Ok(()) => self.send_alerts(slot_ms.max(self.began_ms), outcome.alerts).await,
+            // The first iteration is older than this task, and what a former owner said about it may still be on its way.
+            Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), outcome.alerts).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {
                 tracing::warn!(
@@ -364,12 +371,12 @@ async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &mut Epoc
     check_owner(evaluator, &evaluator.node.meta(), id)
 }
 
-/// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby slots share barriers and writes. Queries and samples
-/// keep the slot's timestamp.
-fn aligned_start_ms(slot_ms: i64, interval_ms: i64) -> i64 {
+/// Rounds a start time up, by at most 1/16 of the interval, so that groups with nearby iterations share barriers and writes. Queries and
+/// samples keep the iteration's timestamp.
+fn aligned_start_ms(eval_ms: i64, interval_ms: i64) -> i64 {
     let steps = [1000, 500, 250, 100, 50];
     let step = steps.into_iter().find(|step| step * 16 <= interval_ms).unwrap_or(1);
-    slot_ms + (-slot_ms).rem_euclid(step)
+    eval_ms + (-eval_ms).rem_euclid(step)
 }
 
 fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
@@ -385,9 +392,9 @@ fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
 
 /// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
 /// name still exists (a renamed group, a moved rule). Its state is deleted only then, so another node can take over.
-pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_slot: LastSlot) {
+pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_eval: LastEvalTime) {
     let deleted_ms = clock::now_ms();
-    let (stored, mut epoch) = read(&evaluator, &id, &last_slot).await;
+    let (stored, mut epoch) = read(&evaluator, &id, &last_eval).await;
     match group_of_state(&catalog, &id, &stored).await {
         Ok(group) => {
             tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
@@ -404,7 +411,7 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
             if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
                 tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
             }
-            let end_ms = group.slots().next(deleted_ms) - group.query_offset_ms;
+            let end_ms = group.schedule().next(deleted_ms) - group.query_offset_ms;
             let uncommitted = uncommitted_state(&group, &stored.state, deleted_ms);
             for mut state in std::iter::once(stored.state).chain(uncommitted) {
                 let mut memory = GroupMemory::new(&evaluator.memory);
@@ -423,12 +430,13 @@ pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, 
     }
 }
 
-/// A state at the last slot that an owner may have completed without a commit before it died. That slot may have had other series.
+/// A state at the last iteration that an owner may have completed without a commit before it died. That iteration may have had other
+/// series.
 fn uncommitted_state(group: &Group, committed: &GroupState, deleted_ms: i64) -> Option<GroupState> {
     let done_ms = committed.done_ms?;
-    let slot_ms = group.slots().at_or_before(deleted_ms.min(done_ms + WRITE_INTERVAL_MS - 1));
-    let rules = vec![RuleState { evaluated_ms: Some(slot_ms), ..RuleState::default() }; group.rules.len()];
-    (slot_ms > done_ms).then_some(GroupState { done_ms: Some(slot_ms), rules, ..GroupState::default() })
+    let eval_ms = group.schedule().at_or_before(deleted_ms.min(done_ms + WRITE_INTERVAL_MS - 1));
+    let rules = vec![RuleState { evaluated_ms: Some(eval_ms), ..RuleState::default() }; group.rules.len()];
+    (eval_ms > done_ms).then_some(GroupState { done_ms: Some(eval_ms), rules, ..GroupState::default() })
 }
 
 /// Writes stale markers for the series that no current rule has. Returns false if the cluster is unavailable.
@@ -502,8 +510,8 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_begin_together_and_none_before_its_slot() {
-        assert_eq!([10_001, 10_999, 11_000].map(|slot_ms| aligned_start_ms(slot_ms, 60_000)), [11_000; 3]);
+    fn neighbours_begin_together_and_none_before_its_iteration() {
+        assert_eq!([10_001, 10_999, 11_000].map(|eval_ms| aligned_start_ms(eval_ms, 60_000)), [11_000; 3]);
         assert_eq!(aligned_start_ms(10_001, 15_000), 10_500);
         assert_eq!(aligned_start_ms(10_001, 1_000), 10_050);
         assert_eq!(aligned_start_ms(10_001, 10), 10_001);

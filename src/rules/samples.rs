@@ -23,7 +23,7 @@ use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{RawBody, WriteRules, Writer};
 
-/// Evaluating a slot again gives the same samples, or better ones because more data has arrived.
+/// Evaluating an iteration again gives the same samples, or better ones because more data has arrived.
 const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: false, has_pairs: false };
 /// The size of a staged sample without its labels and buckets.
 const SAMPLE_BYTES: usize = 32;

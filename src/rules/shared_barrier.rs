@@ -1,7 +1,7 @@
 //! One read barrier for all rules that are due together.
 //!
-//! A barrier asks every peer about every shard, which costs more than a cheap rule. A barrier that started after a slot was due covers all
-//! writes acknowledged before that slot, so it can be reused.
+//! A barrier asks every peer about every shard, which costs more than a cheap rule. A barrier that started after an iteration was due
+//! covers all writes acknowledged before that iteration, so it can be reused.
 
 use std::time::{Duration, Instant};
 

@@ -26,7 +26,7 @@ async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -
     expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
     let dying = owner(&cluster, "g").await?;
     let client = cluster.client(dying % 3 + 1);
-    // So many that each shard has some. They are newer than the group's first slot, which is the last one that its owner commits.
+    // So many that each shard has some. They are newer than the group's first iteration, which is the last one that its owner commits.
     let sources = (0..40).map(|number: u32| element("source", &[("n", &number.to_string())], now_ms(), 1)).collect();
     expect_status(&client.ingest(&Value::Array(sources)).await?, 204);
     expect_number(&client, "count(count_over_time(ended[1h]) > 2)", Some(40.0)).await?;

@@ -9,7 +9,7 @@ use promql::value::Sample;
 use super::definition::Texts;
 use super::group::Rule;
 use super::state::{Alert, AlertState, RuleState};
-use super::step::{OutgoingAlert, Slot, Step, stale_markers, texts};
+use super::step::{Iteration, OutgoingAlert, Step, stale_markers, texts};
 use super::templates::templates;
 use super::unscraped::{Targets, UNSCRAPED};
 use crate::template::{Context, Record, Template, Value};
@@ -38,16 +38,16 @@ const ALERT_COPIES: usize = 4;
 
 /// Accounts for the size of one evaluation's alerts as they are created.
 struct SizeBudget<'a> {
-    slot: &'a Slot<'a>,
+    iteration: &'a Iteration<'a>,
     /// The base size of every alert: it is sent with its rule's link and the external labels.
     alert_bytes: usize,
     bytes: usize,
 }
 
 impl<'a> SizeBudget<'a> {
-    fn new(rule: &Rule, slot: &'a Slot<'a>) -> SizeBudget<'a> {
-        let external: usize = slot.alert_labels.iter().map(|(name, text)| pair_bytes(name, text)).sum();
-        SizeBudget { slot, alert_bytes: ALERT_BYTES + slot.external_url.len() + rule.link.len() + external, bytes: 0 }
+    fn new(rule: &Rule, iteration: &'a Iteration<'a>) -> SizeBudget<'a> {
+        let external: usize = iteration.alert_labels.iter().map(|(name, text)| pair_bytes(name, text)).sum();
+        SizeBudget { iteration, alert_bytes: ALERT_BYTES + iteration.external_url.len() + rule.link.len() + external, bytes: 0 }
     }
 
     fn add(&mut self, bytes: usize) -> Result<(), String> {
@@ -56,7 +56,7 @@ impl<'a> SizeBudget<'a> {
             let advice = "let the expression give fewer series, or shorten labels and annotations";
             return Err(format!("the alerts of this rule have more than {} MiB; {advice}", ALERTS_BYTES_MAX >> 20));
         }
-        self.slot.take_memory(ALERT_COPIES * bytes)
+        self.iteration.take_memory(ALERT_COPIES * bytes)
     }
 
     /// One more alert with these labels.
@@ -89,13 +89,19 @@ struct Finding {
     annotations: Texts,
 }
 
-pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &Slot<'_>, holds: HoldDurations) -> Result<Step, String> {
-    let mut scale = SizeBudget::new(rule, slot);
-    let mut findings = findings(rule, vector, slot, &mut scale)?;
+pub(super) fn step(
+    rule: &Rule,
+    state: &RuleState,
+    vector: Vec<Sample>,
+    iteration: &Iteration<'_>,
+    holds: HoldDurations,
+) -> Result<Step, String> {
+    let mut scale = SizeBudget::new(rule, iteration);
+    let mut findings = findings(rule, vector, iteration, &mut scale)?;
     let mut alerts = Vec::with_capacity(state.alerts.len().max(findings.len()));
     let mut kept = Vec::new();
     let missing = state.alerts.iter().filter(|old| old.state == AlertState::Firing && !findings.contains_key(&old.labels));
-    let targets = (holds.keep_firing_unscraped_for_ms > 0).then(|| Targets::ask(rule, missing, holds.for_ms, slot));
+    let targets = (holds.keep_firing_unscraped_for_ms > 0).then(|| Targets::ask(rule, missing, holds.for_ms, iteration));
     for old in &state.alerts {
         match findings.remove(&old.labels) {
             Some(finding) if old.is_active() => {
@@ -105,48 +111,53 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
             Some(finding) => {
                 findings.insert(old.labels.clone(), finding);
             }
-            None if slot.is_settling && old.is_active() => {
+            None if iteration.is_settling && old.is_active() => {
                 scale.add_kept(old)?;
                 kept.push(old.clone());
             }
             None => {
-                let Some(alert) = without_condition(old, slot.time_ms, holds, targets.as_ref()) else { continue };
+                let Some(alert) = without_condition(old, iteration.time_ms, holds, targets.as_ref()) else { continue };
                 scale.add_kept(&alert)?;
                 alerts.push(alert);
             }
         }
     }
     let active = alerts.iter().filter(|alert| alert.is_active()).count() + kept.len();
-    let (total, room) = (active + findings.len(), slot.limit.saturating_sub(active));
+    let (total, room) = (active + findings.len(), iteration.limit.saturating_sub(active));
     // Prometheus drops all alerts of the rule here without a notification. Tern keeps the existing ones and adds no new ones beyond the
     // limit.
-    let is_over = slot.limit > 0 && total > slot.limit;
-    let error = is_over.then(|| format!("exceeded limit of {} with {total} alerts", slot.limit));
+    let is_over = iteration.limit > 0 && total > iteration.limit;
+    let error = is_over.then(|| format!("exceeded limit of {} with {total} alerts", iteration.limit));
     let taken = if is_over { room } else { findings.len() };
     let refused: Vec<Labels> = findings.keys().skip(taken).cloned().collect();
     let over = |alert: &&Alert| !alert.is_active() && refused.binary_search(&alert.labels).is_ok();
     alerts.extend(state.alerts.iter().filter(over).cloned());
-    alerts.extend(findings.into_iter().take(taken).map(|(labels, finding)| begun(labels, finding, slot.time_ms)));
-    alerts.iter_mut().for_each(|alert| advance(alert, slot.time_ms, holds));
+    alerts.extend(findings.into_iter().take(taken).map(|(labels, finding)| begun(labels, finding, iteration.time_ms)));
+    alerts.iter_mut().for_each(|alert| advance(alert, iteration.time_ms, holds));
     alerts.append(&mut kept);
     alerts.sort_by(|left, right| left.labels.cmp(&right.labels));
 
-    let samples = samples(&state.alerts, &alerts, slot.query_time_ms());
+    let samples = samples(&state.alerts, &alerts, iteration.query_time_ms());
     let transition = has_transition(&state.alerts, &alerts);
-    let outgoing = outgoing(rule, &mut alerts, slot);
+    let outgoing = outgoing(rule, &mut alerts, iteration);
     Ok(Step { state: RuleState { alerts, error, ..RuleState::default() }, has_failed: false, transition, samples, alerts: outgoing })
 }
 
 /// The alerts to send to the alert manager now.
-pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], slot: &Slot<'_>) -> Vec<OutgoingAlert> {
-    let link = format!("{}{}", slot.external_url, rule.link);
-    alerts.iter_mut().filter(|alert| is_due(alert, slot)).map(|alert| send(alert, slot, &link)).collect()
+pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], iteration: &Iteration<'_>) -> Vec<OutgoingAlert> {
+    let link = format!("{}{}", iteration.external_url, rule.link);
+    alerts.iter_mut().filter(|alert| is_due(alert, iteration)).map(|alert| send(alert, iteration, &link)).collect()
 }
 
 /// The value and the expanded annotations of each series in the query's result, by the labels of its alert.
-fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeBudget<'_>) -> Result<BTreeMap<Labels, Finding>, String> {
-    let context = Context { query: slot.query, ..Context::new(slot.time_ms, slot.external_url) };
-    let external_labels = Value::TextMap(Labels::from_map_keeping_empty(slot.external_labels));
+fn findings(
+    rule: &Rule,
+    vector: Vec<Sample>,
+    iteration: &Iteration<'_>,
+    scale: &mut SizeBudget<'_>,
+) -> Result<BTreeMap<Labels, Finding>, String> {
+    let context = Context { query: iteration.query, ..Context::new(iteration.time_ms, iteration.external_url) };
+    let external_labels = Value::TextMap(Labels::from_map_keeping_empty(iteration.external_labels));
     let mut findings = BTreeMap::new();
     for sample in vector {
         scale.add_alert(&sample.labels)?;
@@ -158,7 +169,7 @@ fn findings(rule: &Rule, vector: Vec<Sample>, slot: &Slot<'_>, scale: &mut SizeB
         let data = Record::new()
             .with("Labels", "Labels", Value::TextMap(sample.labels.clone()))
             .with("ExternalLabels", "ExternalLabels", external_labels.clone())
-            .with("ExternalURL", "ExternalURL", slot.external_url)
+            .with("ExternalURL", "ExternalURL", iteration.external_url)
             .with("Value", "Value", value)
             .into();
         let mut expanded = |name: &str, template| {
@@ -283,26 +294,26 @@ pub(super) fn for_series(alert: &Alert) -> Labels {
 }
 
 /// Whether to send the alert now: when it has changed, and again after the resend delay.
-fn is_due(alert: &Alert, slot: &Slot<'_>) -> bool {
+fn is_due(alert: &Alert, iteration: &Iteration<'_>) -> bool {
     let since_ms = match alert.sent_ms {
         _ if alert.state == AlertState::Pending => return false,
         None => return true,
         Some(sent_ms) if alert.resolved_ms.is_some_and(|resolved_ms| resolved_ms > sent_ms) => return true,
-        Some(sent_ms) => slot.time_ms - sent_ms,
+        Some(sent_ms) => iteration.time_ms - sent_ms,
     };
-    since_ms > slot.resend_delay_ms
+    since_ms > iteration.resend_delay_ms
 }
 
-fn send(alert: &mut Alert, slot: &Slot<'_>, link: &str) -> OutgoingAlert {
-    alert.sent_ms = Some(slot.time_ms);
-    let mut labels = slot.alert_labels.clone();
+fn send(alert: &mut Alert, iteration: &Iteration<'_>, link: &str) -> OutgoingAlert {
+    alert.sent_ms = Some(iteration.time_ms);
+    let mut labels = iteration.alert_labels.clone();
     labels.extend(texts(&alert.labels));
-    let promise_ms = 4 * slot.interval_ms.max(slot.resend_delay_ms);
+    let promise_ms = 4 * iteration.interval_ms.max(iteration.resend_delay_ms);
     OutgoingAlert {
         labels,
         annotations: alert.annotations.clone(),
         starts_ms: alert.fired_ms.unwrap_or(alert.active_ms),
-        ends_ms: alert.resolved_ms.unwrap_or(slot.time_ms + promise_ms),
+        ends_ms: alert.resolved_ms.unwrap_or(iteration.time_ms + promise_ms),
         generator_url: link.to_owned(),
     }
 }

@@ -6,52 +6,52 @@ use promql::value::Value;
 use super::definition::RuleKind;
 use super::group::Rule;
 use super::state::{AlertState, RuleState};
-use super::step::{OutgoingAlert, Slot, Step, vector};
+use super::step::{Iteration, OutgoingAlert, Step, vector};
 use super::{alerting, recording};
 
 /// An error is truncated to this length in the state. It may quote the labels of series.
 const ERROR_BYTES_MAX: usize = 8 << 10;
 
 impl Rule {
-    /// Evaluates the rule at a slot. `result` is the result of [`Rule::expr`] at [`Slot::query_time_ms`]. If it is an error, only the
-    /// state's `error` changes.
-    pub fn step(&self, state: RuleState, result: Result<Value, String>, slot: &Slot<'_>) -> Step {
+    /// Evaluates the rule at an iteration. `result` is the result of [`Rule::expr`] at [`Iteration::query_time_ms`]. If it is an error,
+    /// only the state's `error` changes.
+    pub fn step(&self, state: RuleState, result: Result<Value, String>, iteration: &Iteration<'_>) -> Step {
         let outcome = result.and_then(vector).and_then(|vector| match self.definition.kind {
-            RuleKind::Record => recording::step(self, &state, vector, slot),
+            RuleKind::Record => recording::step(self, &state, vector, iteration),
             RuleKind::Alert { for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms, .. } => {
                 let holds = alerting::HoldDurations { for_ms, keep_firing_for_ms, keep_firing_unscraped_for_ms };
-                alerting::step(self, &state, vector, slot, holds)
+                alerting::step(self, &state, vector, iteration, holds)
             }
         });
         let outcome = outcome.map_err(|error| error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
         let mut step =
             outcome.unwrap_or_else(|error| Step { state: RuleState { error: Some(error), ..state }, has_failed: true, ..Step::default() });
-        step.state.evaluated_ms = Some(slot.time_ms);
+        step.state.evaluated_ms = Some(iteration.time_ms);
         step
     }
 
-    /// Whether [`Rule::step`] may call [`Slot::query`] to check the targets of the alerts in this state.
+    /// Whether [`Rule::step`] may call [`Iteration::query`] to check the targets of the alerts in this state.
     pub fn asks_for_targets(&self, state: &RuleState) -> bool {
         matches!(self.definition.kind, RuleKind::Alert { keep_firing_unscraped_for_ms: 1.., .. })
             && state.alert_state() == AlertState::Firing
     }
 
     /// The alerts to resend when the rule cannot be evaluated. Otherwise the alert manager would consider them resolved.
-    pub fn alerts_to_resend(&self, state: &mut RuleState, slot: &Slot<'_>) -> Vec<OutgoingAlert> {
-        alerting::outgoing(self, &mut state.alerts, slot)
+    pub fn alerts_to_resend(&self, state: &mut RuleState, iteration: &Iteration<'_>) -> Vec<OutgoingAlert> {
+        alerting::outgoing(self, &mut state.alerts, iteration)
     }
 
     /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not in the log. An error
-    /// after `done_ms`, the last completed slot, is that of an outage and says nothing about the series of that slot.
+    /// after `done_ms`, the last completed iteration, is that of an outage and says nothing about the series of that iteration.
     pub fn has_forgotten_series(&self, state: &RuleState, done_ms: i64) -> bool {
         let has_written = state.evaluated_ms.is_some_and(|evaluated_ms| state.error.is_none() || evaluated_ms > done_ms);
         !self.definition.is_alert() && state.series.is_none() && has_written
     }
 
-    /// Recovers the series, so that the next evaluation can mark vanished ones stale. `slot` is the last completed slot, and `result` is
-    /// the query's result at that slot.
-    pub fn restore_series(&self, state: &mut RuleState, result: Result<Value, String>, slot: &Slot<'_>) {
-        let step = result.and_then(vector).and_then(|vector| recording::step(self, &RuleState::default(), vector, slot));
+    /// Recovers the series, so that the next evaluation can mark vanished ones stale. `iteration` is the last completed iteration, and
+    /// `result` is the query's result at that iteration.
+    pub fn restore_series(&self, state: &mut RuleState, result: Result<Value, String>, iteration: &Iteration<'_>) {
+        let step = result.and_then(vector).and_then(|vector| recording::step(self, &RuleState::default(), vector, iteration));
         state.series = step.ok().and_then(|step| step.state.series);
     }
 

@@ -7,7 +7,7 @@ use promql::ast::Expr;
 use promql::parser::{ParserOptions, parse};
 
 use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
-use super::slots::Slots;
+use super::schedule::Schedule;
 use super::templates;
 use crate::template::{Template, table_link};
 
@@ -86,8 +86,8 @@ impl Group {
     }
 
     /// When the group is evaluated.
-    pub fn slots(&self) -> Slots {
-        Slots::of(&self.file, &self.name, self.interval_ms)
+    pub fn schedule(&self) -> Schedule {
+        Schedule::of(&self.file, &self.name, self.interval_ms)
     }
 }
 

@@ -5,14 +5,14 @@ use promql::value::Sample;
 
 use super::group::Rule;
 use super::state::RuleState;
-use super::step::{Slot, Step, stale_markers};
+use super::step::{Iteration, Step, stale_markers};
 
-pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &Slot<'_>) -> Result<Step, String> {
-    let time_ms = slot.query_time_ms();
+pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Step, String> {
+    let time_ms = iteration.query_time_ms();
     let own = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
     let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(own).collect();
     let recorded = |sample: Sample| {
-        slot.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
+        iteration.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
         Ok(Sample { labels: sample.labels.with_all(given.iter().cloned()), time_ms, value: sample.value })
     };
     let samples = vector.into_iter().map(recorded).collect::<Result<Vec<Sample>, String>>()?;
@@ -21,8 +21,8 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, slot: &S
     if series.windows(2).any(|pair| pair[0] == pair[1]) {
         return Err("vector contains metrics with the same labelset after applying rule labels".to_owned());
     }
-    if slot.limit > 0 && series.len() > slot.limit {
-        return Err(format!("exceeded limit of {} with {} series", slot.limit, series.len()));
+    if iteration.limit > 0 && series.len() > iteration.limit {
+        return Err(format!("exceeded limit of {} with {} series", iteration.limit, series.len()));
     }
     let gone = state.series.iter().flatten().filter(|old| series.binary_search(old).is_err()).cloned();
     let samples = samples.into_iter().chain(stale_markers(gone, time_ms)).collect();

@@ -10,7 +10,7 @@ use super::step::stale_markers;
 
 impl GroupState {
     /// The state for a group that replaces `old`. Each rule takes over the alerts and series of the old rule with the same name and labels;
-    /// duplicates are paired in order. The series of removed rules are marked stale at the next slot.
+    /// duplicates are paired in order. The series of removed rules are marked stale at the next iteration.
     pub fn take_over(mut self, old: &Group, new: &Group) -> GroupState {
         let mut left: Vec<Option<RuleState>> = std::mem::take(&mut self.rules).into_iter().map(Some).collect();
         left.resize_with(old.rules.len(), || None);
@@ -37,20 +37,20 @@ impl GroupState {
         self.rules[index] = state;
     }
 
-    /// Completes a slot after its last rule: marks it as done, `with_alerts` or for recording rules only, and returns stale markers for the
-    /// series of rules removed since the previous slot. A series that another rule of the group writes gets no marker.
-    pub fn finish_slot(&mut self, group: &Group, slot_ms: i64, with_alerts: bool) -> Vec<Sample> {
-        self.done_ms = Some(slot_ms);
+    /// Completes an iteration after its last rule: marks it as done, `with_alerts` or for recording rules only, and returns stale markers
+    /// for the series of rules removed since the previous iteration. A series that another rule of the group writes gets no marker.
+    pub fn finish_iteration(&mut self, group: &Group, eval_ms: i64, with_alerts: bool) -> Vec<Sample> {
+        self.done_ms = Some(eval_ms);
         self.evaluated_ms = if with_alerts { self.done_ms } else { self.evaluated_ms };
         let mut ended = std::mem::take(&mut self.ended_series);
         if !ended.is_empty() {
             let alive: std::collections::BTreeSet<Labels> = self.all_series(group).into_iter().collect();
             ended.retain(|series| !alive.contains(series));
         }
-        stale_markers(ended, slot_ms - group.query_offset_ms).collect()
+        stale_markers(ended, eval_ms - group.query_offset_ms).collect()
     }
 
-    /// Keeps the stale markers among samples that could not be written, for the next [`Self::finish_slot`].
+    /// Keeps the stale markers among samples that could not be written, for the next [`Self::finish_iteration`].
     pub fn keep_stale_markers<'s>(&mut self, unwritten: impl IntoIterator<Item = &'s Sample>) {
         let markers = unwritten.into_iter().filter(|sample| matches!(sample.value, SampleValue::Float(value) if is_stale(value)));
         self.ended_series.extend(markers.map(|marker| marker.labels.clone()));

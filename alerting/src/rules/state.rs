@@ -6,7 +6,7 @@ use model::labels::Labels;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::definition::Texts;
-use super::slots::Slots;
+use super::schedule::Schedule;
 
 /// If a group was not evaluated for this long beyond its interval, scraping may have stopped too, and a short range may have no samples. An
 /// unchanged group's state is written once a minute, so a new owner cannot date the outage more precisely.
@@ -17,13 +17,13 @@ const SETTLING_MS: i64 = 180_000;
 /// The state of a group. An empty one is the state of a group that was never evaluated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupState {
-    /// The newest slot that was done.
+    /// The newest iteration that was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done_ms: Option<i64>,
-    /// The newest slot at which alerts were evaluated too; backfilled slots run only recording rules.
+    /// The newest iteration at which alerts were evaluated too; backfilled iterations run only recording rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evaluated_ms: Option<i64>,
-    /// The first slot after an outage.
+    /// The first iteration after an outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returned_ms: Option<i64>,
     /// One for each rule, in the order of the group.
@@ -35,24 +35,24 @@ pub struct GroupState {
 }
 
 impl GroupState {
-    /// Records the slot at which the group resumes after a long outage. Called by an owner that is new, or that could not evaluate the
-    /// previous slot.
-    pub fn end_absence(&mut self, slot_ms: i64, interval_ms: i64) {
-        if self.evaluated_ms.is_some_and(|evaluated_ms| slot_ms - evaluated_ms - interval_ms >= AWAY_MS_MIN) {
-            self.returned_ms = Some(slot_ms);
+    /// Records the iteration at which the group resumes after a long outage. Called by an owner that is new, or that could not evaluate the
+    /// previous iteration.
+    pub fn end_absence(&mut self, eval_ms: i64, interval_ms: i64) {
+        if self.evaluated_ms.is_some_and(|evaluated_ms| eval_ms - evaluated_ms - interval_ms >= AWAY_MS_MIN) {
+            self.returned_ms = Some(eval_ms);
         }
     }
 
-    /// Whether a condition may be false only because samples are missing; see [`Slot::is_settling`](super::Slot::is_settling).
-    pub fn is_settling(&self, slot_ms: i64) -> bool {
-        self.returned_ms.is_some_and(|returned_ms| (returned_ms..returned_ms + SETTLING_MS).contains(&slot_ms))
+    /// Whether a condition may be false only because samples are missing; see [`Iteration::is_settling`](super::Iteration::is_settling).
+    pub fn is_settling(&self, eval_ms: i64) -> bool {
+        self.returned_ms.is_some_and(|returned_ms| (returned_ms..returned_ms + SETTLING_MS).contains(&eval_ms))
     }
 
     /// Moves times that were recorded while the clock was ahead back to the present; otherwise nothing would be evaluated until then. If
     /// the clock went back by less than an interval, it just waits. Returns whether the state was in the future.
-    pub fn follow_clock_back(&mut self, slots: &Slots, now_ms: i64) -> bool {
-        let newest_ms = slots.at_or_before(now_ms);
-        let Some(done_ms) = self.done_ms.filter(|done_ms| *done_ms > slots.next(now_ms)) else { return false };
+    pub fn follow_clock_back(&mut self, schedule: &Schedule, now_ms: i64) -> bool {
+        let newest_ms = schedule.at_or_before(now_ms);
+        let Some(done_ms) = self.done_ms.filter(|done_ms| *done_ms > schedule.next(now_ms)) else { return false };
         let back = |time_ms: &mut i64| *time_ms -= if *time_ms > newest_ms { done_ms - newest_ms } else { 0 };
         for alert in self.rules.iter_mut().flat_map(|rule| &mut rule.alerts) {
             back(&mut alert.active_ms);
@@ -65,7 +65,7 @@ impl GroupState {
             }
             alert.sent_ms = None;
         }
-        self.done_ms = Some(slots.at_or_before(newest_ms - 1));
+        self.done_ms = Some(schedule.at_or_before(newest_ms - 1));
         (self.evaluated_ms, self.returned_ms) = (self.done_ms, None);
         true
     }
@@ -122,7 +122,7 @@ impl AlertState {
     }
 }
 
-/// An alert of a rule: one for each label set. All times are slots, in Unix milliseconds.
+/// An alert of a rule: one for each label set. All times are those of iterations, in Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
     #[serde(with = "label_set")]

@@ -13,8 +13,8 @@ use crate::template::{Query, TemplateSample};
 
 /// The context of an evaluation.
 #[derive(Clone, Copy)]
-pub struct Slot<'a> {
-    /// The slot's time, not the clock's: Unix milliseconds.
+pub struct Iteration<'a> {
+    /// The iteration's time, not the clock's: Unix milliseconds.
     pub time_ms: i64,
     pub interval_ms: i64,
     pub query_offset_ms: i64,
@@ -37,13 +37,13 @@ pub struct Slot<'a> {
     pub reserve: Option<&'a Reserve<'a>>,
 }
 
-/// See [`Slot::reserve`].
+/// See [`Iteration::reserve`].
 pub type Reserve<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
-impl<'a> Slot<'a> {
-    /// A slot of a group, with Prometheus' resend delay of a minute.
-    pub fn of(group: &Group, time_ms: i64, external_labels: &'a Texts, external_url: &'a str) -> Slot<'a> {
-        Slot {
+impl<'a> Iteration<'a> {
+    /// An iteration of a group, with Prometheus' resend delay of a minute.
+    pub fn of(group: &Group, time_ms: i64, external_labels: &'a Texts, external_url: &'a str) -> Iteration<'a> {
+        Iteration {
             time_ms,
             interval_ms: group.interval_ms,
             query_offset_ms: group.query_offset_ms,

@@ -12,7 +12,7 @@ use model::quote::quote;
 
 use super::group::Rule;
 use super::state::Alert;
-use super::step::Slot;
+use super::step::Iteration;
 
 /// The annotation that explains why an alert keeps firing without its condition. It stays on an alert that resolves because the time ran
 /// out.
@@ -48,7 +48,7 @@ struct Job {
     worst: Option<Health>,
 }
 
-/// The targets of the alerts that have lost their condition, at one slot.
+/// The targets of the alerts that have lost their condition, at one iteration.
 pub(super) struct Targets {
     /// `None` if a query has failed.
     jobs: Option<BTreeMap<Arc<str>, Job>>,
@@ -61,19 +61,19 @@ pub(super) struct Targets {
 
 impl Targets {
     /// Queries the targets of the firing alerts that the rule's query did not return. Without such alerts no query runs.
-    pub fn ask<'a>(rule: &Rule, missing: impl Iterator<Item = &'a Alert>, for_ms: i64, slot: &Slot<'_>) -> Targets {
+    pub fn ask<'a>(rule: &Rule, missing: impl Iterator<Item = &'a Alert>, for_ms: i64, iteration: &Iteration<'_>) -> Targets {
         let missing: Vec<&Alert> = missing.collect();
-        let takeover_ms = for_ms.saturating_add(slot.interval_ms.saturating_mul(2));
-        let mut targets = Targets { jobs: None, selected: BTreeSet::new(), time_ms: slot.time_ms, takeover_ms };
+        let takeover_ms = for_ms.saturating_add(iteration.interval_ms.saturating_mul(2));
+        let mut targets = Targets { jobs: None, selected: BTreeSet::new(), time_ms: iteration.time_ms, takeover_ms };
         if let Some(since_ms) = missing.iter().map(|alert| targets.missing_since_ms(alert)).min() {
-            targets.jobs = targets.find(rule, &missing, (slot.time_ms - since_ms).max(0) + LOOKBACK_MS, slot);
+            targets.jobs = targets.find(rule, &missing, (iteration.time_ms - since_ms).max(0) + LOOKBACK_MS, iteration);
         }
         targets
     }
 
-    fn find(&mut self, rule: &Rule, missing: &[&Alert], window_ms: i64, slot: &Slot<'_>) -> Option<BTreeMap<Arc<str>, Job>> {
-        let ask = |query: &str| slot.query?(query).ok();
-        let ago = |millis: i64| match millis.saturating_add(slot.query_offset_ms) {
+    fn find(&mut self, rule: &Rule, missing: &[&Alert], window_ms: i64, iteration: &Iteration<'_>) -> Option<BTreeMap<Arc<str>, Job>> {
+        let ask = |query: &str| iteration.query?(query).ok();
+        let ago = |millis: i64| match millis.saturating_add(iteration.query_offset_ms) {
             0 => String::new(),
             millis => format!(" offset {millis}ms"),
         };

@@ -1,6 +1,6 @@
 //! The lifecycle of alerts and recorded series, evaluation by evaluation.
 
-use alerting::rules::{Alert, AlertState, GroupState, OutgoingAlert, Slot};
+use alerting::rules::{Alert, AlertState, GroupState, Iteration, OutgoingAlert};
 use model::labels::Labels;
 use model::sample::STALE_MARKER;
 use promql::value::Value;
@@ -69,8 +69,8 @@ fn stale_markers_that_were_not_written_come_with_the_next_evaluation() {
     course.step(&[("a", Some(20.0)), ("b", Some(20.0))]);
     // Both series vanish, and the write fails.
     let World { groups, states, now_ms, external_labels, .. } = &mut course.world;
-    let slot = Slot::of(&groups[0], *now_ms, external_labels, "");
-    let step = groups[0].rules[0].step(states[0].take_rule(0), Ok(Value::Vector(Vec::new())), &slot);
+    let iteration = Iteration::of(&groups[0], *now_ms, external_labels, "");
+    let step = groups[0].rules[0].step(states[0].take_rule(0), Ok(Value::Vector(Vec::new())), &iteration);
     states[0].put_rule(0, step.state);
     states[0].keep_stale_markers(&step.samples);
     // One of them is back.
@@ -225,7 +225,7 @@ fn records_have_names_labels_offsets_and_ends() {
 }
 
 #[test]
-fn series_of_rules_that_are_gone_end_at_the_next_slot() {
+fn series_of_rules_that_are_gone_end_at_the_next_iteration() {
     let mut course = Course::new("rules: [{record: r, expr: probe}, {record: r, expr: probe, labels: {x: y}}, {alert: A, expr: probe}]");
     course.step(&UP);
     assert_eq!(course.world.query("{__name__=~'r|ALERTS.*'}").len(), 4);
@@ -244,12 +244,12 @@ fn a_clock_that_was_ahead_holds_nothing_up() {
     assert_eq!(course.states(), [AlertState::Firing]);
     course.world.now_ms -= AHEAD_MS;
 
-    let (slots, now_ms) = (course.world.groups[0].slots(), course.world.now_ms);
+    let (schedule, now_ms) = (course.world.groups[0].schedule(), course.world.now_ms);
     let state = &mut course.world.states[0];
-    let due = |state: &GroupState| slots.due_after(state.done_ms.unwrap_or(0), now_ms).newest;
+    let due = |state: &GroupState| schedule.due_after(state.done_ms.unwrap_or(0), now_ms).newest;
     assert_eq!(due(state), None);
-    assert!(state.follow_clock_back(&slots, now_ms) && !state.follow_clock_back(&slots, now_ms));
-    assert_eq!(due(state), Some(slots.at_or_before(now_ms)));
+    assert!(state.follow_clock_back(&schedule, now_ms) && !state.follow_clock_back(&schedule, now_ms));
+    assert_eq!(due(state), Some(schedule.at_or_before(now_ms)));
     assert_eq!(course.step(&[]).len(), 1, "it still fires, and is told again by the time that is right");
 }
 
@@ -262,8 +262,8 @@ fn what_ended_while_the_clock_ran_too_fast_ended_after_it_began() {
     (0..9).for_each(|_| drop(course.step(&DOWN)));
     course.world.now_ms = START_MS + 5 * MINUTE_MS;
 
-    let slots = course.world.groups[0].slots();
-    assert!(course.world.states[0].follow_clock_back(&slots, START_MS + 5 * MINUTE_MS));
+    let schedule = course.world.groups[0].schedule();
+    assert!(course.world.states[0].follow_clock_back(&schedule, START_MS + 5 * MINUTE_MS));
     let sent = course.step(&[]);
     assert_eq!((sent.len(), sent[0].starts_ms), (1, START_MS));
     assert!((START_MS..START_MS + 5 * MINUTE_MS).contains(&sent[0].ends_ms), "{}", sent[0].ends_ms - START_MS);

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use alerting::rules::{ReadOptions, RuleState, Slot, Step, read_group};
+use alerting::rules::{Iteration, ReadOptions, RuleState, Step, read_group};
 use model::labels::Labels;
 use model::sample::SampleValue;
 use promql::value::{Sample, Value};
@@ -16,8 +16,8 @@ fn evaluate(rule: &str, state: RuleState, series: std::ops::Range<usize>, bytes_
         |number: usize| Sample { labels: Labels::from_pairs([("n", number.to_string())]), time_ms: 0, value: SampleValue::Float(1.0) };
     let (external_labels, taken) = (Default::default(), Cell::new(0));
     let reserve = |bytes: usize| if taken.replace(taken.get() + bytes) > bytes_max { Err("no room".to_owned()) } else { Ok(()) };
-    let slot = Slot { reserve: Some(&reserve), ..Slot::of(&group, 0, &external_labels, "") };
-    (group.rules[0].step(state, Ok(Value::Vector(series.map(sample).collect())), &slot), taken.get())
+    let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &external_labels, "") };
+    (group.rules[0].step(state, Ok(Value::Vector(series.map(sample).collect())), &iteration), taken.get())
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! However a condition changes and whenever the owner changes, state that went through the log loses nothing.
 
 use alerting::rules::testing::Evaluate;
-use alerting::rules::{AlertState, GroupState, OutgoingAlert, Slot};
+use alerting::rules::{AlertState, GroupState, Iteration, OutgoingAlert};
 use model::labels::Labels;
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ struct Turn {
     holds: [bool; 2],
     /// The state is written and read by another node.
     new_owner: bool,
-    /// The slot is evaluated again, because the stored mark of the last slot was older.
+    /// The iteration is evaluated again, because the stored mark of the last iteration was older.
     again: bool,
 }
 
@@ -41,7 +41,8 @@ fn run(turns: &[Turn], for_s: i64, keep_s: i64, disturbed: bool) -> (Vec<(i64, O
         let before = world.states[0].clone();
         world.evaluate_now();
         if disturbed && turn.again {
-            // The owner died before it wrote the state: the next one does the same slot from the same state, and no alert was sent yet.
+            // The owner died before it wrote the state: the next one does the same iteration from the same state, and no alert was sent
+            // yet.
             let told = world.sent.len();
             let unsent = world.sent.iter().position(|(at_ms, _)| *at_ms == world.now_ms).unwrap_or(told);
             world.sent.truncate(unsent);
@@ -59,10 +60,10 @@ fn pass_on(world: &mut World) {
     world.states[0] = serde_json::from_str(&written).unwrap();
     let (group, state) = (&world.groups[0], &mut world.states[0]);
     let Some(done_ms) = state.done_ms else { return };
-    let slot = Slot::of(group, done_ms, &world.external_labels, "");
+    let iteration = Iteration::of(group, done_ms, &world.external_labels, "");
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
         if rule.has_forgotten_series(state, done_ms) {
-            rule.restore_series(state, world.database.query(&rule.expr, slot.query_time_ms()), &slot);
+            rule.restore_series(state, world.database.query(&rule.expr, iteration.query_time_ms()), &iteration);
         }
     }
 }
@@ -82,7 +83,7 @@ fn an_outage_ends_no_alert_and_forgets_none() {
     };
     run(&mut world, 540, Some(1.0));
     world.now_ms = START_MS + 1_500_000;
-    // The first samples come after some slots.
+    // The first samples come after some iterations.
     run(&mut world, 1_560, None);
     let states = |world: &World| world.states[0].rules.iter().flat_map(|rule| &rule.alerts).map(|alert| alert.state).collect::<Vec<_>>();
     assert_eq!(states(&world), [AlertState::Pending, AlertState::Firing]);
@@ -111,10 +112,10 @@ proptest! {
         for (at_ms, alert) in &told {
             let firing_for_ms = alert.starts_ms - START_MS;
             prop_assert!(firing_for_ms >= for_s * 1000, "fired {} ms after the start", firing_for_ms);
-            let slot = |time_ms: i64| usize::try_from((time_ms - START_MS) / INTERVAL_MS).unwrap();
-            let begin = slot(alert.starts_ms - for_s * 1000 + INTERVAL_MS - 1);
+            let iteration = |time_ms: i64| usize::try_from((time_ms - START_MS) / INTERVAL_MS).unwrap();
+            let begin = iteration(alert.starts_ms - for_s * 1000 + INTERVAL_MS - 1);
             let index = usize::from(alert.labels["i"] == "b");
-            prop_assert!(turns[begin.min(slot(alert.starts_ms))..=slot(alert.starts_ms)].iter().all(|turn| turn.holds[index]));
+            prop_assert!(turns[begin.min(iteration(alert.starts_ms))..=iteration(alert.starts_ms)].iter().all(|turn| turn.holds[index]));
             let is_over = alert.ends_ms <= *at_ms;
             let was_told = told.iter().any(|(before_ms, other)| before_ms < at_ms && other.labels == alert.labels && other.starts_ms == alert.starts_ms);
             prop_assert!(!is_over || was_told, "an end was told whose beginning was not");

@@ -1,5 +1,5 @@
 //! The scenarios of `shared/alerting/scenarios.yaml` with `target: rules`, each at several phases of the
-//! groups' slots.
+//! groups' iterations.
 
 use alerting::rules::OutgoingAlert;
 use model::labels::Labels;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use alerting::rules::testing::{Evaluate, MemoryDatabase};
 use alerting::rules::{
-    Group, GroupDefaults, GroupState, OutgoingAlert, ReadOptions, Rule, RuleState, Slot, Texts, alert_json, read_file, rule_json,
+    Group, GroupDefaults, GroupState, Iteration, OutgoingAlert, ReadOptions, Rule, RuleState, Texts, alert_json, read_file, rule_json,
     template_samples,
 };
 use model::labels::Labels;
@@ -50,17 +50,17 @@ impl World {
         self.database.write(vec![sample]);
     }
 
-    /// Evaluates the groups that have a slot since the last tick.
+    /// Evaluates the groups that have an iteration since the last tick.
     pub fn tick(&mut self) {
         for index in 0..self.groups.len() {
-            let slot_ms = self.groups[index].slots().at_or_before(self.now_ms);
-            if slot_ms >= self.started_ms && self.states[index].done_ms != Some(slot_ms) {
-                self.evaluate(index, slot_ms);
+            let eval_ms = self.groups[index].schedule().at_or_before(self.now_ms);
+            if eval_ms >= self.started_ms && self.states[index].done_ms != Some(eval_ms) {
+                self.evaluate(index, eval_ms);
             }
         }
     }
 
-    /// Evaluates the first group now, whatever its slots.
+    /// Evaluates the first group now, whatever its iterations.
     pub fn evaluate_now(&mut self) {
         self.evaluate(0, self.now_ms);
     }
@@ -72,14 +72,15 @@ impl World {
             let database = &self.database;
             let query = |expr: &str| template_samples(database.query(&parse(expr, ParserOptions::default()).unwrap(), time_ms)?);
             let is_settling = state.is_settling(time_ms);
-            let slot = Slot { query: Some(&query), is_settling, ..Slot::of(group, time_ms, &self.external_labels, "http://tern.test") };
-            let answer = database.query(&rule.expr, slot.query_time_ms());
-            let step = rule.step(state.take_rule(index), answer, &slot);
+            let iteration =
+                Iteration { query: Some(&query), is_settling, ..Iteration::of(group, time_ms, &self.external_labels, "http://tern.test") };
+            let answer = database.query(&rule.expr, iteration.query_time_ms());
+            let step = rule.step(state.take_rule(index), answer, &iteration);
             state.put_rule(index, step.state);
             self.sent.extend(step.alerts.into_iter().map(|alert| (time_ms, alert)));
             self.database.write(step.samples);
         }
-        self.database.write(state.finish_slot(group, time_ms, true));
+        self.database.write(state.finish_iteration(group, time_ms, true));
     }
 
     /// The answer of an API call, as far as the scenarios need it.

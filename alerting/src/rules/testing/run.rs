@@ -14,7 +14,7 @@ use super::database::Evaluate;
 use super::file::{AlertCheck, TestCase, TestFile};
 use crate::rules::group::Group;
 use crate::rules::state::{Alert, AlertState, GroupState};
-use crate::rules::step::{Slot, template_samples, vector};
+use crate::rules::step::{Iteration, template_samples, vector};
 
 /// Limit on the evaluations of all groups in one test.
 const STEPS_MAX: i64 = 1_000_000;
@@ -95,10 +95,11 @@ impl<D: Evaluate> Run<'_, D> {
                     let expr = parse(expr, self.parser).map_err(|errors| errors.to_string())?;
                     template_samples(database.query(&expr, time_ms)?)
                 };
-                let slot = Slot { query: Some(&query), ..Slot::of(group, time_ms, &self.test.external_labels, &self.test.external_url) };
+                let iteration =
+                    Iteration { query: Some(&query), ..Iteration::of(group, time_ms, &self.test.external_labels, &self.test.external_url) };
                 let options = QueryOptions { count_first_value: rule.definition.count_first_value, ..QueryOptions::default() };
-                let answer = database.query_with(&rule.expr, slot.query_time_ms(), &options);
-                let step = rule.step(state.take_rule(index), answer, &slot);
+                let answer = database.query_with(&rule.expr, iteration.query_time_ms(), &options);
+                let step = rule.step(state.take_rule(index), answer, &iteration);
                 if let Some(error) = &step.state.error {
                     let time = format_duration_ms(time_ms);
                     errors.push(format!("    rule: {}, time: {time}, err: {error}", rule.definition.name));
@@ -106,7 +107,7 @@ impl<D: Evaluate> Run<'_, D> {
                 state.put_rule(index, step.state);
                 self.database.write(step.samples);
             }
-            self.database.write(state.finish_slot(group, time_ms, true));
+            self.database.write(state.finish_iteration(group, time_ms, true));
         }
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }

@@ -1,54 +1,55 @@
-//! The evaluation schedule of groups: fixed times (slots), offset by a hash, so that the schedule survives restarts and moves to other
-//! nodes.
+//! The evaluation schedule of groups: iterations at fixed times, offset by a hash, so that the schedule survives restarts and moves to
+//! other nodes.
 
-/// After an outage, at most this many slots of recording rules are backfilled.
+/// After an outage, at most this many iterations of recording rules are backfilled.
 const MADE_UP_MAX: i64 = 100;
 
-/// The slots of a group: `k * interval + phase`, in Unix milliseconds.
+/// The timestamps of a group's iterations: `k * interval + phase`, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slots {
+pub struct Schedule {
     interval_ms: i64,
     phase_ms: i64,
 }
 
-/// The slots to evaluate now.
+/// The iterations to evaluate now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Earlier slots, oldest first, for which only recording rules are evaluated.
+    /// Earlier iterations, oldest first, for which only recording rules are evaluated.
     pub records: Vec<i64>,
-    /// The slot for which all rules are evaluated. None: wait for [`Slots::next`].
+    /// The iteration for which all rules are evaluated. None: wait for [`Schedule::next`].
     pub newest: Option<i64>,
-    /// Skipped slots (`iterations_missed`). Alerts measure `for` in time, not in slots, so they are unaffected.
+    /// Skipped iterations (`iterations_missed`). Alerts measure `for` in time, not in iterations, so they are unaffected.
     pub missed: u64,
 }
 
-impl Slots {
-    /// The slots of a group with this interval (at least 1 ms).
-    pub fn of(file: &str, name: &str, interval_ms: i64) -> Slots {
+impl Schedule {
+    /// The schedule of a group with this interval (at least 1 ms).
+    pub fn of(file: &str, name: &str, interval_ms: i64) -> Schedule {
         let interval_ms = interval_ms.max(1);
         let phase_ms = i64::try_from(hash(file, name) % interval_ms.unsigned_abs()).unwrap_or(0);
-        Slots { interval_ms, phase_ms }
+        Schedule { interval_ms, phase_ms }
     }
 
-    /// The newest slot that is not after `now_ms`.
+    /// The newest iteration that is not after `now_ms`.
     pub fn at_or_before(&self, now_ms: i64) -> i64 {
         now_ms - (now_ms - self.phase_ms).rem_euclid(self.interval_ms)
     }
 
-    /// The first slot after `time_ms`.
+    /// The first iteration after `time_ms`.
     pub fn next(&self, time_ms: i64) -> i64 {
         self.at_or_before(time_ms) + self.interval_ms
     }
 
-    /// The slots due for an owner that was busy with slot `done_ms` until now. Slots that passed meanwhile are skipped and counted.
+    /// The iterations due for an owner that was busy with iteration `done_ms` until now. Iterations that passed meanwhile are skipped and
+    /// counted.
     pub fn due_after(&self, done_ms: i64, now_ms: i64) -> Due {
         let newest = self.at_or_before(now_ms);
         let missed = ((newest - done_ms) / self.interval_ms - 1).max(0);
         Due { records: Vec::new(), newest: (newest > done_ms).then_some(newest), missed: missed.unsigned_abs() }
     }
 
-    /// The slots due for a new owner, where `done_ms` is the last slot that any owner completed. Recording rules are backfilled for up to
-    /// the latest 100 slots. Alerting rules are evaluated at the latest slot only.
+    /// The iterations due for a new owner, where `done_ms` is the last iteration that any owner completed. Recording rules are backfilled
+    /// for up to the latest 100 iterations. Alerting rules are evaluated at the latest iteration only.
     pub fn due_after_absence(&self, done_ms: Option<i64>, now_ms: i64) -> Due {
         let newest = self.at_or_before(now_ms);
         let Some(done_ms) = done_ms else { return Due { newest: Some(newest), ..Due::default() } };
@@ -76,23 +77,23 @@ mod tests {
     fn groups_are_spread_over_the_interval() {
         let mut quarters = [0; 4];
         for group in 0..400 {
-            let slot = Slots::of("rules.yml", &format!("group {group}"), 60_000).at_or_before(1_700_000_040_000);
-            assert!((0..60_000).contains(&(1_700_000_040_000 - slot)));
-            quarters[usize::try_from(slot.rem_euclid(60_000) / 15_000).unwrap()] += 1;
+            let iteration = Schedule::of("rules.yml", &format!("group {group}"), 60_000).at_or_before(1_700_000_040_000);
+            assert!((0..60_000).contains(&(1_700_000_040_000 - iteration)));
+            quarters[usize::try_from(iteration.rem_euclid(60_000) / 15_000).unwrap()] += 1;
         }
         assert!(quarters.iter().all(|count| (70..130).contains(count)), "{quarters:?}");
     }
 
     #[test]
     fn a_slow_evaluation_skips_and_an_absence_is_made_up_for() {
-        let slots = Slots { interval_ms: 10, phase_ms: 3 };
-        assert_eq!((slots.at_or_before(23), slots.at_or_before(22), slots.next(23), slots.at_or_before(-1)), (23, 13, 33, -7));
-        assert_eq!(slots.due_after(13, 22), Due::default());
-        assert_eq!(slots.due_after(13, 25), Due { newest: Some(23), ..Due::default() });
-        assert_eq!(slots.due_after(13, 47), Due { newest: Some(43), missed: 2, ..Due::default() });
-        assert_eq!(slots.due_after_absence(Some(13), 47), Due { records: vec![23, 33], newest: Some(43), missed: 0 });
-        assert_eq!(slots.due_after_absence(None, 47), Due { newest: Some(43), ..Due::default() });
-        let long = slots.due_after_absence(Some(3), 2_003);
+        let schedule = Schedule { interval_ms: 10, phase_ms: 3 };
+        assert_eq!((schedule.at_or_before(23), schedule.at_or_before(22), schedule.next(23), schedule.at_or_before(-1)), (23, 13, 33, -7));
+        assert_eq!(schedule.due_after(13, 22), Due::default());
+        assert_eq!(schedule.due_after(13, 25), Due { newest: Some(23), ..Due::default() });
+        assert_eq!(schedule.due_after(13, 47), Due { newest: Some(43), missed: 2, ..Due::default() });
+        assert_eq!(schedule.due_after_absence(Some(13), 47), Due { records: vec![23, 33], newest: Some(43), missed: 0 });
+        assert_eq!(schedule.due_after_absence(None, 47), Due { newest: Some(43), ..Due::default() });
+        let long = schedule.due_after_absence(Some(3), 2_003);
         assert_eq!((long.records.len(), long.records[99], long.missed), (100, 1_993, 99));
     }
 }
