@@ -11,7 +11,7 @@ use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
 use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts};
 use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
-use super::silence::Slots;
+use super::silence::SilenceSet;
 use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
@@ -77,7 +77,7 @@ impl Manager {
     }
 
     /// Does what is due in a group: activates a fallback receiver, flushes, or sends resolved alerts at once.
-    fn process_due_group(&mut self, id: &str, active: &Slots, now_ms: i64) {
+    fn process_due_group(&mut self, id: &str, active: &SilenceSet, now_ms: i64) {
         let Some(mut group) = self.groups.remove(id) else { return };
         let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
         let (config, is_flush) = (Arc::clone(&self.current.setup.config), group.due_ms <= now_ms);

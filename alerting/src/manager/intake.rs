@@ -117,9 +117,9 @@ impl Manager {
     }
 
     fn insert(&mut self, fingerprint: u64, mut record: AlertRecord, now_ms: i64) -> Result<(), String> {
-        let (slots, matched) = self.silences_matching(&record.alert.labels);
+        let (positions, matched) = self.silences_matching(&record.alert.labels);
         matched.map_err(|_| TOO_MUCH_WORK)?;
-        record.silences = Some(slots);
+        record.silences = Some(positions);
         record.route(&self.current.tree, &self.current.setup.config, &self.groups);
         self.admit(fingerprint, &record, now_ms)?;
         if self.current.alerts.is_empty() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::documents::Key;
 use super::labels::LabelSet;
 use super::matcher::{TooMuchWork, Work, all_match_within};
-use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceState, Slots, uuid};
+use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceSet, SilenceState, uuid};
 use super::state::Manager;
 
 /// The step limit for one new alert. Even with the room for silences full, it suffices for label values of 900 bytes.
@@ -51,8 +51,8 @@ impl Manager {
         self.changed.insert(Key::Silence(id.clone()));
         let silences = Arc::make_mut(&mut self.current.silences);
         silences.put(silence);
-        if let Some(slot) = silences.index(&id) {
-            self.note_matches(slot, &matching);
+        if let Some(position) = silences.index(&id) {
+            self.note_matches(position, &matching);
         }
         Ok(id)
     }
@@ -68,11 +68,11 @@ impl Manager {
         Ok(matching)
     }
 
-    fn note_matches(&mut self, slot: usize, matching: &[u64]) {
+    fn note_matches(&mut self, position: usize, matching: &[u64]) {
         for (fingerprint, record) in &mut self.current.alerts {
             let matches = matching.binary_search(fingerprint).is_ok();
-            if record.silences.as_ref().is_some_and(|slots| slots.contains(slot) != matches) {
-                Arc::make_mut(record).silences.iter_mut().for_each(|slots| slots.toggle(slot));
+            if record.silences.as_ref().is_some_and(|positions| positions.contains(position) != matches) {
+                Arc::make_mut(record).silences.iter_mut().for_each(|positions| positions.toggle(position));
             }
         }
     }
@@ -177,18 +177,18 @@ impl Manager {
         {
             let Some(alert) = self.current.alerts.get(&fingerprint).map(|record| Arc::clone(&record.alert)) else { continue };
             // The alert was already accepted and cannot be rejected now. Silences beyond the step limit do not mute it.
-            let (slots, _) = self.silences_matching(&alert.labels);
+            let (positions, _) = self.silences_matching(&alert.labels);
             if let Some(record) = self.current.record_mut(fingerprint) {
-                record.silences = Some(slots);
+                record.silences = Some(positions);
             }
         }
     }
 
     /// The silences that match an alert, and whether all were tried.
-    pub(super) fn silences_matching(&mut self, labels: &LabelSet) -> (Slots, Result<(), TooMuchWork>) {
-        let (mut slots, mut work) = (Slots::default(), Work::new(ALERT_STEPS_MAX));
-        let result = self.current.silences.find(labels, &mut slots, &mut work);
+    pub(super) fn silences_matching(&mut self, labels: &LabelSet) -> (SilenceSet, Result<(), TooMuchWork>) {
+        let (mut positions, mut work) = (SilenceSet::default(), Work::new(ALERT_STEPS_MAX));
+        let result = self.current.silences.find(labels, &mut positions, &mut work);
         self.steps += (ALERT_STEPS_MAX - work.steps_left()) as u64;
-        (slots, result)
+        (positions, result)
     }
 }

@@ -9,7 +9,7 @@ use super::config::Config;
 use super::documents::AlertRecord;
 use super::inhibition::Inhibition;
 use super::routing::RoutingTree;
-use super::silence::{Silence, SilenceState, Silences, Slots};
+use super::silence::{Silence, SilenceSet, SilenceState, Silences};
 
 /// The manager's configuration, given at startup and at each reload.
 #[derive(Clone)]
@@ -58,8 +58,8 @@ impl Snapshot {
     }
 
     /// The silences among `active` that match an alert.
-    pub(super) fn silenced_by<'a>(&'a self, record: &'a AlertRecord, active: &'a Slots) -> impl Iterator<Item = &'a Silence> {
-        record.silences.iter().flat_map(|slots| slots.common(active)).filter_map(|slot| self.silences.in_slot(slot))
+    pub(super) fn silenced_by<'a>(&'a self, record: &'a AlertRecord, active: &'a SilenceSet) -> impl Iterator<Item = &'a Silence> {
+        record.silences.iter().flat_map(|positions| positions.common(active)).filter_map(|position| self.silences.at_position(position))
     }
 
     /// All silences with their states, as the API sorts them: active ones by their end, pending ones by their start,

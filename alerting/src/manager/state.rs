@@ -12,7 +12,7 @@ use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::room::Quota;
 use super::routing::RoutingTree;
-use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, Slots};
+use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
 
 /// The room for all alerts, in bytes: about 130 000 typical ones.
@@ -359,7 +359,7 @@ impl Manager {
 
     /// The group's alerts as a flush at `at_ms` sees them; `active` are the silences of that time. An alert that is not yet matched against
     /// silences counts as muted.
-    pub(super) fn view(&self, group: &Group, active: &Slots, at_ms: i64) -> View {
+    pub(super) fn view(&self, group: &Group, active: &SilenceSet, at_ms: i64) -> View {
         let current = &self.current;
         let muting_node = group.node.filter(|index| !current.muted_by(*index, at_ms).is_empty()).map(|index| &current.tree.nodes()[index]);
         let mut view = View::default();

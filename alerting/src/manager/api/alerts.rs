@@ -15,7 +15,7 @@ use crate::manager::notification::{Notification, NotificationId, TemplateContext
 use crate::manager::notification_log::Reason;
 use crate::manager::room::Sender;
 use crate::manager::routing::{NOTIFY_LABEL, Node};
-use crate::manager::silence::Slots;
+use crate::manager::silence::SilenceSet;
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
 use crate::template::SharedBudget;
@@ -29,7 +29,7 @@ const MUTING_MAX: usize = 20;
 /// A snapshot at the time of a call.
 struct Listing<'a> {
     snapshot: &'a Snapshot,
-    active: Slots,
+    active: SilenceSet,
     now_ms: i64,
     /// For each node of the routing tree, whether its receiver matches the request.
     wanted_nodes: Vec<bool>,

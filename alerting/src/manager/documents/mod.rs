@@ -18,7 +18,7 @@ use super::inhibition::{Role, roles};
 use super::labels::{fingerprint, pairs_bytes, value};
 use super::room::{Claim, Sender};
 use super::routing::{Node, RoutingTree};
-use super::silence::{Silence, Slots};
+use super::silence::{Silence, SilenceSet};
 
 /// The key prefix of silences.
 pub const SILENCES: &str = "silence/";
@@ -76,7 +76,7 @@ pub(super) struct AlertRecord {
     pub roles: Vec<Role>,
     /// The silences that match it; `None` until a new leader has found them.
     #[serde(skip)]
-    pub silences: Option<Slots>,
+    pub silences: Option<SilenceSet>,
 }
 
 impl AlertRecord {

@@ -1,8 +1,8 @@
 //! All silences, and an index that finds those which can match an alert.
 //!
-//! An unexpired silence has a slot, a small number. An alert stores the slots of the silences that match it, so matchers run once per pair.
-//! Most silences have a matcher that requires its label to be present; they are indexed by that label and the prefix that the matcher
-//! requires or, for a pattern such as `.*disk.*`, by three bytes that the value must contain. Silences that only exclude, such as
+//! An unexpired silence has a position, a small number. An alert stores the positions of the silences that match it, so matchers run once
+//! per pair. Most silences have a matcher that requires its label to be present; they are indexed by that label and the prefix that the
+//! matcher requires or, for a pattern such as `.*disk.*`, by three bytes that the value must contain. Silences that only exclude, such as
 //! `env!="production"`, are indexed under the empty name and matched against every alert.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -18,37 +18,38 @@ const TRIGRAM_BYTES: usize = 3;
 /// The cost of one trigram lookup, in steps of [`Work`].
 const TRIGRAM_STEPS: usize = 16;
 
-/// Slots of silences, one bit each.
+/// A set of silences: one bit for each position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Slots(Vec<u64>);
+pub struct SilenceSet(Vec<u64>);
 
-impl Slots {
-    pub fn contains(&self, slot: usize) -> bool {
-        self.0.get(slot / 64).is_some_and(|word| word & (1 << (slot % 64)) != 0)
+impl SilenceSet {
+    pub fn contains(&self, position: usize) -> bool {
+        self.0.get(position / 64).is_some_and(|word| word & (1 << (position % 64)) != 0)
     }
 
-    pub fn toggle(&mut self, slot: usize) {
-        self.0.resize(self.0.len().max(slot / 64 + 1), 0);
-        self.0[slot / 64] ^= 1 << (slot % 64);
+    pub fn toggle(&mut self, position: usize) {
+        self.0.resize(self.0.len().max(position / 64 + 1), 0);
+        self.0[position / 64] ^= 1 << (position % 64);
     }
 
-    /// The slots that are in both sets, in order.
-    pub fn common<'a>(&'a self, other: &'a Slots) -> impl Iterator<Item = usize> + 'a {
+    /// The positions that are in both sets, in order.
+    pub fn common<'a>(&'a self, other: &'a SilenceSet) -> impl Iterator<Item = usize> + 'a {
         let words = self.0.iter().zip(&other.0).map(|(own, other)| own & other).enumerate().filter(|(_, word)| *word != 0);
         words.flat_map(|(index, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| index * 64 + bit))
     }
 }
 
-/// Invariant: `by_id`, `slots` and `by_label` agree about which silence has which slot. An alert may still have the bit of a free slot.
+/// Invariant: `by_id`, `by_position` and `by_label` agree about which silence has which position. An alert may still have the bit of a free
+/// position.
 #[derive(Clone, Default)]
 pub struct Silences {
     by_id: BTreeMap<String, (Arc<Silence>, Option<usize>)>,
-    slots: Vec<Option<Indexed>>,
-    /// Slots by the name of a label, the [`Part`] of its value, and the bytes there.
-    by_label: HashMap<String, [SlotsByBytes; 2]>,
+    by_position: Vec<Option<Indexed>>,
+    /// Positions by the name of a label, the [`Part`] of its value, and the bytes there.
+    by_label: HashMap<String, [PositionsByBytes; 2]>,
 }
 
-type SlotsByBytes = BTreeMap<Vec<u8>, BTreeSet<usize>>;
+type PositionsByBytes = BTreeMap<Vec<u8>, BTreeSet<usize>>;
 
 #[derive(Clone, Copy)]
 enum Part {
@@ -80,29 +81,29 @@ impl Silences {
         self.by_id.values().map(|(silence, _)| &**silence)
     }
 
-    /// The silences that have a slot.
+    /// The silences that have a position.
     pub fn indexed(&self) -> impl Iterator<Item = &Silence> {
-        self.slots.iter().flatten().map(|indexed| &*indexed.silence)
+        self.by_position.iter().flatten().map(|indexed| &*indexed.silence)
     }
 
     pub fn is_indexed(&self, id: &str) -> bool {
-        self.by_id.get(id).is_some_and(|(_, slot)| slot.is_some())
+        self.by_id.get(id).is_some_and(|(_, position)| position.is_some())
     }
 
-    pub fn in_slot(&self, slot: usize) -> Option<&Silence> {
-        self.slots.get(slot)?.as_ref().map(|indexed| &*indexed.silence)
+    pub fn at_position(&self, position: usize) -> Option<&Silence> {
+        self.by_position.get(position)?.as_ref().map(|indexed| &*indexed.silence)
     }
 
     /// The silences that mute at a time.
-    pub fn active(&self, at_ms: i64) -> Slots {
-        let mut active = Slots::default();
-        let is_active = |slot: &usize| self.in_slot(*slot).is_some_and(|silence| silence.state(at_ms) == SilenceState::Active);
-        (0..self.slots.len()).filter(is_active).for_each(|slot| active.toggle(slot));
+    pub fn active(&self, at_ms: i64) -> SilenceSet {
+        let mut active = SilenceSet::default();
+        let is_active = |position: &usize| self.at_position(*position).is_some_and(|silence| silence.state(at_ms) == SilenceState::Active);
+        (0..self.by_position.len()).filter(is_active).for_each(|position| active.toggle(position));
         active
     }
 
     /// Adds the silences that match these labels to `found`. On error, `found` has the matches so far.
-    pub fn find(&self, labels: &LabelSet, found: &mut Slots, work: &mut Work) -> Result<(), TooMuchWork> {
+    pub fn find(&self, labels: &LabelSet, found: &mut SilenceSet, work: &mut Work) -> Result<(), TooMuchWork> {
         for (name, value) in labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain([("", "")]) {
             let Some([by_prefix, by_trigram]) = self.by_label.get(name) else { continue };
             let value = value.as_bytes();
@@ -112,26 +113,26 @@ impl Silences {
                 trigrams.extend(value.windows(TRIGRAM_BYTES).filter_map(|trigram| by_trigram.get_key_value(trigram)));
             }
             let prefixes = (0..=value.len().min(PREFIX_BYTES_MAX)).filter_map(|length| by_prefix.get(&value[..length]));
-            for slot in prefixes.chain(trigrams.into_values()).flatten() {
-                let Some(silence) = self.in_slot(*slot) else { continue };
+            for position in prefixes.chain(trigrams.into_values()).flatten() {
+                let Some(silence) = self.at_position(*position) else { continue };
                 if all_match_within(&silence.matchers, labels, work)? {
-                    found.toggle(*slot);
+                    found.toggle(*position);
                 }
             }
         }
         Ok(())
     }
 
-    /// Adds a silence without a slot, or replaces one. It keeps the slot if the matchers are the same.
+    /// Adds a silence without a position, or replaces one. It keeps the position if the matchers are the same.
     pub fn put(&mut self, silence: Silence) {
         if self.get(&silence.id).is_some_and(|old| old.matchers != silence.matchers) {
             self.unindex(&silence.id);
         }
-        let (slot, silence) = (self.by_id.get(&silence.id).and_then(|(_, slot)| *slot), Arc::new(silence));
-        if let Some(indexed) = slot.and_then(|slot| self.slots[slot].as_mut()) {
+        let (position, silence) = (self.by_id.get(&silence.id).and_then(|(_, position)| *position), Arc::new(silence));
+        if let Some(indexed) = position.and_then(|position| self.by_position[position].as_mut()) {
             indexed.silence = Arc::clone(&silence);
         }
-        self.by_id.insert(silence.id.clone(), (silence, slot));
+        self.by_id.insert(silence.id.clone(), (silence, position));
     }
 
     pub fn remove(&mut self, id: &str) {
@@ -139,27 +140,27 @@ impl Silences {
         self.by_id.remove(id);
     }
 
-    /// Assigns a slot to a silence that has none. The caller must then set or clear that bit in every alert.
+    /// Assigns a position to a silence that has none. The caller must then set or clear that bit in every alert.
     pub fn index(&mut self, id: &str) -> Option<usize> {
-        let silence = Arc::clone(&self.by_id.get(id).filter(|(_, slot)| slot.is_none())?.0);
+        let silence = Arc::clone(&self.by_id.get(id).filter(|(_, position)| position.is_none())?.0);
         let neighbours = |key: &IndexKey| self.by_label.get(&key.name)?[key.part as usize].get(&key.bytes).map(BTreeSet::len);
         let keys = silence.matchers.iter().filter(|matcher| !matcher.matches("")).flat_map(keys_of);
         let key = keys.min_by_key(|key| (key.bytes.is_empty(), neighbours(key)));
         let key = key.unwrap_or(IndexKey { name: String::new(), part: Part::Prefix, bytes: Vec::new() });
-        let slot = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
-        self.by_label.entry(key.name.clone()).or_default()[key.part as usize].entry(key.bytes.clone()).or_default().insert(slot);
-        self.slots.resize(self.slots.len().max(slot + 1), None);
-        self.slots[slot] = Some(Indexed { silence, key });
-        self.by_id.get_mut(id)?.1 = Some(slot);
-        Some(slot)
+        let position = self.by_position.iter().position(Option::is_none).unwrap_or(self.by_position.len());
+        self.by_label.entry(key.name.clone()).or_default()[key.part as usize].entry(key.bytes.clone()).or_default().insert(position);
+        self.by_position.resize(self.by_position.len().max(position + 1), None);
+        self.by_position[position] = Some(Indexed { silence, key });
+        self.by_id.get_mut(id)?.1 = Some(position);
+        Some(position)
     }
 
-    /// Frees the slot of a silence.
+    /// Frees the position of a silence.
     pub fn unindex(&mut self, id: &str) {
-        let Some(slot) = self.by_id.get_mut(id).and_then(|(_, slot)| slot.take()) else { return };
-        let Some(Indexed { key, .. }) = self.slots[slot].take() else { return };
+        let Some(position) = self.by_id.get_mut(id).and_then(|(_, position)| position.take()) else { return };
+        let Some(Indexed { key, .. }) = self.by_position[position].take() else { return };
         let Some(parts) = self.by_label.get_mut(&key.name) else { return };
-        if parts[key.part as usize].get_mut(&key.bytes).is_some_and(|slots| slots.remove(&slot) && slots.is_empty()) {
+        if parts[key.part as usize].get_mut(&key.bytes).is_some_and(|positions| positions.remove(&position) && positions.is_empty()) {
             parts[key.part as usize].remove(&key.bytes);
         }
         if parts.iter().all(BTreeMap::is_empty) {

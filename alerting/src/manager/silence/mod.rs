@@ -5,7 +5,7 @@ mod index;
 use model::matcher::Matcher;
 use serde::{Deserialize, Serialize};
 
-pub use self::index::{Silences, Slots};
+pub use self::index::{SilenceSet, Silences};
 
 use super::labels::{LabelSet, json_bytes, pairs_bytes};
 use super::matcher::{fixed_steps, pattern_bytes, steps_per_byte};
