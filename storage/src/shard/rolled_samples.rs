@@ -86,10 +86,12 @@ impl RolledSamples {
     pub fn covers(&self, time_ms: i64) -> bool {
         let day = time_ms.div_euclid(DAY_MS);
         let Some((resolution, ..)) = self.stretches.iter().find(|(_, first, last)| (*first..=*last).contains(&day)) else { return false };
-        let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
+        let interval_of = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
         let next = self.buckets.partition_point(|bucket| bucket.first_ms <= time_ms);
         let neighbours = self.buckets[next.saturating_sub(1)..].iter().take(2);
-        neighbours.into_iter().any(|bucket| bucket.first_ms.div_euclid(DAY_MS) == day && slot(bucket.first_ms) == slot(time_ms))
+        neighbours
+            .into_iter()
+            .any(|bucket| bucket.first_ms.div_euclid(DAY_MS) == day && interval_of(bucket.first_ms) == interval_of(time_ms))
     }
 
     /// The ranges in which only some histograms are left. They depend neither on the series nor on the queried range, so a range query and
@@ -153,9 +155,9 @@ impl RolledSamples {
                 if deleted.is_empty() && day_of(start_ms) < day && day < day_of(end_ms) {
                     return Ok(());
                 }
-                let slot = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
+                let interval_of = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
                 // `i64::MIN` belongs to no bucket.
-                let near = slot(start_ms.max(i64::MIN + 1))..=slot(end_ms);
+                let near = interval_of(start_ms.max(i64::MIN + 1))..=interval_of(end_ms);
                 let (after_ms, until_ms) =
                     (near.start().saturating_mul(resolution.width_ms()), (near.end() + 1).saturating_mul(resolution.width_ms()));
                 retain_from(&mut self.buckets, from, |bucket| {

@@ -1,6 +1,7 @@
 //! Where rollups are kept, and which days are rolled up.
 //!
-//! A day of a series is one record for each resolution: its buckets ([`crate::rollup`]), or for native histograms one sample of each bucket.
+//! A day of a series is one record for each resolution: its buckets ([`crate::rollup`]), or for native histograms one sample of each
+//! bucket.
 //!
 //! A written bucket is closed: a later sample for it may already be included (a replay, an import), which cannot be detected. Late floats
 //! are added only where a series has no bucket. So writing a day again changes nothing.
@@ -272,9 +273,9 @@ impl<'a> RollupWriter<'a> {
         {
             let mut all = Vec::new();
             rollup::decode(&known, base_of(self.day), &mut all)?;
-            let slot = |bucket: &RollupBucket| rollup::bucket_of(bucket.first_ms, resolution.width_ms());
-            let closed: BTreeSet<i64> = all.iter().map(slot).collect();
-            all.extend(buckets.drain(..).filter(|bucket| !closed.contains(&slot(bucket))));
+            let interval_of = |bucket: &RollupBucket| rollup::bucket_of(bucket.first_ms, resolution.width_ms());
+            let closed: BTreeSet<i64> = all.iter().map(interval_of).collect();
+            all.extend(buckets.drain(..).filter(|bucket| !closed.contains(&interval_of(bucket))));
             all.sort_by_key(|bucket| bucket.first_ms);
             buckets = all;
         }
