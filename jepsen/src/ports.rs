@@ -1,8 +1,8 @@
 //! Addresses that stay ours while a node is down.
 //!
-//! On loopback, asking the kernel for a free port is not enough: between kill and restart of a node anyone may be given its port. So ports come
-//! from below the ephemeral range, and each is held by a lock on a file, which the kernel releases however this process ends. In a network
-//! namespace of its own a node has all ports to itself.
+//! On loopback, asking the kernel for a free port is not enough: between kill and restart of a node anyone may be given its port. So ports
+//! come from below the ephemeral range, and each is held by a lock on a file, which the kernel releases however this process ends. In a
+//! network namespace of its own a node has all ports to itself.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, TcpListener};
@@ -40,7 +40,7 @@ impl Port {
     }
 
     /// A port of an address that nobody else uses.
-    pub fn own(ip: Ipv4Addr, number: u16) -> Port {
+    pub fn unshared(ip: Ipv4Addr, number: u16) -> Port {
         Port { ip, number, _lock: None }
     }
 

@@ -31,7 +31,7 @@ const RESEND_WINDOW: Duration = Duration::from_secs(65);
 pub struct Notifier {
     scraper: Arc<Scraper>,
     /// The sections from Tern's own settings.
-    own: Vec<AlertmanagerConfig>,
+    from_settings: Vec<AlertmanagerConfig>,
     sections: ArcSwap<Vec<Arc<Section>>>,
     /// The alerts sent within [`RESEND_WINDOW`], oldest first. A new section gets them at once instead of waiting for them to be resent.
     recent: Mutex<Queue<(Instant, PostedAlert)>>,
@@ -41,8 +41,8 @@ impl Notifier {
     pub fn new(settings: &RuleSettings, scraper: Arc<Scraper>) -> anyhow::Result<Notifier> {
         let http_config = settings.alertmanager_http_config.as_deref().map(read_http_config).transpose().context("alerting.http_config")?;
         let http_config = http_config.unwrap_or_default();
-        let own = settings.alertmanagers.iter().map(|address| section(address, &http_config)).collect();
-        let notifier = Notifier { scraper, own, sections: ArcSwap::default(), recent: Mutex::default() };
+        let from_settings = settings.alertmanagers.iter().map(|address| section(address, &http_config)).collect();
+        let notifier = Notifier { scraper, from_settings, sections: ArcSwap::default(), recent: Mutex::default() };
         notifier.follow(&Config::default());
         Ok(notifier)
     }
@@ -82,7 +82,7 @@ impl Notifier {
             let same = before.iter().find(|section| section.config == config);
             same.map_or_else(|| Arc::new(Section::begin(config, &told, |provider| self.scraper.search(provider))), Arc::clone)
         };
-        self.sections.store(Arc::new(self.own.iter().cloned().chain(written).map(section).collect()));
+        self.sections.store(Arc::new(self.from_settings.iter().cloned().chain(written).map(section).collect()));
     }
 
     /// Adds the external labels that alerts lack, and applies `alert_relabel_configs`. Waits until this node has the newest configuration,

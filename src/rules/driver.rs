@@ -198,8 +198,8 @@ impl RuleDriver {
 
     /// Stops the tasks of groups that have moved or changed, and starts the missing ones.
     fn assign(&self, meta: &MetaState, groups: &[Arc<RuleGroup>], tasks: &mut HashMap<String, Task>) {
-        let (members, own) = (Members::of(meta), Some(self.evaluator.node.id()));
-        let is_own = |path: &str| members.evaluator(path) == own;
+        let (members, this_node) = (Members::of(meta), Some(self.evaluator.node.id()));
+        let is_own = |path: &str| members.evaluator(path) == this_node;
         let all: HashMap<String, &Arc<RuleGroup>> = groups.iter().map(|group| (group.id.path(), group)).collect();
         let states = meta.kv.list(STATES).filter_map(|(key, _)| key.strip_prefix(STATES));
         // Checked in the store, because `groups` is empty after a panic.
@@ -223,8 +223,13 @@ impl RuleDriver {
                 continue;
             }
             let (metrics, last_eval) = (self.metrics.group(group), last_evals.remove(path).unwrap_or_default());
-            let work =
-                owner::own(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), Arc::clone(group), metrics, Arc::clone(&last_eval));
+            let work = owner::run_group(
+                Arc::clone(&self.evaluator),
+                Arc::clone(&self.catalog),
+                Arc::clone(group),
+                metrics,
+                Arc::clone(&last_eval),
+            );
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: Some(group.version), handle, last_eval });
         }

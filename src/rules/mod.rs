@@ -1,9 +1,9 @@
 //! Recording and alerting rules. Each group is evaluated by one node.
 //!
 //! Rule [`files`], the ruler API and the native API write groups to the replicated store ([`keys`]). Every node parses all of them
-//! ([`catalog`]) and finds its own in the list of [`crate::coordination::members`]. [`driver`] runs a task for each ([`owner`]), which
-//! evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`SendAlerts`]). The crate `alerting` has the
-//! semantics of rules; this module adds time, storage and network.
+//! ([`catalog`]) and finds those that it owns in the list of [`crate::coordination::members`]. [`driver`] runs a task for each ([`owner`]),
+//! which evaluates the group ([`evaluation`]), commits its [`state`], and then sends its alerts ([`SendAlerts`]). The crate `alerting` has
+//! the semantics of rules; this module adds time, storage and network.
 //!
 //! An *iteration* is one scheduled evaluation of a group. Its timestamp depends only on the group, so it is the same on every node.
 

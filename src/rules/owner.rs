@@ -80,7 +80,7 @@ struct Owner {
 }
 
 /// Evaluates a group until it moves to another node or the task is dropped.
-pub async fn own(
+pub async fn run_group(
     evaluator: Arc<Evaluator>,
     catalog: Arc<Catalog>,
     group: Arc<RuleGroup>,
@@ -328,8 +328,8 @@ impl Owner {
                     self.unanswered.clear();
                     return Ok(());
                 }
-                // The group may still be this node's: the list has changed for other groups, or an own commit was applied late. A restart
-                // from the store would lose this evaluation's alerts.
+                // The group may still be this node's: the list has changed for other groups, or a commit of this node was applied late. A
+                // restart from the store would lose this evaluation's alerts.
                 Err(StoreError::Conflict(_)) => confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await?,
                 Err(error) => {
                     self.unanswered.extend(matches!(error, StoreError::Unavailable(_)).then(|| ownership::hash(&value)));
@@ -472,9 +472,9 @@ fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Text
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
     let end = |alert: &Alert| {
-        let own = alert.labels.iter().map(|label| (label.name.to_string(), label.value.to_string()));
+        let alert_labels = alert.labels.iter().map(|label| (label.name.to_string(), label.value.to_string()));
         PostedAlert {
-            labels: external_labels.clone().into_iter().chain(own).collect(),
+            labels: external_labels.clone().into_iter().chain(alert_labels).collect(),
             annotations: alert.annotations.clone(),
             starts_ms: alert.fired_ms,
             ends_ms: Some(now_ms),

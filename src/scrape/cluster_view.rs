@@ -84,13 +84,13 @@ impl Scraper {
     /// [`METADATA_BYTES_MAX`].
     pub async fn metadata(self: &Arc<Self>, request: wire::MetadataRequest) -> Result<(Vec<wire::TargetMetadata>, bool), JoinError> {
         let (scraper, own_request) = (Arc::clone(self), request.clone());
-        let own = spawn_blocking(move || scraper.own_metadata(&own_request)).await?;
+        let local = spawn_blocking(move || scraper.own_metadata(&own_request)).await?;
         let answers = self.ask_others(|mut client| {
             let request = request.clone();
             async move { client.metadata(request).await }
         });
         let mut of_nodes: Vec<_> = answers.await.into_iter().filter_map(|(_, answer)| Some(answer?.targets)).collect();
-        of_nodes.insert(0, own);
+        of_nodes.insert(0, local);
         let bytes = |targets: &Vec<wire::TargetMetadata>| targets.iter().map(|target| metadata_bytes(&target.metrics)).sum::<usize>();
         let is_truncated = of_nodes.iter().any(|targets| bytes(targets) >= METADATA_BYTES_MAX);
         let mut found: Vec<_> = of_nodes.into_iter().flatten().collect();
@@ -104,8 +104,8 @@ impl Scraper {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (own, members) = (self.node().id(), self.members());
-        let others = members.scrapers.iter().copied().filter(|node| *node != own);
+        let (this_node, members) = (self.node().id(), self.members());
+        let others = members.scrapers.iter().copied().filter(|node| *node != this_node);
         let asked = others.map(|node| {
             let answer = peer(self.node(), node).map(&question);
             async move {

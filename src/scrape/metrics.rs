@@ -45,7 +45,7 @@ pub struct PoolStats {
     /// Before relabelling.
     pub discovered: usize,
     /// Those that this node scrapes.
-    pub own: usize,
+    pub owned: usize,
 }
 
 impl ScrapeMetrics {
@@ -95,7 +95,7 @@ impl ScrapeMetrics {
         let stats: [PoolGauge; 3] = [
             ("prometheus_target_scrape_pool_targets", "scrape_job", "Targets of a job in the whole cluster.", |pool| pool.targets),
             ("prometheus_sd_discovered_targets", "config", "Targets of a job before relabelling.", |pool| pool.discovered),
-            ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.own),
+            ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.owned),
         ];
         for (name, label, help, value_of) in stats {
             page.family(name, "gauge", help);
@@ -155,7 +155,7 @@ mod tests {
         metrics.began_after(Duration::from_secs(15), Duration::from_millis(15_003));
         metrics.discovery_failed("http");
         let mut page = Page::default();
-        let pool = PoolStats { job: "a\"b".to_owned(), targets: 3, discovered: 4, own: 1 };
+        let pool = PoolStats { job: "a\"b".to_owned(), targets: 3, discovered: 4, owned: 1 };
         metrics.write(&mut page, &[pool], 0);
         let text = page.into_text();
         for line in [

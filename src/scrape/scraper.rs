@@ -50,7 +50,7 @@ pub struct Scraper {
     cluster_targets: ClusterTargets,
     context: Arc<LoopContext>,
     pools: ArcSwap<Pools>,
-    own: Mutex<OwnTargets>,
+    owned_targets: Mutex<OwnTargets>,
     /// The version of the active configuration.
     in_force: Mutex<u64>,
     /// The version that was read last, even if it was invalid, and the active configuration.
@@ -83,7 +83,7 @@ impl Scraper {
             settings: settings.clone(),
             cluster_targets: ClusterTargets::default(),
             pools: ArcSwap::default(),
-            own: Mutex::new(OwnTargets::new(Arc::clone(&context))),
+            owned_targets: Mutex::new(OwnTargets::new(Arc::clone(&context))),
             context,
             configuration: watch::Sender::default(),
             in_force: Mutex::default(),
@@ -105,7 +105,7 @@ impl Scraper {
             _ = working => {}
             () = leaving => {}
         }
-        self.own.lock().end_all();
+        self.owned_targets.lock().end_all();
         self.context.outbox.close(FLUSH_TIMEOUT).await;
     }
 
@@ -215,7 +215,7 @@ impl Scraper {
         }
         let pools = Arc::new(pools);
         self.pools.store(Arc::clone(&pools));
-        self.own.lock().adjust(&pools, &self.members(), self.node.id());
+        self.owned_targets.lock().adjust(&pools, &self.members(), self.node.id());
     }
 
     pub fn cluster_targets(&self) -> &ClusterTargets {
@@ -247,16 +247,17 @@ impl Scraper {
 
     /// The last scrape of each of this node's targets.
     pub fn own_health(&self) -> HashMap<TargetId, Outcome> {
-        let own = self.own.lock();
-        own.iter().filter_map(|(id, target)| Some((id.clone(), target.outcome()?))).collect()
+        let owned_targets = self.owned_targets.lock();
+        owned_targets.iter().filter_map(|(id, target)| Some((id.clone(), target.outcome()?))).collect()
     }
 
     /// The metric metadata of this node's targets, until it has [`METADATA_BYTES_MAX`].
     pub fn own_metadata(&self, request: &wire::MetadataRequest) -> Vec<wire::TargetMetadata> {
         let wanted: BTreeSet<TargetId> = request.targets.iter().map(|target| (target.job.clone(), target.hash)).collect();
         let targets: Vec<_> = {
-            let own = self.own.lock();
-            own.iter()
+            let owned_targets = self.owned_targets.lock();
+            owned_targets
+                .iter()
                 .filter(|(id, _)| wanted.is_empty() || wanted.contains(id))
                 .map(|(id, target)| (id.clone(), Arc::clone(target)))
                 .collect()
@@ -286,15 +287,15 @@ impl Scraper {
 
     pub fn write_metrics(&self, page: &mut Page) {
         let pools = self.pools();
-        let own = self.own.lock();
+        let owned_targets = self.owned_targets.lock();
         let stats = pools.iter().map(|(job, pool)| PoolStats {
             job: job.clone(),
             targets: pool.active.len(),
             discovered: pool.discovered_count(),
-            own: own.count(job),
+            owned: owned_targets.count(job),
         });
         let stats: Vec<_> = stats.collect();
-        drop(own);
+        drop(owned_targets);
         self.context.metrics.write(page, &stats, self.context.outbox.budget().used());
     }
 }

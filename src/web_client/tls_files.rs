@@ -76,7 +76,7 @@ fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
 fn read(config: &TlsConfig) -> Result<ClientTls, String> {
     ClientTls::new(&ClientSettings {
         authorities: text_or_file(&config.ca, &config.ca_file)?,
-        own: text_or_file(&config.cert, &config.cert_file)?.zip(text_or_file(&config.key.0, &config.key_file)?),
+        client_certificate: text_or_file(&config.cert, &config.cert_file)?.zip(text_or_file(&config.key.0, &config.key_file)?),
         allows_tls12: config.min_version != Some(TlsVersion::Tls13)
             && !matches!(config.max_version, Some(TlsVersion::Tls10 | TlsVersion::Tls11)),
         allows_tls13: matches!(config.max_version, None | Some(TlsVersion::Tls13)),

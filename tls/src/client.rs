@@ -23,7 +23,7 @@ pub struct ClientSettings {
     /// Trusted CA certificates in PEM. `None`: the system's, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub authorities: Option<Vec<u8>>,
     /// Certificate and key in PEM, for servers that ask for one.
-    pub own: Option<(Vec<u8>, Vec<u8>)>,
+    pub client_certificate: Option<(Vec<u8>, Vec<u8>)>,
     pub allows_tls12: bool,
     pub allows_tls13: bool,
     pub insecure_skip_verify: bool,
@@ -43,9 +43,11 @@ impl ClientTls {
         let builder = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(&versions);
         let builder = builder.map_err(|_| "min_version and max_version must allow TLS12 or TLS13; older versions are not supported")?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier(settings)?);
-        let mut config = match &settings.own {
+        let mut config = match &settings.client_certificate {
             None => builder.with_no_client_auth(),
-            Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own(certificate, key)?))),
+            Some((certificate, key)) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified_key(certificate, key)?)))
+            }
         };
         // As in Go, every connection checks the certificate again.
         config.resumption = Resumption::disabled();
@@ -78,14 +80,14 @@ fn verifier(settings: &ClientSettings) -> Result<Arc<dyn ServerCertVerifier>, St
 }
 
 /// Also accepts version 1 certificates, as `openssl x509 -req` creates them; the server decides whether they are valid.
-fn own(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
+fn certified_key(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
     let chain = material::chain(certificate).map_err(|problem| format!("cert: {problem}"))?;
     let key = material::key(key).map_err(|problem| format!("key: {problem}"))?;
     let key = material::provider().key_provider.load_private_key(key);
-    let own = CertifiedKey::new(chain, key.map_err(|_| "key: use RSA with 2048 bits or more, P-256, P-384 or Ed25519")?);
-    match own.keys_match() {
+    let certified = CertifiedKey::new(chain, key.map_err(|_| "key: use RSA with 2048 bits or more, P-256, P-384 or Ed25519")?);
+    match certified.keys_match() {
         Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err("cert and key do not belong together".to_owned()),
-        _ => Ok(own),
+        _ => Ok(certified),
     }
 }
 

@@ -130,7 +130,7 @@ impl Cluster {
             None => (Port::take()?, Port::take()?),
             Some(lan) => {
                 lan.add_node(number)?;
-                (Port::own(lan.address(number), HTTP_PORT), Port::own(lan.address(number), GRPC_PORT))
+                (Port::unshared(lan.address(number), HTTP_PORT), Port::unshared(lan.address(number), GRPC_PORT))
             }
         };
         let image = self.new_image(number)?;

@@ -23,7 +23,7 @@ const PROBLEM_BYTES_MAX: usize = 1000;
 pub async fn publish_config_errors(app: Arc<App>) {
     let mut told: Vec<String> = Vec::new();
     loop {
-        let problems = own(&app);
+        let problems = local_problems(&app);
         told.iter().filter(|text| !problems.contains(text)).for_each(|text| app.notifications.remove(&notification(text)));
         problems.iter().filter(|text| !told.contains(text)).for_each(|text| app.notifications.add(&notification(text)));
         told = problems;
@@ -43,7 +43,7 @@ fn notification(problem: &str) -> String {
     format!("Configuration is not in force as written: {problem}")
 }
 
-fn own(app: &App) -> Vec<String> {
+fn local_problems(app: &App) -> Vec<String> {
     let unusable = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
     let alertmanager =
         app.alertmanager.last_reload().error.map(|error| if error.ends_with(LEFT_OUT) { error } else { unusable.to_owned() });

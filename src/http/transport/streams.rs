@@ -89,10 +89,10 @@ pub async fn handshake_in_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, a
     }
 }
 
-/// Reserves memory for a response, from the connection's `own` if any is left; its body must hold the result. Fails if the address has used
+/// Reserves memory for a response, from `connection_permits` if any is left; its body must hold the result. Fails if the address has used
 /// up its share.
 pub fn count(
-    own: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     address: IpAddr,
     headers: &mut HeaderMap,
 ) -> Result<Either<OwnedSemaphorePermit, Reservation>, OverBudget> {
@@ -109,7 +109,7 @@ pub fn count(
             value.set_sensitive(true);
         }
     }
-    own.try_acquire_owned().map(Either::Left).or_else(|_| reserve(REQUEST_BYTES).map(Either::Right))
+    connection_permits.try_acquire_owned().map(Either::Left).or_else(|_| reserve(REQUEST_BYTES).map(Either::Right))
 }
 
 struct CountedValue {
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_connection_is_served_although_its_address_has_no_room_left() {
         let address = IpAddr::from([192, 0, 2, 7]);
-        let respond = |own: &Arc<Semaphore>| count(Arc::clone(own), address, &mut HeaderMap::new()).ok();
+        let respond = |connection_permits: &Arc<Semaphore>| count(Arc::clone(connection_permits), address, &mut HeaderMap::new()).ok();
         let [unread, other] = [(); 2].map(|()| Arc::new(Semaphore::new(OWN_RESPONSES)));
         let held: Vec<_> = std::iter::from_fn(|| respond(&unread)).collect();
         assert!(held.len() > OWN_RESPONSES && respond(&other).is_some());
