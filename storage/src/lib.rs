@@ -2,9 +2,10 @@
 //!
 //! Plain synchronous Rust: no network, no Raft, no async runtime.
 //!
-//! Terms: the *head* holds a shard's samples in memory. A *seal* writes it to disk as *tables* (SST files), one for each *bucket* of two
-//! hours. Everything sealed is the shard's *image*. A *rollup* holds the aggregates that replace old samples. A series' *number* is its id
-//! within its shard.
+//! Terms: the *head* holds a shard's samples in memory. A *seal* writes it to disk as *tables* (SST files), one for each *time bucket*
+//! of two hours (Prometheus' block range). Everything sealed is the shard's *image*. A *rollup* holds the aggregates that replace old
+//! samples, one *rollup bucket* for each interval of five minutes or an hour. Neither has to do with the buckets of a histogram. A series'
+//! *number* is its id within its shard.
 
 pub mod error;
 pub mod fault;

@@ -1,7 +1,7 @@
-//! Rollups: the aggregates per time bucket that replace a series' old samples (ARCHITECTURE.md, decision 14).
+//! Rollups: the aggregates per interval that replace a series' old samples (ARCHITECTURE.md, decision 14).
 //!
-//! A bucket of width `w` holds the samples in `(k*w, (k+1)*w]`. Range selectors are left-open too, so a window
-//! whose ends lie on bucket borders is exactly a union of buckets, and:
+//! A rollup bucket is the aggregate of one interval. With width `w` it holds the samples in `(k*w, (k+1)*w]`. Range selectors are left-open
+//! too, so a window whose ends lie on bucket borders is exactly a union of buckets, and:
 //! `count`, `sum`, `min`, `max`, `avg` and `last_over_time` over it are exact; `increase` is exact before extrapolation
 //! ([`RollupBucket::merge`] closes the gaps between buckets), and the times of the first and last sample are kept for that.
 //!

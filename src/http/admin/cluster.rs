@@ -108,7 +108,7 @@ pub async fn content_hash(
     let shard = u32::try_from(number(&params, "shard")?).map_err(|error| Failure::parameter("shard", error))?;
     let replica = app.node.replica(shard);
     let replica = replica.ok_or_else(|| Failure::new(Kind::NotFound, format!("this node holds no replica of shard {shard}")))?;
-    // Older data is excluded: each replica expires it at its own time, one time bucket at a time.
+    // Older data is excluded: each replica expires it at its own time, one two-hour range at a time.
     let oldest_ms = clock::earliest_now_ms().saturating_sub(app.settings.storage.retention.as_millis() as i64);
     let start_ms = oldest_ms - oldest_ms.rem_euclid(BUCKET_MS) + BUCKET_MS;
     let hash = spawn_blocking(move || replica.content_hash(start_ms)).await;

@@ -97,7 +97,7 @@ impl LocalCursor {
         Ok(())
     }
 
-    /// The next series that has samples or buckets in the range; its samples replace those in the two columns.
+    /// The next series that has samples or rollups in the range; its samples replace those in the two columns.
     pub fn next_into(&mut self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<Option<SeriesId>, SourceError> {
         for at in self.left.by_ref() {
             let id = self.selected[at];
@@ -123,7 +123,7 @@ impl LocalCursor {
         self.reader.buckets()
     }
 
-    /// The time ranges in which its histograms were downsampled to one per bucket.
+    /// The time ranges in which its histograms were downsampled to one per rollup interval.
     pub fn thinned(&self) -> &[Thinned] {
         self.reader.thinned()
     }

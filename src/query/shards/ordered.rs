@@ -184,7 +184,7 @@ impl OrderedCursor {
         self.reader.set_bytes_max(if first_ms == last_ms { SERIES_BYTES_MAX } else { AHEAD_BYTES });
         self.reader.read(id, first_ms, last_ms, timestamps, values)?;
         series.histograms = histograms::take_out(self.reader.histograms(), timestamps, values);
-        // A bucket on the border of two pieces belongs to the later one.
+        // A rollup bucket on the border of two pieces belongs to the later one.
         let buckets = self.reader.buckets();
         let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
         put_last_samples_before(&buckets[..ended], timestamps, values);

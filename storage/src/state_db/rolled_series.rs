@@ -9,8 +9,8 @@ use crate::rollup::{self, Resolution};
 
 /// The rollups of the pieces so far. They do not depend on how the day was cut into pieces.
 pub(crate) struct RolledSeries {
-    /// The buckets of floats. Of histograms, the last of each bucket and those around each reset of the counter, so that rates stay what
-    /// they were.
+    /// The aggregates of floats. Of histograms, the last of each interval and those around each reset of the counter, so that rates stay
+    /// what they were.
     pub resolutions: Vec<(Resolution, Vec<RollupBucket>, EncodedSamples)>,
     last_histogram: Option<Histogram>,
 }
@@ -25,7 +25,7 @@ impl RolledSeries {
         }
     }
 
-    /// Adds samples in the order of time. No bucket may have samples in two pieces.
+    /// Adds samples in the order of time. No interval may have samples in two pieces.
     pub fn add(&mut self, times: &[i64], values: &[f64], histograms: &EncodedSamples) -> Result<()> {
         // For each histogram: whether it is stale, and whether the counter was reset just before it.
         let mut facts = Vec::with_capacity(histograms.rows.len());

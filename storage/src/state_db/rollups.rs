@@ -1,7 +1,7 @@
 //! Where rollups are kept, and which days are rolled up.
 //!
-//! A day of a series is one record for each resolution: its buckets ([`crate::rollup`]), or for native histograms one sample of each
-//! bucket.
+//! A day of a series is one record for each resolution: its aggregates ([`crate::rollup`]), or for native histograms one sample per
+//! interval.
 //!
 //! A written bucket is closed: a later sample for it may already be included (a replay, an import), which cannot be detected. Late floats
 //! are added only where a series has no bucket. So writing a day again changes nothing.

@@ -70,7 +70,7 @@ impl TableWriter {
     pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[HistogramSample]) {
         self.samples += samples.len() as u64;
         let start = self.bytes.len();
-        // A chunk of histograms is decoded as a whole, so none is longer than a bucket.
+        // A chunk of histograms is decoded as a whole, so none is longer than two hours.
         for samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
             histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
         }
