@@ -296,10 +296,10 @@ fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAler
 
 /// `global.evaluation_interval` of the cluster's configuration; where that has none, `rules.evaluation_interval`.
 fn evaluation_interval(settings: &Settings, scraper: &Scraper) -> SubqueryStep {
-    let (own, configuration) = (settings.rules.evaluation_interval, scraper.watch_configuration());
+    let (from_settings, configuration) = (settings.rules.evaluation_interval, scraper.watch_configuration());
     Box::new(move || {
         let (_, config) = &*configuration.borrow();
-        if config.has_evaluation_interval { config.global.evaluation_interval } else { own }
+        if config.has_evaluation_interval { config.global.evaluation_interval } else { from_settings }
     })
 }
 

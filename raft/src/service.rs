@@ -174,7 +174,7 @@ impl RaftPeer for RaftService {
         // 0.1.0 does not say which leader has asked for the election. Reads use no leases, so it is safe to assume the previous one.
         if is_transfer && request.leadership_transfer_from.is_none() {
             let term = request.vote.leader_id.term;
-            request.leadership_transfer_from = group.log.vote_and_committed().0.filter(|own| own.leader_id.term + 1 == term);
+            request.leadership_transfer_from = group.log.vote_and_committed().0.filter(|local_vote| local_vote.leader_id.term + 1 == term);
         }
         // A candidate that does not know that this node left and rejoined must not get its vote just because the log is empty now.
         if group.log.forgotten() > request.last_log_id {

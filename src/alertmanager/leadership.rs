@@ -93,8 +93,9 @@ impl Leadership {
         anyhow::ensure!(node.leads_meta(), "another node runs the alert manager now");
         epoch.advance(&node, &node.id(), Vec::new(), store::deadline()).await?;
         // This read has everything that earlier leaders wrote.
-        let (kv, own) = (store::read(&node, store::deadline()).await?, context.clone());
-        let jobs = start_state_thread(move || ManagerState::load(own, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
+        let (kv, thread_context) = (store::read(&node, store::deadline()).await?, context.clone());
+        let jobs =
+            start_state_thread(move || ManagerState::load(thread_context, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
         let (queues, counts) = Default::default();
         let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
         Ok(Arc::new(Leadership { node, epoch, jobs, queues, counts, context, changed, committed, ended, sending: TaskTracker::new() }))
@@ -133,8 +134,8 @@ impl Leadership {
         queue: Queue,
         work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
     ) -> Result<T, NotLeader> {
-        let (answer, own) = self.change(queue, work).await?;
-        self.until_committed(own).await.map(|()| answer)
+        let (answer, change_number) = self.change(queue, work).await?;
+        self.until_committed(change_number).await.map(|()| answer)
     }
 
     /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
@@ -146,11 +147,11 @@ impl Leadership {
     ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
-            let ((answer, rest), own) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
+            let ((answer, rest), change_number) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
             if let Some(answer) = answer {
-                return self.until_committed(own).await.map(|()| answer);
+                return self.until_committed(change_number).await.map(|()| answer);
             }
-            self.until_committed(std::mem::replace(&mut before, own)).await?;
+            self.until_committed(std::mem::replace(&mut before, change_number)).await?;
             part = rest;
         }
     }

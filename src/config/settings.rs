@@ -234,7 +234,7 @@ impl Settings {
         let peers = layers.read("peers", parse_peers)?;
         let join = layers.read("join", |text| parse_join(text, &peers))?;
         let node_id = layers.read("node_id", |text| parse_node_id(text, &peers))?;
-        let own = peers.iter().find(|peer| peer.id == node_id);
+        let this_peer = peers.iter().find(|peer| peer.id == node_id);
         let advertise = |name, listen: SocketAddr, in_peers: Option<&String>| {
             let default = in_peers.filter(|_| listen.ip().is_unspecified()).map_or_else(|| listen.to_string(), String::clone);
             layers.read(name, |text| if text.is_empty() { Ok(default.clone()) } else { value::dial_address(text) })
@@ -243,8 +243,8 @@ impl Settings {
             data_dir: layers.read("data_dir", parse_data_dir)?,
             http,
             grpc,
-            advertise_http: advertise("advertise_http", http, own.map(|own| &own.http))?,
-            advertise_grpc: advertise("advertise_grpc", grpc, own.map(|own| &own.grpc))?,
+            advertise_http: advertise("advertise_http", http, this_peer.map(|this_peer| &this_peer.http))?,
+            advertise_grpc: advertise("advertise_grpc", grpc, this_peer.map(|this_peer| &this_peer.grpc))?,
             node_id,
             peers,
             join,
@@ -272,15 +272,15 @@ impl Settings {
 
     /// This node's gRPC address in `peers`, if its port is not the one that it listens on.
     pub fn dialled_at_another_port(&self) -> Option<&str> {
-        let own = self.peers.iter().find(|peer| peer.id == self.node_id)?;
-        (!own.grpc.ends_with(&format!(":{}", self.grpc.port()))).then_some(&own.grpc)
+        let this_peer = self.peers.iter().find(|peer| peer.id == self.node_id)?;
+        (!this_peer.grpc.ends_with(&format!(":{}", self.grpc.port()))).then_some(&this_peer.grpc)
     }
 
     /// The cluster's external URL, for links, without a trailing slash.
     pub fn external_url(&self) -> String {
         let scheme = if self.tls.web.is_some() { "https" } else { "http" };
-        let own = || format!("{scheme}://{}{}", self.advertise_http, self.web.route_prefix);
-        self.web.external_url.clone().unwrap_or_else(own)
+        let default_url = || format!("{scheme}://{}{}", self.advertise_http, self.web.route_prefix);
+        self.web.external_url.clone().unwrap_or_else(default_url)
     }
 }
 

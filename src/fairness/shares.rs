@@ -41,10 +41,10 @@ impl Shares {
 
     /// Whether a request of `client` that holds `held` bytes may take `more`. [`Client::Node`] may use the whole budget.
     pub fn fits(&self, client: &Client, held: usize, more: usize) -> bool {
-        let own = self.by_client.get(client).map_or(more, |own| own.saturating_add(more));
-        let Some(free) = self.capacity.checked_sub(self.used.saturating_add(more)) else { return own <= self.minimum() };
+        let client_bytes = self.by_client.get(client).map_or(more, |client_bytes| client_bytes.saturating_add(more));
+        let Some(free) = self.capacity.checked_sub(self.used.saturating_add(more)) else { return client_bytes <= self.minimum() };
         let multiple = if held + more <= SMALL_BYTES { MULTIPLE_FOR_SMALL } else { MULTIPLE };
-        *client == Client::Node || own <= free.saturating_mul(multiple).max(self.minimum())
+        *client == Client::Node || client_bytes <= free.saturating_mul(multiple).max(self.minimum())
     }
 
     fn minimum(&self) -> usize {
@@ -60,7 +60,7 @@ impl Shares {
     pub fn add(&mut self, client: &Client, bytes: usize) {
         self.used += bytes;
         match self.by_client.get_mut(client) {
-            Some(own) => *own += bytes,
+            Some(client_bytes) => *client_bytes += bytes,
             None if bytes > 0 => drop(self.by_client.insert(client.clone(), bytes)),
             None => {}
         }
@@ -69,9 +69,9 @@ impl Shares {
     /// Gives back bytes that were added for the same client.
     pub fn remove(&mut self, client: &Client, bytes: usize) {
         self.used -= bytes;
-        if let Some(own) = self.by_client.get_mut(client) {
-            *own -= bytes;
-            if *own == 0 {
+        if let Some(client_bytes) = self.by_client.get_mut(client) {
+            *client_bytes -= bytes;
+            if *client_bytes == 0 {
                 self.by_client.remove(client);
             }
         }

@@ -204,7 +204,7 @@ impl RefusalLog {
             "Requests and scrapes of which nothing was stored, because they were denied, malformed, too large or aborted.",
         );
         for protocol in Protocol::ALL {
-            let requests: u64 = totals.iter().filter(|((own, _), _)| *own == protocol).map(|(_, (_, requests))| requests).sum();
+            let requests: u64 = totals.iter().filter(|((counted, _), _)| *counted == protocol).map(|(_, (_, requests))| requests).sum();
             page.sample(name, &format!("protocol=\"{}\"", protocol.name()), requests as f64);
         }
     }
@@ -220,15 +220,16 @@ impl State {
         if self.entries.values().map(HashMap::len).sum::<usize>() <= ENTRIES_MAX {
             return;
         }
-        let oldest_ms = |own: &HashMap<_, Entry>| own.values().map(|entry| entry.last_ms).min();
-        if let Some(own) = self.entries.values_mut().max_by_key(|own| (own.len(), std::cmp::Reverse(oldest_ms(own))))
-            && let Some(oldest) = own.iter().min_by_key(|(_, entry)| entry.last_ms).map(|(key, _)| key.clone())
+        let oldest_ms = |of_client: &HashMap<_, Entry>| of_client.values().map(|entry| entry.last_ms).min();
+        if let Some(of_client) =
+            self.entries.values_mut().max_by_key(|of_client| (of_client.len(), std::cmp::Reverse(oldest_ms(of_client))))
+            && let Some(oldest) = of_client.iter().min_by_key(|(_, entry)| entry.last_ms).map(|(key, _)| key.clone())
         {
-            own.remove(&oldest);
+            of_client.remove(&oldest);
             // Otherwise each client would keep its peak capacity.
-            own.shrink_to(2 * own.len());
+            of_client.shrink_to(2 * of_client.len());
         }
-        self.entries.retain(|_, own| !own.is_empty());
+        self.entries.retain(|_, of_client| !of_client.is_empty());
     }
 }
 

@@ -70,7 +70,7 @@ impl Refusals {
     }
 
     pub fn has(&self, cause: RefusalCause) -> bool {
-        self.groups().any(|(_, own, _)| own == cause)
+        self.groups().any(|(_, group_cause, _)| group_cause == cause)
     }
 
     /// Summarizes the rejections whose cause passes `is_wanted`; `None` if there are none.

@@ -262,8 +262,8 @@ fn convert_line(line: &[u8], ends: bool, labels: &Labels) -> anyhow::Result<Stri
 }
 
 /// Adds those `external` labels that the series lacks.
-fn with_external(own: &Labels, external: &Labels) -> Labels {
-    own.iter().chain(external.iter().filter(|label| !own.has(&label.name))).cloned().collect()
+fn with_external(series_labels: &Labels, external: &Labels) -> Labels {
+    series_labels.iter().chain(external.iter().filter(|label| !series_labels.has(&label.name))).cloned().collect()
 }
 
 /// A block of a Prometheus data directory.

@@ -47,10 +47,10 @@ impl MoveNodes {
             pairs().flat_map(|(old, new)| [(old.http.clone(), new.http.clone()), (old.grpc.clone(), new.grpc.clone())]).collect();
         let rewrite = |name: &str, access| folder.write(name, access, &replace_addresses(&folder.read(name)?, &addresses));
         for (old, new) in pairs() {
-            let (own, settings) = (format!("node-{}", new.id), format!("node-{}/tern.yaml", new.id));
+            let (node_folder, settings) = (format!("node-{}", new.id), format!("node-{}/tern.yaml", new.id));
             let text = replace_addresses(&folder.read(&settings)?, &addresses);
             folder.write(&settings, Access::Group, &if old == new { text } else { with_listen_addresses(&text, new) })?;
-            rewrite(&format!("{own}/prometheus.yml"), Access::Group)?;
+            rewrite(&format!("{node_folder}/prometheus.yml"), Access::Group)?;
             if host_of(&old.http) != host_of(&new.http) {
                 write_web_certificate(&folder, new, &self.aliases)?;
             }

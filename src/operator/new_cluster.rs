@@ -178,12 +178,12 @@ struct NodeWriter<'a> {
 impl NodeWriter<'_> {
     /// `membership`: the settings by which the node founds a cluster or joins one.
     fn write(&self, member: &Member, membership: &str) -> anyhow::Result<()> {
-        let own = format!("node-{}", member.id);
-        let write = |name: &str, text: &str| self.folder.write(&format!("{own}/{name}"), Access::Group, text);
+        let node_folder = format!("node-{}", member.id);
+        let write = |name: &str, text: &str| self.folder.write(&format!("{node_folder}/{name}"), Access::Group, text);
         let (files, data) = match self.place {
             FileLayout::Host => (PathBuf::from("/etc/tern"), PathBuf::from("/var/lib/tern")),
             FileLayout::Here => {
-                let here = std::path::absolute(self.folder.path().join(&own))?;
+                let here = std::path::absolute(self.folder.path().join(&node_folder))?;
                 (here.clone(), here.join("data"))
             }
         };
@@ -198,12 +198,12 @@ impl NodeWriter<'_> {
     fn settings(&self, member: &Member, membership: &str, files: &Path, data: &Path) -> String {
         let file = |name: &str| Value::from(files.join(name).display().to_string());
         format!(
-            "{own}data_dir: {data}\n\
+            "{node_settings}data_dir: {data}\n\
              # Prometheus' own format: add what is to be scraped, in the files of all nodes.\nprometheus_config: {scrape}\n\
              rules:\n  files: {rules}\ntls:\n  node_ca: {node_ca}\n  node_certificate: {node_pem}\n  node_key: {node_key}\n  \
              web_certificate: {web_pem}\n  web_key: {web_key}\nauth:\n  file: {accounts}\n\
              # From anywhere, with the account admin.\nweb:\n  admin: any\n  enable_admin_api: true\n",
-            own = own_settings(member, membership),
+            node_settings = own_settings(member, membership),
             data = Value::from(data.display().to_string()),
             scrape = file("prometheus.yml"),
             rules = file("*.rules.yml"),
@@ -245,14 +245,14 @@ pub fn own_settings(member: &Member, membership: &str) -> String {
 
 /// Writes both certificates of `member`, which is one of `members`, with their keys and authorities.
 pub fn write_certificates(folder: &ClusterFolder, member: &Member, members: &[Member], aliases: &[String]) -> anyhow::Result<()> {
-    let own = format!("node-{}", member.id);
+    let node_folder = format!("node-{}", member.id);
     let nodes = Authority::open(NODE_AUTHORITY, &folder.read("authority/nodes.key")?, now()).map_err(anyhow::Error::msg)?;
     let spares = members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
     let ids = [member.id].into_iter().chain(spares..spares + SPARE_IDS);
-    let node = nodes.issue(&own, ids.map(tls::node_name).collect()).map_err(anyhow::Error::msg)?;
-    write_issued(folder, &format!("{own}/node"), &node)?;
-    folder.write(&format!("{own}/node-ca.pem"), Access::Group, &folder.read("authority/nodes.pem")?)?;
-    folder.write(&format!("{own}/ca.pem"), Access::Group, &folder.read("ca.pem")?)?;
+    let node = nodes.issue(&node_folder, ids.map(tls::node_name).collect()).map_err(anyhow::Error::msg)?;
+    write_issued(folder, &format!("{node_folder}/node"), &node)?;
+    folder.write(&format!("{node_folder}/node-ca.pem"), Access::Group, &folder.read("authority/nodes.pem")?)?;
+    folder.write(&format!("{node_folder}/ca.pem"), Access::Group, &folder.read("ca.pem")?)?;
     write_web_certificate(folder, member, aliases)
 }
 
@@ -286,12 +286,15 @@ pub fn listen_address(address: &str) -> String {
 
 /// One indented line that starts the node.
 pub fn start_commands(folder: &Path, member: &Member, place: FileLayout) -> String {
-    let (own, host) = (folder.join(format!("node-{}", member.id)), host_of(&member.http));
+    let (node_folder, host) = (folder.join(format!("node-{}", member.id)), host_of(&member.http));
     match place {
         FileLayout::Host => {
-            format!("  scp -r {}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl enable --now --no-block tern\n", own.display())
+            format!(
+                "  scp -r {}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl enable --now --no-block tern\n",
+                node_folder.display()
+            )
         }
-        FileLayout::Here => format!("  tern server --config {}/tern.yaml &\n", own.display()),
+        FileLayout::Here => format!("  tern server --config {}/tern.yaml &\n", node_folder.display()),
     }
 }
 

@@ -43,17 +43,17 @@ impl RenewCertificates {
         }
         let spares = members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
         for member in &members {
-            let (own, host) = (format!("node-{}", member.id), host_of(&member.http));
+            let (node_folder, host) = (format!("node-{}", member.id), host_of(&member.http));
             let reissue = |authority: &Authority, name: &str, file: &str, more: Vec<String>| {
-                let file = format!("{own}/{file}");
+                let file = format!("{node_folder}/{file}");
                 let before = tls::subjects(&folder.read(&file)?).map_err(anyhow::Error::msg).context(file)?;
                 let subjects: BTreeSet<String> = before.into_iter().chain(more).collect();
                 authority.issue(name, subjects.into_iter().collect()).map_err(anyhow::Error::msg)
             };
-            let node = reissue(&nodes, &own, "node.pem", (spares..spares + SPARE_IDS).map(tls::node_name).collect())?;
+            let node = reissue(&nodes, &node_folder, "node.pem", (spares..spares + SPARE_IDS).map(tls::node_name).collect())?;
             let web = reissue(&users, host, "web.pem", self.aliases.iter().cloned().chain([host.to_owned()]).collect())?;
             let texts = [node_ca.clone(), node.key, node.certificate, user_ca.clone(), web.key, web.certificate];
-            files.extend(FILES.iter().zip(texts).map(|(name, text)| (format!("{own}/{name}"), Access::Group, text)));
+            files.extend(FILES.iter().zip(texts).map(|(name, text)| (format!("{node_folder}/{name}"), Access::Group, text)));
         }
         files.iter().try_for_each(|(name, access, text)| folder.write(name, *access, text))?;
         Ok(self.next_steps(&folder, &members))

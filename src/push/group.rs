@@ -55,8 +55,8 @@ impl Grouping {
 
     /// The key of a pushed series. The group's labels replace those of the same names.
     pub fn key_of<'a>(&'a self, pushed: impl Iterator<Item = (&'a str, &'a str)>) -> Result<SeriesKey, LabelProblem> {
-        let own = pushed.filter(|(name, _)| !self.labels.contains_key(*name));
-        let mut pairs: Vec<_> = own.chain(self.labels()).filter(|(_, value)| !value.is_empty()).collect();
+        let pushed_only = pushed.filter(|(name, _)| !self.labels.contains_key(*name));
+        let mut pairs: Vec<_> = pushed_only.chain(self.labels()).filter(|(_, value)| !value.is_empty()).collect();
         if pairs.len() > label_forms::LABELS_MAX {
             return Err(LabelProblem::TooManyLabels);
         }

@@ -54,16 +54,16 @@ pub fn check_room(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<()
     if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
         return Ok(());
     }
-    let (mut all, mut own) = (new.bytes, new.bytes);
+    let (mut all, mut client_bytes) = (new.bytes, new.bytes);
     for head in kv.list(GROUPS).filter(|(other, _)| *other != key).map(|(_, entry)| Head::of(&entry.value)) {
         all += head.bytes;
-        own += if head.owner == new.owner { head.bytes } else { 0 };
+        client_bytes += if head.owner == new.owner { head.bytes } else { 0 };
     }
-    if own <= (bytes_max as u64).saturating_sub(all) * FREE_MULTIPLE {
+    if client_bytes <= (bytes_max as u64).saturating_sub(all) * FREE_MULTIPLE {
         return Ok(());
     }
     Err(PushFailure::Invalid(format!(
-        "this client's groups would take {own} bytes and all groups {all}, which is beyond its share of {bytes_max} bytes (push.bytes_max); \
+        "this client's groups would take {client_bytes} bytes and all groups {all}, which is beyond its share of {bytes_max} bytes (push.bytes_max); \
          delete groups (the query push_time_seconds lists them), or let them expire (?expire=1d, push.expire)"
     )))
 }

@@ -102,7 +102,7 @@ pub fn reach_ms(expression: &Expr, lookback_ms: i64) -> Option<i64> {
     let mut reach_ms = Some(0_i64);
     let mut unions = 0;
     expression.walk(&mut |part| {
-        let own = match part {
+        let part_reach_ms = match part {
             Expr::Vector(selector) => selector_offset_ms(selector).map(|reach| reach + lookback_ms),
             Expr::Matrix(matrix) => {
                 selector_offset_ms(&matrix.selector).zip(constant_ms(&matrix.range)).map(|(reach, range)| reach + range + lookback_ms)
@@ -123,7 +123,7 @@ pub fn reach_ms(expression: &Expr, lookback_ms: i64) -> Option<i64> {
             _ => Some(0),
         };
         // Sums all ranges, even those that are not nested, which overestimates safely.
-        reach_ms = reach_ms.zip(own).and_then(|(all, own)| all.checked_add(own));
+        reach_ms = reach_ms.zip(part_reach_ms).and_then(|(all, part_reach_ms)| all.checked_add(part_reach_ms));
     });
     reach_ms.filter(|_| unions == outer_unions(expression))
 }

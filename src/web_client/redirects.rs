@@ -16,8 +16,8 @@ const REDIRECTS_MAX: usize = 10;
 
 /// Sends a request, follows redirects, and returns the last response with its body unread.
 pub async fn follow(transport: &Transport, mut request: Request) -> Result<Response, String> {
-    let own = transport.limits.destinations;
-    let mut response = transport.send(&request, own).await.map_err(|failure| failure.to_string())?;
+    let allowed = transport.limits.destinations;
+    let mut response = transport.send(&request, allowed).await.map_err(|failure| failure.to_string())?;
     if !transport.follows_redirects || location(&response).is_none() {
         return Ok(response);
     }
@@ -29,7 +29,7 @@ pub async fn follow(transport: &Transport, mut request: Request) -> Result<Respo
             return Err(format!("more than {REDIRECTS_MAX} redirects"));
         }
         let next = request.address.join(&location).map_err(|problem| format!("the address of a redirect is not valid: {problem}"))?;
-        let destinations = if own == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { own };
+        let destinations = if allowed == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { allowed };
         redirect(&mut request, response.status().as_u16(), next);
         response = transport.send(&request, destinations).await.map_err(without_quotes)?;
         response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;

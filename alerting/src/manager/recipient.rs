@@ -103,7 +103,7 @@ impl Recipient<'_> {
         if self.is_in_charge {
             return is_due(visible).then(|| together(visible, timing.repeat_interval_ms))?;
         }
-        let own = UnmutedAlerts { firing: known(&visible.firing), resolved: known(&visible.resolved) };
-        (!own.resolved.is_empty() && is_due(&own)).then(|| together(&own, i64::MAX))?
+        let notified = UnmutedAlerts { firing: known(&visible.firing), resolved: known(&visible.resolved) };
+        (!notified.resolved.is_empty() && is_due(&notified)).then(|| together(&notified, i64::MAX))?
     }
 }

@@ -146,14 +146,14 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     fn count(&mut self, share: Share, change: impl Fn(usize) -> usize) {
         for depth in 0..=LEVELS {
-            let own = node(share, depth);
-            let before = self.bytes.remove(&own).unwrap_or(0);
+            let share_key = node(share, depth);
+            let before = self.bytes.remove(&share_key).unwrap_or(0);
             let entry = |bytes| depth.checked_sub(1).map(|above| (node(share, above), bytes, share[above]));
             if let Some(entry) = entry(before) {
                 self.by_size.remove(&entry);
             }
             if let after @ 1.. = change(before) {
-                self.bytes.insert(own, after);
+                self.bytes.insert(share_key, after);
                 self.by_size.extend(entry(after));
             }
         }

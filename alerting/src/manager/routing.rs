@@ -79,8 +79,8 @@ impl RoutingTree {
     }
 
     fn add(&mut self, route: &Route, parent: &Node) -> usize {
-        let own = matchers_text(&route.matchers);
-        let key = if self.nodes.is_empty() { own } else { format!("{}/{own}", parent.key) };
+        let route_key = matchers_text(&route.matchers);
+        let key = if self.nodes.is_empty() { route_key } else { format!("{}/{route_key}", parent.key) };
         let receiver = if route.receiver.is_empty() { parent.receiver.clone() } else { route.receiver.clone() };
         let mut labels = parent.labels.clone();
         labels.extend(route.labels.clone());

@@ -46,7 +46,7 @@ impl Part {
     /// Whether this part may be the whole group `name`.
     pub fn may_be_group(&self, name: &str) -> bool {
         match self {
-            Part::Group(own) => own.is_empty() || own == name,
+            Part::Group(group_name) => group_name.is_empty() || group_name == name,
             part => *part == Part::File,
         }
     }
@@ -62,9 +62,9 @@ impl GroupDefinition {
         // Rules may share name and labels, so each valid rule is paired with only one earlier rule, preferably an identical one.
         let mut good = self.rules.clone();
         let mut pair = |is_same: &dyn Fn(&RuleDefinition) -> bool| good.iter().position(is_same).map(|at| good.swap_remove(at)).is_some();
-        let changed: Vec<_> = before.rules.iter().enumerate().filter(|(_, rule)| !pair(&|own| own == *rule)).collect();
+        let changed: Vec<_> = before.rules.iter().enumerate().filter(|(_, rule)| !pair(&|candidate| candidate == *rule)).collect();
         for (index, rule) in changed {
-            let is_there = pair(&|own| own.name == rule.name && own.labels == rule.labels);
+            let is_there = pair(&|candidate| candidate.name == rule.name && candidate.labels == rule.labels);
             if !is_there && left_out.iter().any(|part| part.may_be_rule(&self.name, rule)) {
                 self.rules.insert(index.min(self.rules.len()), rule.clone());
             }

@@ -9,8 +9,8 @@ use super::step::{Iteration, Step, stale_markers};
 
 pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Step, String> {
     let time_ms = iteration.query_time_ms();
-    let own = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
-    let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(own).collect();
+    let rule_labels = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
+    let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(rule_labels).collect();
     let recorded = |sample: Sample| {
         iteration.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
         Ok(Sample { labels: sample.labels.with_all(given.iter().cloned()), time_ms, value: sample.value })

@@ -124,8 +124,8 @@ impl Targets {
             name => all.get(name).into_iter().collect(),
         };
         // An exporter may set its own `instance` values; such an alert is associated with all targets of its job.
-        let own = |job: &Job| job.by_instance.get(alert.labels.get("instance")).copied();
-        let health = jobs.iter().filter_map(|job| own(job)).max().or_else(|| jobs.iter().filter_map(|job| job.best).max())?;
+        let instance_health = |job: &Job| job.by_instance.get(alert.labels.get("instance")).copied();
+        let health = jobs.iter().filter_map(|job| instance_health(job)).max().or_else(|| jobs.iter().filter_map(|job| job.best).max())?;
         let has_waited = self.time_ms - self.missing_since_ms(alert) >= self.takeover_ms;
         let is_steady = jobs.iter().filter_map(|job| job.worst).min() == Some(Health::Steady);
         match health {
@@ -133,7 +133,7 @@ impl Targets {
             Health::Gone => Some(REPLACED),
             Health::Down => Some(DOWN),
             // A new target may be the replacement of the alert's original target.
-            Health::Scraped if jobs.iter().all(|job| own(job).is_none()) => Some(REPLACED),
+            Health::Scraped if jobs.iter().all(|job| instance_health(job).is_none()) => Some(REPLACED),
             Health::Scraped | Health::Steady => None,
         }
     }

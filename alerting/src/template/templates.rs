@@ -60,7 +60,7 @@ impl Templates {
     /// others are added to it, so that many texts are checked in linear time.
     pub fn undefined(&self, template: &Template, seen: &mut BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
         let mut undefined = Vec::new();
-        let mut nodes: Vec<&Node> = template.definitions.values().chain([&template.main]).flat_map(|own| &own.body).collect();
+        let mut nodes: Vec<&Node> = template.definitions.values().chain([&template.main]).flat_map(|tree| &tree.body).collect();
         while let Some(node) = nodes.pop() {
             match node {
                 Node::If(choice) | Node::With(choice) => {

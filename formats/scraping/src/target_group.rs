@@ -29,9 +29,9 @@ impl TargetGroup {
 
     /// The approximate memory of its targets once built: each gets a copy of the common labels.
     pub fn expanded_bytes(&self) -> usize {
-        let own: usize = self.targets.iter().map(MutableLabels::bytes).sum();
+        let target_bytes: usize = self.targets.iter().map(MutableLabels::bytes).sum();
         let common = self.labels.bytes();
-        size_of::<TargetGroup>() + self.source.len() + common + own + self.targets.len() * (TARGET_BYTES + common)
+        size_of::<TargetGroup>() + self.source.len() + common + target_bytes + self.targets.len() * (TARGET_BYTES + common)
     }
 
     /// Reads `{targets: [address, …], labels: {name: value, …}}`.

@@ -144,7 +144,7 @@ fn first_kept(now_ms: i64, age_ms: i64) -> i64 {
 /// Whether a new entry would reach this replica. One whose disk is almost exhausted lags, and dropping aggregates would not help it.
 fn follows(group: &Group, status: &wire::NodeStatus) -> bool {
     let last = group.applied().unwrap_or(0);
-    status.groups.iter().any(|own| own.group == group.id && last.saturating_sub(own.last_index) <= CATCH_UP_ENTRIES_MAX)
+    status.groups.iter().any(|replica| replica.group == group.id && last.saturating_sub(replica.last_index) <= CATCH_UP_ENTRIES_MAX)
 }
 
 /// Five-minute aggregates may take half the size of the day's raw samples, hourly ones all of it. Either may take a third of the `free`

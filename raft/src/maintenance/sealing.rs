@@ -142,7 +142,7 @@ async fn purge_what_all_have(context: &NodeContext, histories: &mut HashMap<Grou
 
 /// The last entry of a group that all its replicas have applied. `None` if one did not answer.
 fn applied_by_all(group: GroupId, replicas: &[NodeId], statuses: &BTreeMap<NodeId, wire::NodeStatus>) -> Option<u64> {
-    let applied = |node: &NodeId| Some(statuses.get(node)?.groups.iter().find(|own| own.group == group)?.applied_index);
+    let applied = |node: &NodeId| Some(statuses.get(node)?.groups.iter().find(|replica| replica.group == group)?.applied_index);
     replicas.iter().map(applied).min().flatten()
 }
 

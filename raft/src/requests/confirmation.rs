@@ -62,9 +62,9 @@ pub async fn serve(common: &Common, groups: &[Arc<Group>], mut round: BarrierRou
     let peers: BTreeSet<NodeId> = groups.iter().flat_map(|group| group.voters()).filter(|node| *node != common.node).collect();
     let asked: Vec<GroupId> = round.groups().into_iter().collect();
     // The local views are read concurrently with the requests to peers.
-    let own = async { (common.node, own_views(common.node, groups).await) };
+    let local = async { (common.node, own_views(common.node, groups).await) };
     let ask = |peer| Either::Right(ask_views(&common.peers, peer, asked.clone()));
-    let mut answers: FuturesUnordered<_> = peers.into_iter().map(ask).chain([Either::Left(own)]).collect();
+    let mut answers: FuturesUnordered<_> = peers.into_iter().map(ask).chain([Either::Left(local)]).collect();
     let mut views = Views::new();
     let timeout = tokio::time::sleep(ROUND_TIMEOUT);
     tokio::pin!(timeout);

@@ -143,9 +143,9 @@ impl LabelLookup<'_> {
         let tables: Vec<Result<Vec<LabelTable>, SourceError>> = std::thread::scope(|scope| {
             // If no thread can be spawned, this one does all the work.
             let others: Vec<_> = (1..threads).map_while(|_| std::thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
-            let own = work();
+            let on_this_thread = work();
             let others = others.into_iter().map(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-            std::iter::once(own).chain(others).collect()
+            std::iter::once(on_this_thread).chain(others).collect()
         });
         let tables: Vec<LabelTable> = tables.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
         self.check()?;

@@ -48,8 +48,8 @@ pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResu
 
 async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, base: &str) -> Result<String, String> {
     let body = get(config, client, room, &format!("{base}/v1/agent/self")).await?;
-    let own: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
-    let name = own.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
+    let agent: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
+    let name = agent.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())
 }
 

@@ -86,8 +86,8 @@ impl Service<'_> {
         let domain = if self.region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
         let base = match self.endpoint.trim_end_matches('/') {
             "" => format!("https://{service}.{}.{domain}", self.region),
-            own if own.contains("://") => own.to_owned(),
-            own => format!("https://{own}"),
+            configured if configured.contains("://") => configured.to_owned(),
+            configured => format!("https://{configured}"),
         };
         let signed =
             sigv4::sign(exchange::Request::new("GET", format!("{base}/?{query}")), service, self.region, &self.keys, clock::now_ms());

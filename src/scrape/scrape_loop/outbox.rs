@@ -249,11 +249,11 @@ impl Outbox {
     async fn deliver_alone(&self, pending: PendingScrape) {
         let rules = if pending.has_timestamps { TIMESTAMPED } else { SAMPLES };
         let (samples, markers, _held) = self.open(vec![pending]);
-        let (own, exposed) = samples.split_at(samples.len().min(1));
-        self.write_each(own, SAMPLES).await;
+        let (generated, exposed) = samples.split_at(samples.len().min(1));
+        self.write_each(generated, SAMPLES).await;
         let reports = self.write_each(exposed, rules).await;
         self.write_each(&markers, MARKERS).await;
-        self.record_conflicts(own, &reports).await;
+        self.record_conflicts(generated, &reports).await;
     }
 
     /// Splits scrapes into samples, stale markers and leases.

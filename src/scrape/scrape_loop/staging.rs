@@ -81,8 +81,8 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
             columns.push_exemplar(&exemplar.stored(time_ms));
         }
     };
-    let (exposed, own) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
-    for (mut floats, is_own) in [(own, true), (exposed, false)] {
+    let (exposed, generated) = batch.floats.split_at(batch.floats.len() - batch.own_floats);
+    for (mut floats, is_own) in [(generated, true), (exposed, false)] {
         writes.close();
         writes.open.reserve(floats.len().min(RESERVED_SERIES_MAX));
         // Exemptions and exemplars refer to the last series.

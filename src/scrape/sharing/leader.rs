@@ -74,15 +74,15 @@ async fn catch_up(node: &Node, cluster_targets: &ClusterTargets) {
     let (mut rounds, mut waited) = (node.probes().watch_rounds(), 0);
     while rounds.changed().await.is_ok() {
         let Some(round) = rounds.borrow_and_update().clone() else { continue };
-        let own = cluster_targets.list().version;
-        let newer = reported(&round).into_iter().max().filter(|(version, _)| *version > own);
+        let local_version = cluster_targets.list().version;
+        let newer = reported(&round).into_iter().max().filter(|(version, _)| *version > local_version);
         let is_complete = round.answers.len() >= node.meta().active_nodes().len();
         match newer {
             Some((_, id)) => match fetch_list(node, cluster_targets, id).await {
                 Ok(()) => return,
                 Err(error) => tracing::debug!(node = id, %error, "fetch the list of targets"),
             },
-            None if own != ListVersion::default() || is_complete || waited == SILENT_ROUNDS_MAX => return,
+            None if local_version != ListVersion::default() || is_complete || waited == SILENT_ROUNDS_MAX => return,
             None => waited += 1,
         }
     }

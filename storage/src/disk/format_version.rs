@@ -36,12 +36,12 @@ const LOG_FILE: &str = "log/CURRENT";
 /// Errors: `Refused` when the directory has another version or none; nothing was changed then.
 pub fn claim(folder: &Path) -> Result<()> {
     let path = folder.join(FILE);
-    let own = format!("{PREFIX}{FORMAT_VERSION}");
+    let this_version = format!("{PREFIX}{FORMAT_VERSION}");
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(StorageError::file("read", &path, error)),
         Err(_) if folder.join(LOG_FILE).exists() => String::new(),
-        Err(_) => return write_durably(&path, format!("{own}\n").as_bytes()),
+        Err(_) => return write_durably(&path, format!("{this_version}\n").as_bytes()),
     };
     let text = text.trim();
     let problem = match text.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok()) {
@@ -50,7 +50,7 @@ pub fn claim(folder: &Path) -> Result<()> {
         None if text.parse::<u32>().is_ok() => "was written by a build from before the first release, whose format is not supported: \
             run `tern backup` against that build, and `tern restore` against a new cluster"
             .to_owned(),
-        None => format!("names no format version: if this release wrote it, write {own:?} into its file `{FILE}`"),
+        None => format!("names no format version: if this release wrote it, write {this_version:?} into its file `{FILE}`"),
     };
     Err(StorageError::Refused(format!("the data directory {} {problem}. Nothing was changed", folder.display())))
 }

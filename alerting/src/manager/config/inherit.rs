@@ -171,12 +171,12 @@ fn inherit_text(text: &mut String, global: &str) {
 }
 
 /// A secret and its file are inherited together, so that a receiver's own file overrides a global secret.
-fn inherit_secret(own: (&mut Secret, &mut String), global: (&Secret, &String), missing: &str) -> Result<(), String> {
-    if own.0.is_empty() && own.1.is_empty() {
-        own.0.clone_from(global.0);
-        own.1.clone_from(global.1);
+fn inherit_secret(local: (&mut Secret, &mut String), global: (&Secret, &String), missing: &str) -> Result<(), String> {
+    if local.0.is_empty() && local.1.is_empty() {
+        local.0.clone_from(global.0);
+        local.1.clone_from(global.1);
     }
-    if own.0.is_empty() && own.1.is_empty() { Err(missing.to_owned()) } else { Ok(()) }
+    if local.0.is_empty() && local.1.is_empty() { Err(missing.to_owned()) } else { Ok(()) }
 }
 
 /// A token becomes the `Authorization` of requests to Slack's API; a webhook needs none. The printed configuration then has no field that

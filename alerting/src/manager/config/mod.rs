@@ -333,9 +333,9 @@ impl Receiver {
     fn print(&self) -> Value {
         let mut map = Mapping::from_iter([("name".into(), self.name.as_str().into())]);
         // amtool 0.25 does not know labels, so the one that every receiver has is left out.
-        let own: LabelSet =
+        let route_labels: LabelSet =
             self.labels.iter().filter(|(name, _)| *name != "name").map(|(name, value)| (name.clone(), value.clone())).collect();
-        if let Some(labels) = own.print() {
+        if let Some(labels) = route_labels.print() {
             map.insert("labels".into(), labels);
         }
         if let Some(name) = &self.fallback_receiver {

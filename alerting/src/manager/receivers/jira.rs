@@ -124,8 +124,8 @@ fn fields(jira: &Jira, url: &Url, texts: &Texts, is_update: bool) -> Result<Valu
 
 /// `text` itself if it is a JSON object, otherwise a document with `text` as its only paragraph.
 fn document(text: &str) -> Value {
-    let own = serde_json::from_str::<Value>(text).ok().filter(Value::is_object);
-    own.unwrap_or_else(|| {
+    let parsed = serde_json::from_str::<Value>(text).ok().filter(Value::is_object);
+    parsed.unwrap_or_else(|| {
         let paragraph = json!({"type": "paragraph", "content": [{"type": "text", "text": text}]});
         json!({"type": "doc", "version": 1, "content": [paragraph]})
     })

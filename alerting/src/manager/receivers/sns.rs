@@ -17,17 +17,17 @@ const SUBJECT_CHARACTERS_MAX: usize = 99;
 pub fn step(sns: &Sns, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     let now_ms = texts.notification.world.now_ms;
     let region = region(sns, texts)?;
-    let own = &sns.sigv4;
-    if own.access_key.is_empty() {
+    let sigv4 = &sns.sigv4;
+    if sigv4.access_key.is_empty() {
         return Err(refused("no credentials for SNS; set sigv4.access_key and sigv4.secret_key"));
     }
-    let mut credentials = Credentials { access_key: own.access_key.clone(), secret_key: own.secret_key.0.clone(), session_token: None };
+    let mut credentials = Credentials { access_key: sigv4.access_key.clone(), secret_key: sigv4.secret_key.0.clone(), session_token: None };
     let mut answers = answers;
-    if !own.role_arn.is_empty() {
+    if !sigv4.role_arn.is_empty() {
         let Some((role, rest)) = answers.split_first() else {
             let mut form =
-                vec![("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", &own.role_arn), ("RoleSessionName", "tern")];
-            form.extend((!own.external_id.is_empty()).then_some(("ExternalId", own.external_id.as_str())));
+                vec![("Action", "AssumeRole"), ("Version", "2011-06-15"), ("RoleArn", &sigv4.role_arn), ("RoleSessionName", "tern")];
+            form.extend((!sigv4.external_id.is_empty()).then_some(("ExternalId", sigv4.external_id.as_str())));
             let request = post(&format!("https://sts.{region}.amazonaws.com/"), form);
             return Ok(Step::Request(sign(request, "sts", &region, &credentials, now_ms)));
         };

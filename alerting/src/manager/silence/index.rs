@@ -34,7 +34,7 @@ impl SilenceSet {
 
     /// The positions that are in both sets, in order.
     pub fn common<'a>(&'a self, other: &'a SilenceSet) -> impl Iterator<Item = usize> + 'a {
-        let words = self.0.iter().zip(&other.0).map(|(own, other)| own & other).enumerate().filter(|(_, word)| *word != 0);
+        let words = self.0.iter().zip(&other.0).map(|(bits, other)| bits & other).enumerate().filter(|(_, word)| *word != 0);
         words.flat_map(|(index, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| index * 64 + bit))
     }
 }

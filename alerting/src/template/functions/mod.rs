@@ -42,7 +42,7 @@ impl FunctionTable {
 
     /// A function of this table or of Go's own. `and` and `or` are not in the table, because they short-circuit.
     pub(super) fn get(&self, name: &str) -> Option<Function> {
-        let own = || builtin::FUNCTIONS.iter().chain(&comparison::FUNCTIONS).find(|(known, _)| *known == name);
-        self.0.get(name).copied().or_else(|| own().map(|(_, function)| *function))
+        let built_in = || builtin::FUNCTIONS.iter().chain(&comparison::FUNCTIONS).find(|(known, _)| *known == name);
+        self.0.get(name).copied().or_else(|| built_in().map(|(_, function)| *function))
     }
 }

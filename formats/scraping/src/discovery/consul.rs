@@ -10,11 +10,11 @@ use super::json::{DiscoveryError, MetaLabels, address, list, parse, parse_list, 
 pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<String>, DiscoveryError> {
     let catalogue = parse(body, "the list of services")?;
     let services = catalogue.as_object().ok_or_else(|| DiscoveryError("the list of services is no object".to_owned()))?;
-    let is_wanted = |name: &String, own: &Value| {
-        let has = |tag: &String| list(own, "").iter().any(|own| own.as_str() == Some(tag));
+    let is_wanted = |name: &String, service_tags: &Value| {
+        let has = |tag: &String| list(service_tags, "").iter().any(|found| found.as_str() == Some(tag));
         (wanted.is_empty() || wanted.contains(name)) && tags.iter().all(has)
     };
-    Ok(services.iter().filter(|(name, own)| is_wanted(name, own)).map(|(name, _)| name.clone()).collect())
+    Ok(services.iter().filter(|(name, service_tags)| is_wanted(name, service_tags)).map(|(name, _)| name.clone()).collect())
 }
 
 /// The instances of one service. The tag list starts and ends with the separator, so that a relabel rule need not consider a tag's
@@ -48,8 +48,8 @@ fn target(instance: &Value, tag_separator: &str) -> crate::labels::MutableLabels
     meta.set_map("metadata_", instance, "/Node/Meta");
     meta.set_map("service_metadata_", instance, "/Service/Meta");
     meta.set_map("tagged_address_", instance, "/Node/TaggedAddresses");
-    let own = text(instance, "/Service/Address");
-    let host = if own.is_empty() { text(instance, "/Node/Address") } else { own };
+    let service_address = text(instance, "/Service/Address");
+    let host = if service_address.is_empty() { text(instance, "/Node/Address") } else { service_address };
     meta.labels.set(ADDRESS, address(&host, text(instance, "/Service/Port")));
     meta.labels
 }

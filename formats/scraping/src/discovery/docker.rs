@@ -46,8 +46,8 @@ pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: Di
 fn networks_of<'v>(container: &'v Value, by_id: &HashMap<String, &'v Value>, only_first: bool) -> Vec<&'v Value> {
     let mut owner = container;
     for _ in 0..SHARING_CONTAINERS_MAX {
-        let own = owner.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
-        if let Some(networks) = own {
+        let attached = owner.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
+        if let Some(networks) = attached {
             let sorted: BTreeMap<_, _> = networks.iter().filter(|(_, network)| !network.is_null()).collect();
             let limit = if only_first { 1 } else { usize::MAX };
             return sorted.into_values().take(limit).collect();

@@ -109,8 +109,8 @@ impl<'p> MetaLabels<'p> {
 
     /// Sets one label per pair; the keys become part of the label names.
     pub fn set_keys<'v>(&mut self, prefix: &str, pairs: impl Iterator<Item = (&'v str, &'v str)>) {
-        let own = self.prefix;
-        self.labels.extend(pairs.map(|(key, value)| (format!("{own}{prefix}{}", sanitized(key)), value)));
+        let meta_prefix = self.prefix;
+        self.labels.extend(pairs.map(|(key, value)| (format!("{meta_prefix}{prefix}{}", sanitized(key)), value)));
         self.labels.retain(|_, value| !value.is_empty());
     }
 

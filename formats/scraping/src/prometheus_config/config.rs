@@ -119,10 +119,10 @@ impl Config {
         let lacks = |part: Part| self.left_out.iter().any(|left_out| left_out.part == part);
         let lacks_job = |job: &&ScrapeConfig| {
             (lacks(Part::UnnamedJobs) || lacks(Part::Job(job.job_name.clone())))
-                && self.scrape_configs.iter().all(|own| own.job_name != job.job_name)
+                && self.scrape_configs.iter().all(|existing| existing.job_name != job.job_name)
         };
         let lacks_store = |store: &&RemoteWrite| {
-            let is_same = |own: &RemoteWrite| own.name == store.name && (own.url == store.url || !own.name.is_empty());
+            let is_same = |existing: &RemoteWrite| existing.name == store.name && (existing.url == store.url || !existing.name.is_empty());
             lacks(Part::RemoteWrite) && !self.remote_write.iter().any(is_same)
         };
         let jobs: Vec<_> = earlier.scrape_configs.iter().filter(lacks_job).cloned().collect();

@@ -95,8 +95,8 @@ impl ScrapeConfig {
             return Err(node.error("an element of scrape_configs is empty; write it out or delete its dash"));
         }
         // Rules are checked while they are read, so the scheme must be known before.
-        let own = node.get("metric_name_validation_scheme").filter(|node| !node.is_null());
-        let names = own.map_or(Ok(global.metric_name_validation_scheme), |node| NameValidation::read(node, context))?;
+        let job_scheme = node.get("metric_name_validation_scheme").filter(|node| !node.is_null());
+        let names = job_scheme.map_or(Ok(global.metric_name_validation_scheme), |node| NameValidation::read(node, context))?;
         let mut job = <Self as Setting>::read(node, &Context { legacy_names: names == NameValidation::Legacy, ..context.clone() })?;
         job.inherit(global, &Fields::new(node)?)?;
         Ok(job)
@@ -122,8 +122,8 @@ impl ScrapeConfig {
             (&mut self.keep_dropped_targets, global.keep_dropped_targets),
             (&mut self.body_size_limit.0, global.body_size_limit.0),
         ];
-        for (own, inherited) in limits {
-            *own = if *own == 0 { inherited } else { *own };
+        for (job_limit, inherited) in limits {
+            *job_limit = if *job_limit == 0 { inherited } else { *job_limit };
         }
         self.scrape_native_histograms.get_or_insert(global.scrape_native_histograms);
         self.always_scrape_classic_histograms.get_or_insert(global.always_scrape_classic_histograms);

@@ -59,8 +59,8 @@ impl<'a> Exemplars<'a> {
     pub fn of(&self, series: usize) -> impl Iterator<Item = &'a Exemplar> + use<'a> {
         let all = &self.routed.columns.exemplars;
         let start = all.partition_point(|(owner, _)| (*owner as usize) < series);
-        let own = all[start..].iter().take_while(|(owner, _)| *owner as usize == series).map(|(_, exemplar)| exemplar);
-        let mut kept: Vec<&Exemplar> = own.filter(|exemplar| self.is_sent(series, exemplar)).collect();
+        let of_series = all[start..].iter().take_while(|(owner, _)| *owner as usize == series).map(|(_, exemplar)| exemplar);
+        let mut kept: Vec<&Exemplar> = of_series.filter(|exemplar| self.is_sent(series, exemplar)).collect();
         kept.sort_by(|one, other| {
             one.timestamp_ms.cmp(&other.timestamp_ms).then(one.value.total_cmp(&other.value)).then_with(|| one.labels.cmp(&other.labels))
         });

@@ -116,8 +116,8 @@ impl Senders {
     /// The interval at which a server scrapes the series, in milliseconds. `configured_ms` is `ingest.dedup_interval`.
     pub fn interval_ms(&self, replica: u32, configured_ms: u32) -> i64 {
         let known = |sender: &Sender| Some(sender.interval_ms).filter(|interval_ms| *interval_ms > 0);
-        let (own, peer) = if self.is_elected(replica) { (&self.elected, &self.other) } else { (&self.other, &self.elected) };
-        let interval_ms = match known(own).or(known(peer)) {
+        let (this_replica, peer) = if self.is_elected(replica) { (&self.elected, &self.other) } else { (&self.other, &self.elected) };
+        let interval_ms = match known(this_replica).or(known(peer)) {
             // A single server may send in any order.
             known if peer.replica == 0 => known.unwrap_or(configured_ms).min(configured_ms),
             known => known.unwrap_or(configured_ms.max(INTERVAL_MS_UNKNOWN)),

@@ -142,7 +142,8 @@ impl Cluster {
         let Some(items) = items.and_then(|items| raw_parts(items, b'[', b']')) else {
             return Err(DiscoveryError(format!("the API server answered no list: {}", raw_text(body, &["message"]))));
         };
-        let is_covered = |key: &str| namespace.is_none_or(|namespace| key.split_once('/').is_some_and(|(own, _)| own == namespace));
+        let is_covered =
+            |key: &str| namespace.is_none_or(|namespace| key.split_once('/').is_some_and(|(key_namespace, _)| key_namespace == namespace));
         let stays = |(other, key): &(Kind, String)| *other != kind || !is_covered(key);
         let mut bytes: usize = self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object.bytes).sum();
         let mut listed = Vec::new();

@@ -44,9 +44,11 @@ impl<'c> EndpointPods<'c> {
             meta.add(&pod_labels(self.cluster, self.attach, pod));
             let ports = containers(pod)
                 .flat_map(|(container, is_init)| list(container, "/ports").iter().map(move |port| (container, is_init, port)));
-            for (container, is_init, _) in ports.filter(|(_, _, own)| !port.is_empty() && text(own, "/containerPort") == port).take(1) {
-                let own = list(container, "/ports").iter().find(|own| text(own, "/containerPort") == port);
-                meta.add(&container_labels(container, is_init, own).labels);
+            for (container, is_init, _) in
+                ports.filter(|(_, _, container_port)| !port.is_empty() && text(container_port, "/containerPort") == port).take(1)
+            {
+                let container_port = list(container, "/ports").iter().find(|container_port| text(container_port, "/containerPort") == port);
+                meta.add(&container_labels(container, is_init, container_port).labels);
             }
             self.seen.entry(key(pod)).or_insert_with(|| (pod, Vec::new())).1.push(port.to_owned());
         }
