@@ -1,6 +1,4 @@
 //! The data model that storage, PromQL and the formats share, like Prometheus' `model` packages.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod simd;
 pub mod heap;

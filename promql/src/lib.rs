@@ -1,6 +1,4 @@
 //! PromQL, compatible with Prometheus 3: lexer, parser, printer, engine.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod position;
 pub mod value_type;

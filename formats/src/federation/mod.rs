@@ -2,8 +2,6 @@
 //!
 //! A request passes through: [`mod@format`] (what the scraper accepts) → the newest samples, sorted by name → each family written by
 //! [`text`] or [`protobuf`], with [`names`] escaping for scrapers that support only classic names.
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod names;
 pub mod format;

@@ -7,8 +7,6 @@
 //! Differences from Prometheus, which rejects a whole request with 500 if it cannot translate one metric: points that cannot be stored are
 //! dropped and counted, the others are stored, and the response reports an OTLP partial success. Where Prometheus lets points overwrite
 //! each other, they are kept apart (`labels`, `collisions`) or the sender is warned (`replicas`).
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod settings;
 mod schema;

@@ -3,8 +3,6 @@
 //! A request passes through: [`request`] → the selected series, one at a time → [`samples_answer`] (all samples in one message, which
 //! cannot be sent before its size is known) or [`chunked_answer`] (frames of compressed chunks, sent as they are made). Chunks have the
 //! format of Prometheus' TSDB ([`crate::tsdb`]).
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 pub mod message;
 pub mod request;

@@ -1,7 +1,5 @@
 //! The files of Prometheus' own database: chunks of samples, as remote read carries them too, and the index and the tombstones of a block.
 //! Format: <https://github.com/prometheus/prometheus/tree/main/tsdb/docs/format>
-//!
-//! Modules are listed bottom-up: each imports only those above it.
 
 mod broken_block;
 pub mod bit_writer;

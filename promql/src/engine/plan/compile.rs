@@ -56,7 +56,7 @@ struct HistogramUse {
 }
 
 impl HistogramUse {
-    fn within(self, function: Function) -> HistogramUse {
+    fn inside_call_of(self, function: Function) -> HistogramUse {
         use Function::*;
         let reads_buckets =
             matches!(function, HistogramQuantile | HistogramQuantiles | HistogramFraction | HistogramStddev | HistogramStdvar | Changes);
@@ -187,7 +187,7 @@ impl Compiler {
             return Ok(Compiled { node: Node::Number(number), variance: Variance::Constant });
         }
         let mut around = *around;
-        around.histograms = around.histograms.within(call.function);
+        around.histograms = around.histograms.inside_call_of(call.function);
         let args: Vec<&Expr> = call.args.iter().map(Expr::unparenthesised).collect();
         if let ([Expr::Vector(selector)], Some(time)) = (args.as_slice(), sample_time(call.function)) {
             let selector = self.selector(selector, 0, &around)?;
