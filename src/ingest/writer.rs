@@ -303,13 +303,23 @@ impl Writer {
         }
     }
 
-    /// Deletes samples on all shards; it affects writes that precede it in the log. If some shards are unreachable, the others have already
-    /// deleted, and retrying is safe.
+    /// Deletes samples on all shards; it affects writes that precede it in the log. After a failure some samples may be deleted already,
+    /// and retrying is safe.
+    ///
+    /// Each deletion is a log entry of its own, sent when the one before it is applied: it may visit every series of a shard, and the
+    /// shard's writes wait for a whole entry.
     pub async fn delete(&self, deletions: &[Deletion]) -> Result<(), WriteFailure> {
+        for deletion in deletions {
+            self.delete_one(deletion).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_one(&self, deletion: &Deletion) -> Result<(), WriteFailure> {
         let deadline = Instant::now() + self.timeout;
         let topology = Topology::of(&self.node)?;
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
-        deletions.iter().for_each(|deletion| builder.push_deletion(deletion));
+        builder.push_deletion(deletion);
         let payload = Bytes::from(builder.encode());
         let outcomes = join_all((0..topology.shards).map(|shard| {
             let payload = payload.clone();

@@ -272,6 +272,21 @@ async fn deleted_series_are_gone_on_all_nodes_and_what_comes_later_stays() -> Te
     Ok(())
 }
 
+/// Writes wait for a whole entry, and each selector may visit all series.
+#[tokio::test]
+async fn each_selector_of_a_deletion_is_a_log_entry_of_its_own() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &ADMIN).await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    expect_status(&client.ingest(&spread("m", &[at], 1)).await?, 204);
+    let selectors: Vec<String> = (0..30).map(|n| format!("m{{n=\"{n}\"}}")).collect();
+    let parameters: Vec<(&str, &str)> = selectors.iter().map(|selector| ("match[]", selector.as_str())).collect();
+    expect_status(&admin(&client, "delete_series", &parameters).await?, 204);
+    assert_eq!(client.number("count(m)", at as f64).await?, Some(10.0));
+    let log = client.get("/debug/log", &[("group", "1"), ("from", "0"), ("to", "1000")]).await?.json()?;
+    assert!(log["entries"].as_array().is_some_and(|entries| entries.len() > selectors.len()), "{log}");
+    cluster.finish()
+}
+
 /// The first pattern would take about a minute.
 #[tokio::test]
 async fn a_deletion_whose_pattern_misses_its_deadline_deletes_nothing() -> TestResult {
