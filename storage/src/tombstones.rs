@@ -44,8 +44,12 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    /// Adds one under the next number.
-    pub fn add(&mut self, series: SeriesSet, start_ms: i64, end_ms: i64, bound: u64) {
+    /// Adds one under the next number. It absorbs the last one if only their series differ, as with the selectors of one call: readers
+    /// check every tombstone for each series.
+    pub fn add(&mut self, mut series: SeriesSet, start_ms: i64, end_ms: i64, bound: u64) {
+        if let Some(last) = self.list.pop_if(|last| (last.start_ms, last.end_ms, last.bound) == (start_ms, end_ms, bound)) {
+            series.unite_with(&last.series);
+        }
         self.last += 1;
         self.list.push(Arc::new(Tombstone { number: self.last, series, start_ms, end_ms, bound }));
     }
@@ -201,6 +205,18 @@ mod tests {
             assert_eq!((times, values), (vec![15, 9, 21, 15], vec![0.0, 1.0, 4.0, 5.0]));
             assert!(tombstones.of_series(2).is_empty());
         }
+    }
+
+    #[test]
+    fn deletions_that_differ_only_in_their_series_make_one_tombstone() {
+        let mut tombstones = Tombstones::default();
+        (0..100).for_each(|series| tombstones.add(set(&[series]), 10, 20, 5));
+        assert_eq!((tombstones.len(), tombstones.last), (1, 100));
+        tombstones.add(set(&[100]), 10, 20, 6);
+        tombstones.add(set(&[101]), 10, 21, 6);
+        assert_eq!(tombstones.len(), 3);
+        assert!((0..100).all(|series| tombstones.hides(series, 15, 5) && !tombstones.hides(series, 15, 6)));
+        assert!(tombstones.hides(100, 20, 6) && !tombstones.hides(100, 21, 6));
     }
 
     #[test]
