@@ -151,7 +151,8 @@ storage:
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
   log_bytes: 1GiB
-  # Exemplars kept per shard, about 200 bytes each; the oldest are dropped first. Use the same value on all nodes. 0: none.
+  # Exemplars kept per shard; the oldest are dropped first. One with a trace id takes about 200 bytes, one with dozens of labels several
+  # KiB. Use the same value on all nodes. 0: none.
   exemplars_max: 16384
   # A scrub reads all data on disk and verifies its checksums, at no more than this many bytes per second. It runs after startup, and again
   # this long after each scrub ends. Damaged data is fetched from other nodes. 0s: never.

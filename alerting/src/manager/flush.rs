@@ -10,7 +10,7 @@ use super::hash::{json_id, sha256};
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
 use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts};
-use super::recipient::{FlushTrigger, PendingNotification, Recipient, recipient, recipients};
+use super::recipient::{DueNotification, FlushTrigger, Recipient, recipient, recipients};
 use super::silence::SilenceSet;
 use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 
@@ -144,8 +144,7 @@ impl Manager {
         why: FlushTrigger,
         now_ms: i64,
     ) -> bool {
-        let Some(PendingNotification { reason, alerts, is_apart }) =
-            to.pending_notification(entry, visible, self.timing(group), why, now_ms)
+        let Some(DueNotification { reason, alerts, is_apart }) = to.pending_notification(entry, visible, self.timing(group), why, now_ms)
         else {
             // A recipient that is up to date needs no fallback.
             return why == FlushTrigger::Flush && entry.failure.take().is_some();

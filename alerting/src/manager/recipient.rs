@@ -33,7 +33,7 @@ pub enum FlushTrigger {
 }
 
 /// The content of a notification that a recipient needs.
-pub struct PendingNotification {
+pub struct DueNotification {
     pub reason: Reason,
     pub alerts: UnmutedAlerts,
     /// See [`PendingNotification::is_apart`](super::notification_log::PendingNotification::is_apart).
@@ -83,11 +83,11 @@ impl Recipient<'_> {
         timing: Timing,
         trigger: FlushTrigger,
         now_ms: i64,
-    ) -> Option<PendingNotification> {
+    ) -> Option<DueNotification> {
         let known = |alerts: &BTreeSet<u64>| -> BTreeSet<u64> { alerts.iter().copied().filter(|alert| entry.awaits_end(*alert)).collect() };
         let together = |alerts: &UnmutedAlerts, repeat_interval_ms: i64| {
             let reason = entry.decide(alerts, self.send_resolved(), repeat_interval_ms, now_ms)?;
-            Some(PendingNotification { reason, alerts: alerts.clone(), is_apart: false })
+            Some(DueNotification { reason, alerts: alerts.clone(), is_apart: false })
         };
         // At a service with incidents, a notification of only resolved alerts would close the incident of alerts that still fire.
         if timing.resolved_at_once && self.send_resolved() && !self.integration.settings.has_incident() {
@@ -96,7 +96,7 @@ impl Recipient<'_> {
             return firing.and_then(|firing| together(&firing, timing.repeat_interval_ms)).or_else(|| {
                 let reason = if visible.firing.is_empty() { Reason::AllResolved } else { Reason::SomeResolved };
                 let alerts = UnmutedAlerts { resolved: known(&visible.resolved), ..UnmutedAlerts::default() };
-                (!alerts.resolved.is_empty()).then_some(PendingNotification { reason, alerts, is_apart: true })
+                (!alerts.resolved.is_empty()).then_some(DueNotification { reason, alerts, is_apart: true })
             });
         }
         let is_due = |alerts: &UnmutedAlerts| trigger == FlushTrigger::Flush || alerts.firing.is_empty();
