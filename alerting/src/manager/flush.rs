@@ -144,7 +144,7 @@ impl Manager {
         why: FlushTrigger,
         now_ms: i64,
     ) -> bool {
-        let Some(DueNotification { reason, alerts, is_apart }) = to.pending_notification(entry, visible, self.timing(group), why, now_ms)
+        let Some(DueNotification { reason, alerts, is_apart }) = to.due_notification(entry, visible, self.timing(group), why, now_ms)
         else {
             // A recipient that is up to date needs no fallback.
             return why == FlushTrigger::Flush && entry.failure.take().is_some();

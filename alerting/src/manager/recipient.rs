@@ -76,7 +76,7 @@ impl Recipient<'_> {
     }
 
     /// The notification that it needs now, if any, given its notification log.
-    pub fn pending_notification(
+    pub fn due_notification(
         &self,
         entry: &NotificationLogEntry,
         visible: &UnmutedAlerts,

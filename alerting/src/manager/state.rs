@@ -338,8 +338,7 @@ impl Manager {
         let nothing = NotificationLogEntry::default();
         recipients(self.config(), group).iter().any(|recipient| {
             let entry = group.log.get(&recipient.name).unwrap_or(&nothing);
-            entry.pending.is_none()
-                && recipient.pending_notification(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
+            entry.pending.is_none() && recipient.due_notification(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()
         })
     }
 
