@@ -270,8 +270,8 @@ query:
   points_max: 11000
   # The lookback delta: how far back an instant selector looks for the newest sample.
   lookback: 5m
-  # Maximum length of a query. A regular expression is limited to 256 KiB, a URL to 64 KiB (send long queries by POST), and format_query to
-  # 64 KiB.
+  # Maximum length of a query, and of a decompressed remote read request. A regular expression is limited to 256 KiB, a URL to 64 KiB (send
+  # long queries by POST), and format_query to 64 KiB.
   text_bytes: 1MiB
   # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit.
   series_max: 1000000

@@ -80,7 +80,7 @@ async fn millions_of_parameters_and_matchers_are_refused_at_once() -> TestResult
     let before = peak_mib(&cluster)?;
     expect_status(&form(&client, "/api/v1/query", "a&".repeat(5 << 20)).await?, 400);
     // A read request of empty matchers: field 3 of field 1, with nothing in it.
-    let matchers = [0x1a, 0x00].repeat(15_000_000);
+    let matchers = [0x1a, 0x00].repeat(500_000);
     let mut request = vec![0x0a];
     let mut length = matchers.len();
     while length >= 0x80 {
@@ -94,6 +94,22 @@ async fn millions_of_parameters_and_matchers_are_refused_at_once() -> TestResult
     expect_status(&answer, 400);
     assert!(answer.text().contains("matchers"), "{}", answer.text());
     assert!(peak_mib(&cluster)? < before + 150, "{before} MiB before, {} MiB at most", peak_mib(&cluster)?);
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_remote_read_is_no_longer_than_a_query() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    // An error would quote this name at five times its size.
+    let name = "\u{1}".repeat(2 << 20);
+    for (kind, value) in [(Match::Regex, "("), (Match::Equal, "a")] {
+        let query = Query { start_ms: 0, end_ms: 1, matchers: vec![(kind, name.as_str(), value)] };
+        let answer = client.post("/api/v1/read", &[("content-type", CONTENT_TYPE)], encode_request(&[query], &[])).await?;
+        expect_status(&answer, 413);
+        assert!(answer.text().contains("query.text_bytes"), "{}", answer.text());
+    }
     cluster.finish()?;
     Ok(())
 }

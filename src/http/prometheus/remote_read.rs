@@ -27,9 +27,6 @@ use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::whole_series::WholeSeries;
 use crate::system::blocking::spawn_blocking;
 
-/// Prometheus' limit for a decompressed request: matchers are short.
-const REQUEST_BYTES_MAX: usize = 32 << 20;
-
 /// The queries of a request, and the matchers that are enforced on each.
 struct Selections {
     queries: Vec<ReadQuery>,
@@ -53,7 +50,8 @@ pub async fn read(
 ) -> Result<Response, PlainFailure> {
     let mut held = read.delivery.budget.held(&read.delivery.client);
     let reserve = |bytes: usize| held.grow(bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()));
-    let body = compression::decompress_counted("snappy", body.bytes().clone(), REQUEST_BYTES_MAX, reserve)?;
+    // Limited like any other query: its matchers are copied, sent to peers and quoted in errors, and none of that is counted.
+    let body = compression::decompress_counted("snappy", body.bytes().clone(), app.settings.query.text_bytes, reserve).map_err(advised)?;
     let request = decode(&body).map_err(PlainFailure::bad_request)?;
     drop((body, held));
     let consistency = request::consistency(&app, &params, &headers)?;
@@ -67,6 +65,15 @@ pub async fn read(
     };
     answer::add_warnings(&mut response, &warnings);
     Ok(response)
+}
+
+fn advised(failure: Failure) -> Failure {
+    match failure.kind {
+        Kind::TooLarge => {
+            Failure::new(Kind::TooLarge, format!("{}; send fewer or shorter matchers, or raise query.text_bytes", failure.text))
+        }
+        _ => failure,
+    }
 }
 
 async fn samples(read: Read, series: WholeSeries, selections: Selections) -> Result<Response, PlainFailure> {
