@@ -5,19 +5,30 @@ pub const STRING_BYTES_MAX: usize = 1 << 20;
 
 /// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`].
 pub fn has_long_string(json: &[u8]) -> bool {
+    has_string_with_many(json, |_| true)
+}
+
+/// As [`has_long_string`], but hexadecimal digits do not count. An exported histogram may have millions, and they are quoted as they are.
+pub fn has_long_text(json: &[u8]) -> bool {
+    has_string_with_many(json, |byte| !byte.is_ascii_hexdigit())
+}
+
+fn has_string_with_many(json: &[u8], counts: impl Fn(u8) -> bool) -> bool {
     // A quotation mark without a backslash before it begins or ends a string, and usual JSON has one every few bytes.
     let has_border = |part: &[u8]| part.windows(2).any(|pair| pair[0] != b'\\' && pair[1] == b'"');
     if json.chunks_exact(STRING_BYTES_MAX / 2).all(has_border) {
         return false;
     }
-    let (mut bytes, mut start) = (json.iter().enumerate(), None);
-    while let Some((at, byte)) = bytes.next() {
-        match (byte, start) {
-            (b'"', None) => start = Some(at),
-            (b'"', Some(_)) => start = None,
-            (_, Some(start)) if at - start > STRING_BYTES_MAX => return true,
-            (b'\\', Some(_)) => drop(bytes.next()),
-            _ => {}
+    let (mut bytes, mut length) = (json.iter(), None);
+    while let Some(&byte) = bytes.next() {
+        length = match (byte, length) {
+            (b'"', None) => Some(0),
+            (b'"', Some(_)) | (_, None) => None,
+            (b'\\', Some(length)) => bytes.next().map(|_| length + 2),
+            (_, Some(length)) => Some(length + usize::from(counts(byte))),
+        };
+        if length > Some(STRING_BYTES_MAX) {
+            return true;
         }
     }
     false

@@ -21,6 +21,7 @@ use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor};
+use crate::json_strings::{STRING_BYTES_MAX, has_long_text};
 use crate::line_blocks::without_byte_order_mark;
 use crate::sample_text::{parse_histogram_text, parse_sample_text, quote_non_finite};
 
@@ -31,11 +32,16 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
         if line.trim_ascii().is_empty() {
             continue;
         }
+        let reason = |problem: &str| format!("line {}: {problem}: {}", first_line + position, excerpt(line));
+        if has_long_text(line) {
+            // Its samples are not counted: that would build the same error.
+            columns.refuse_malformed(1, || reason(&format!("a string is longer than {STRING_BYTES_MAX} bytes")))?;
+            continue;
+        }
         let staged = stage(line, columns).or_else(|error| match quote_non_finite(&replace_go_escapes(line)) {
             quoted if quoted == line => Err((error, sample_count(line))),
             quoted => stage(&quoted, columns).map_err(|error| (error, sample_count(&quoted))),
         });
-        let reason = |problem: &str| format!("line {}: {problem}: {}", first_line + position, excerpt(line));
         match staged {
             Err((error, samples)) => columns.refuse_malformed(samples, || reason(&excerpt(error.to_string().as_bytes())))?,
             Ok(BadValues { positions, first: Some(problem) }) => {
@@ -377,6 +383,17 @@ mod tests {
         let mut columns = SampleColumns::new();
         decode(text, 1, &mut columns).unwrap();
         assert_eq!((staged_text(&columns, text), columns.refused[0].samples), (vec!["__name__=x 1@10 3@30 5@50".to_owned()], 2));
+    }
+
+    #[test]
+    fn a_long_text_is_refused_before_an_error_quotes_it_and_a_long_histogram_is_read() {
+        let line = |values: &str| format!(r#"{{"metric":{{"__name__":"x"}},"values":{values},"timestamps":[1]}}"#);
+        let text = format!("{}\n{}", line(&format!("\"{}\"", "x".repeat(2 * STRING_BYTES_MAX))), line("[1]"));
+        let mut columns = SampleColumns::new();
+        decode(text.as_bytes(), 1, &mut columns).unwrap();
+        assert!(columns.refused[0].reason.starts_with("line 1: a string is longer than"), "{}", columns.refused[0].reason);
+        assert_eq!(staged_text(&columns, text.as_bytes()), ["__name__=x 1@1"]);
+        assert!(!has_long_text(line(&format!("[\"histogram:{}\"]", "0a".repeat(STRING_BYTES_MAX))).as_bytes()));
     }
 
     proptest! {
