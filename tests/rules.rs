@@ -444,6 +444,25 @@ async fn a_group_that_does_not_fit_fails_by_itself() -> TestResult {
 }
 
 #[tokio::test]
+async fn short_annotations_count_with_the_memory_that_they_take() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("rules.yml");
+    let annotations = (0..13_000).map(|number| format!("a{number:x}: a")).collect::<Vec<_>>().join(", ");
+    let rule = format!("{{alert: Wide, expr: vector(1), annotations: {{{annotations}}}}}");
+    std::fs::write(&file, format!("groups: [{{name: a, interval: 1s, rules: [{rule}]}}]"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-files", &file.display().to_string(), "--rules-memory-bytes", "4MiB"]).await?;
+    let client = cluster.client(1);
+    wait::until("the rule to be refused", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        let rules = rules.data().map_err(|error| error.to_string())?;
+        let error = rules["groups"][0]["rules"][0]["lastError"].as_str().unwrap_or_default();
+        if error.contains("rules.memory_bytes") { Ok(()) } else { Err(format!("the last error is {error:?}")) }
+    })
+    .await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn a_group_that_its_owner_cannot_parse_is_unhealthy() -> TestResult {
     let features = ["--features", "promql-experimental-functions"];
     let mut cluster = Cluster::start_with(TERN, 1, &features).await?;
