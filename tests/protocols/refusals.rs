@@ -363,6 +363,7 @@ fn handmade_cases() -> Vec<Case> {
     vec![
         ("joined_import", import, "text/plain", vec!["# TYPE NAME gaugeNAME 1".into()], 0, lost),
         ("joined_push", "/metrics/job/joined", "text/plain", vec!["# TYPE NAME gauge NAME 1\n".into()], 0, lost),
+        ("mixed_ends", import, "text/plain", vec!["NAME{a=\"1\"} 1\n# x\rNAME{a=\"2\"} 1\n".into()], 1, lost),
         ("help_alone", "/metrics/job/help", "text/plain", vec!["# HELP NAME Over 5 s.\n".into()], 0, None),
         ("joined_rows", "/api/v1/import/csv?format=1:metric:joined_rows", "text/csv", vec!["1,a\r2,b\r".into()], 0, lost),
         ("marked_text", import, "text/plain", marked("NAME 1\n"), 1, None),

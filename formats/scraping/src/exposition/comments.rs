@@ -31,19 +31,25 @@ pub fn keyword(line: &[u8]) -> Option<(Keyword, &[u8])> {
 }
 
 /// Whether `body` is a page whose line breaks were removed, as by `curl -d`: a single comment with what looks like a value in it. A comment
-/// that ends as a line should may hold numbers, except after a carriage return or a type.
+/// that ends as a line should may hold numbers, except after a type.
 pub fn hides_samples(body: &[u8]) -> bool {
     let line = body.trim_ascii();
     if !line.starts_with(b"#") || line.contains(&b'\n') {
         return false;
     }
     let line = String::from_utf8_lossy(line);
-    let has_value = |text: &str| {
-        text.split(BLANKS).skip(1).any(|word| word == "NaN" || word.starts_with(|first: char| "0123456789+-.".contains(first)))
-    };
     (!body.ends_with(b"\n") && has_value(&line))
-        || line.split_once('\r').is_some_and(|(_, rest)| has_value(rest))
         || line.split_once("# TYPE ").and_then(|(_, rest)| name(rest)).is_some_and(|(_, rest)| has_value(rest))
+}
+
+/// Whether a comment goes on after a carriage return with what looks like a sample.
+pub fn hides_sample_after_return(line: &[u8]) -> bool {
+    memchr::memchr(b'\r', line).is_some_and(|at| has_value(&String::from_utf8_lossy(&line[at..])))
+}
+
+/// Whether a word after the first one looks like a number.
+fn has_value(text: &str) -> bool {
+    text.split(BLANKS).skip(1).any(|word| word == "NaN" || word.starts_with(|first: char| "0123456789+-.".contains(first)))
 }
 
 /// The type that a `TYPE` line gives; `rest` is the text after the keyword.
@@ -103,15 +109,18 @@ mod tests {
     }
 
     #[test]
+    fn a_sample_after_a_carriage_return_is_told_from_a_comment() {
+        for line in ["# x\ra 1", "# TYPE a gauge\ra{b=\"c\"} -1\r"] {
+            assert!(hides_sample_after_return(line.as_bytes()), "{line:?}");
+        }
+        for line in ["# HELP a Over 5 s.\r", "# HELP a one\rtwo three", "# a 1"] {
+            assert!(!hides_sample_after_return(line.as_bytes()), "{line:?}");
+        }
+    }
+
+    #[test]
     fn joined_lines_are_told_from_a_page_without_samples() {
-        for body in [
-            "# TYPE a gaugea 1",
-            "# HELP a xa NaN",
-            "# HELP a x # TYPE a gauge a -1\n",
-            "# x\ra 1\n",
-            "# TYPE a gauge\\na 1\n",
-            "# x\ra 1\r",
-        ] {
+        for body in ["# TYPE a gaugea 1", "# HELP a xa NaN", "# HELP a x # TYPE a gauge a -1\n", "# TYPE a gauge\\na 1\n", "# x\ra 1\r"] {
             assert!(hides_samples(body.as_bytes()), "{body}");
         }
         for body in [

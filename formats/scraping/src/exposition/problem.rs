@@ -58,6 +58,8 @@ pub enum Problem {
     AfterEnd,
     #[error("the whole body is one comment, so its line breaks seem lost; use curl --data-binary, not -d, and printf, not echo")]
     JoinedLines,
+    #[error("a comment ends with a carriage return alone, which would make the next sample part of it; end lines with LF")]
+    LoneReturn,
     #[error("the protobuf message is cut off or damaged: {0}")]
     Protobuf(&'static str),
     #[error("{0}")]

@@ -121,6 +121,9 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         if self.is_openmetrics && line.trim_ascii_end() == b"# EOF" {
             return Ok(true);
         }
+        if !S::IS_SCRAPE && comments::hides_sample_after_return(line) {
+            return self.skip_line(start, Problem::LoneReturn).map(|()| false);
+        }
         let Some((keyword, rest)) = comments::keyword(line) else { return Ok(false) };
         // A family has up to three of them.
         if self.comments.len() < 3 * FAMILIES_MAX {
