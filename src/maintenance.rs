@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft::{Node, Space};
-use storage::{Engine, LogDb};
+use storage::{Engine, LogDb, Shard, StorageError};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
@@ -36,10 +36,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
                     !has_ended.get()
                 };
-                // After a backfill a round takes hours, so before each of its merges the buckets with too many tables get their turn.
-                let compact_crowded = || compact(&engine, i64::MIN, &should_continue, &|| {});
-                compact_days(&engine, &folder, &should_continue, &compact_crowded);
-                compact(&engine, clock::now_ms(), &should_continue, &compact_crowded);
+                compact(&engine, &folder, &should_continue);
             })
         };
         if let Err(error) = job.await {
@@ -49,41 +46,38 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
     }
 }
 
-/// Runs before past buckets are compacted, because the compaction of their day would only rewrite them.
-fn compact_days(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool, before_each: &dyn Fn()) {
+/// One round. Days come first, because their compaction would only rewrite the tables of their buckets.
+fn compact(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
+    // After a backfill a round takes hours, and buckets with too many tables cannot wait that long.
+    let yield_to_urgent = || {
+        for shard in engine.shards() {
+            for bucket in shard.with_too_many_tables().into_iter().take_while(|_| should_continue()) {
+                log_merge(&shard, "bucket", bucket, || shard.compact(bucket));
+            }
+        }
+        should_continue()
+    };
     for shard in engine.shards() {
-        for day in shard.compactable_days(clock::now_ms(), u64::MAX) {
-            before_each();
-            if !should_continue() {
-                return;
-            }
+        for day in shard.compactable_days(clock::now_ms(), u64::MAX).into_iter().take_while(|_| yield_to_urgent()) {
             // Measured for each day, because queries may still hold the files that earlier merges have replaced.
-            if shard.raw_bytes(day) > disk_space::room(folder).map_or(0, |room| room.free) / FREE_SHARE_OF_A_DAY {
-                continue;
+            if shard.raw_bytes(day) <= disk_space::room(folder).map_or(0, |room| room.free) / FREE_SHARE_OF_A_DAY {
+                log_merge(&shard, "day", day, || shard.compact_day(day, should_continue));
             }
-            let start = Instant::now();
-            match shard.compact_day(day, should_continue) {
-                Ok(samples) => tracing::debug!(shard = shard.id(), day, samples, took = ?start.elapsed(), "compacted"),
-                Err(error) => tracing::error!(shard = shard.id(), day, %error, "compact"),
-            }
+        }
+    }
+    for shard in engine.shards() {
+        for bucket in shard.compactable(clock::now_ms()).into_iter().take_while(|_| yield_to_urgent()) {
+            log_merge(&shard, "bucket", bucket, || shard.compact(bucket));
         }
     }
 }
 
-/// With `i64::MIN` as the time no bucket is past, and only those with too many tables are merged.
-fn compact(engine: &Engine, now_ms: i64, should_continue: &dyn Fn() -> bool, before_each: &dyn Fn()) {
-    for shard in engine.shards() {
-        for bucket in shard.compactable(now_ms) {
-            before_each();
-            if !should_continue() {
-                return;
-            }
-            let start = Instant::now();
-            match shard.compact(bucket) {
-                Ok(samples) => tracing::debug!(shard = shard.id(), bucket, samples, took = ?start.elapsed(), "compacted"),
-                Err(error) => tracing::error!(shard = shard.id(), bucket, %error, "compact"),
-            }
-        }
+/// Runs `merge` for the day or bucket with this number, and logs its result.
+fn log_merge(shard: &Shard, range: &str, number: i64, merge: impl FnOnce() -> Result<u64, StorageError>) {
+    let start = Instant::now();
+    match merge() {
+        Ok(samples) => tracing::debug!(shard = shard.id(), range, number, samples, took = ?start.elapsed(), "compacted"),
+        Err(error) => tracing::error!(shard = shard.id(), range, number, %error, "compact"),
     }
 }
 
@@ -112,7 +106,7 @@ pub async fn scrub(node: Arc<Node>, engine: Arc<Engine>, log_db: Arc<LogDb>, set
 }
 
 /// Returns the bytes read. Damage in the state is reported through the engine; an error concerns the log.
-fn scrub_once(engine: &Engine, log_db: &LogDb, pace: &mut Pace) -> Result<u64, storage::StorageError> {
+fn scrub_once(engine: &Engine, log_db: &LogDb, pace: &mut Pace) -> Result<u64, StorageError> {
     if let Err(error) = engine.scrub(&mut |bytes| pace.may_read(bytes)) {
         tracing::error!(%error, "scrub the state");
     }

@@ -61,9 +61,15 @@ impl ShardState {
         let clean = list.tombstones.len() > TOMBSTONES_MAX;
         let wanted = |bucket: &TimeBucket| {
             let tables = list.in_bucket(*bucket);
-            is_crowded(tables) || past(*bucket) && (tables.len() > TABLES_MAX || is_much_new(tables) || clean && list.is_unclean(tables))
+            has_too_many(tables) || past(*bucket) && (tables.len() > TABLES_MAX || is_much_new(tables) || clean && list.is_unclean(tables))
         };
         list.buckets().map(|(bucket, _)| bucket).filter(wanted).collect()
+    }
+
+    /// Those of [`Self::compactable`] that have too many tables to wait, oldest first.
+    pub fn with_too_many_tables(&self) -> Vec<TimeBucket> {
+        let list = self.tables.list();
+        list.buckets().map(|(bucket, _)| bucket).filter(|bucket| has_too_many(list.in_bucket(*bucket))).collect()
     }
 
     /// Past days that are worth merging, newest first; with many tombstones, those whose day table holds hidden samples too.
@@ -197,7 +203,7 @@ impl ShardState {
 }
 
 /// Whether a bucket has too many tables to wait until it is past.
-fn is_crowded(tables: &[Arc<SortedTable>]) -> bool {
+fn has_too_many(tables: &[Arc<SortedTable>]) -> bool {
     let total: u64 = tables.iter().map(|table| table.bytes).sum();
     tables.len() > LARGE_TABLES_MAX || tables.len() > TABLES_MAX && total < tables.len() as u64 * SMALL_TABLE_BYTES
 }

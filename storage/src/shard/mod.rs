@@ -346,6 +346,11 @@ impl Shard {
         self.state().compactable(now_ms)
     }
 
+    /// Those of [`Self::compactable`] that have too many tables to wait for other merges.
+    pub fn with_too_many_tables(&self) -> Vec<TimeBucket> {
+        self.state().with_too_many_tables()
+    }
+
     /// Merges the tables of one bucket into long chunks, on any thread. Returns the samples written.
     pub fn compact(&self, bucket: TimeBucket) -> Result<u64> {
         let state = self.state();
