@@ -83,18 +83,18 @@ async fn assert_steps_stand_alone(client: &Client, first_day: i64) -> TestResult
     Ok(())
 }
 
-/// Waits until every replica has rolled up all days but one: queries also read shards of other nodes.
-async fn wait_rolled_up(cluster: &Cluster) -> TestResult {
+/// Waits until every replica has rolled up the days before `raw_day`: queries also read shards of other nodes.
+async fn wait_rolled_up(cluster: &Cluster, raw_day: i64) -> TestResult {
     for (number, client) in cluster.clients() {
         wait::until("old days to be rolled up", LIMIT, || async {
             let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
-            let rolled = page.lines().any(|line| line.strip_prefix("tern_storage_rollup_bytes ").is_some_and(|bytes| bytes != "0"));
-            let hours: Vec<f64> = page
+            let oldest: Vec<f64> = page
                 .lines()
-                .filter(|line| line.starts_with("tern_storage_buckets{"))
+                .filter(|line| line.starts_with("tern_storage_lowest_timestamp_seconds{"))
                 .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
                 .collect();
-            if rolled && hours.iter().all(|hours| *hours <= 24.0) { Ok(()) } else { Err(format!("node {number} has raw hours {hours:?}")) }
+            let is_rolled_up = !oldest.is_empty() && oldest.iter().all(|start| *start >= (raw_day * DAY_S) as f64);
+            if is_rolled_up { Ok(()) } else { Err(format!("node {number} has raw samples since {oldest:?}")) }
         })
         .await?;
     }
@@ -135,7 +135,7 @@ async fn old_days_answer_as_before_they_were_rolled_up() -> TestResult {
             cluster.start_node(number)?;
         }
         cluster.wait_ready().await?;
-        wait_rolled_up(&cluster).await?;
+        wait_rolled_up(&cluster, days[3]).await?;
         // A node counts the buckets of its own replicas, and may have none of the four series.
         let mut buckets_read = 0;
         for (number, client) in cluster.clients() {

@@ -122,13 +122,12 @@ fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
 /// A metric family with one sample per replica.
 type ShardFamily = (&'static str, &'static str, fn(&ShardStats) -> u64);
 
-const SHARD_FAMILIES: [ShardFamily; 8] = [
+const SHARD_FAMILIES: [ShardFamily; 7] = [
     ("tern_storage_series", "Series of the replica.", |shard| shard.series),
     ("tern_storage_head_samples", "Samples in memory, not sealed yet.", |shard| shard.head_samples),
     ("tern_storage_head_bytes", "Memory of samples not sealed yet.", |shard| shard.head_bytes),
     ("tern_storage_index_bytes", "Memory of the index of series.", |shard| shard.memory_bytes),
-    ("tern_storage_runs", "Sealed runs.", |shard| shard.tables),
-    ("tern_storage_buckets", "Hours that have sealed runs.", |shard| shard.buckets),
+    ("tern_storage_tables", "Tables of sealed samples.", |shard| shard.tables),
     ("tern_storage_exemplars", "Exemplars kept.", |shard| shard.exemplars),
     ("tern_storage_tombstones", "Deletions whose samples are still in files.", |shard| shard.tombstones),
 ];
@@ -146,6 +145,13 @@ fn write_storage(page: &mut Page, stats: &EngineStats) {
         page.family(name, "gauge", help);
         for (shard, shard_stats) in &stats.shards {
             page.sample(name, &format!("shard=\"{shard}\""), value_of(shard_stats) as f64);
+        }
+    }
+    let name = "tern_storage_lowest_timestamp_seconds";
+    page.family(name, "gauge", "The start of the oldest day with sealed raw samples. It advances as days are rolled up or expire.");
+    for (shard, shard_stats) in &stats.shards {
+        if let Some(day_ms) = shard_stats.oldest_day_ms {
+            page.sample(name, &format!("shard=\"{shard}\""), day_ms as f64 / 1000.0);
         }
     }
 }

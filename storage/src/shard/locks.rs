@@ -179,7 +179,7 @@ mod tests {
             import.push(&frame).unwrap();
         }
         import.finish().unwrap();
-        assert!(shard.content_hash(0).unwrap() > 0 && shard.stats().buckets > 0);
+        assert!(shard.content_hash(0).unwrap() > 0 && shard.stats().tables > 0);
         assert!(engine.expire(200 * HOUR_MS).unwrap() > 0);
     }
 

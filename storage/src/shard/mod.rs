@@ -478,7 +478,7 @@ impl Shard {
             head_bytes: state.head.open_bytes(),
             memory_bytes: (state.series.memory_bytes() + state.head.memory_bytes()) as u64,
             tables: tables.all().count() as u64,
-            buckets: tables.buckets().count() as u64,
+            oldest_day_ms: tables.days().first().map(|day| day.saturating_mul(DAY_MS)),
             exemplars,
             tombstones: tables.tombstones.len() as u64,
         }

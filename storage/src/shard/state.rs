@@ -109,8 +109,8 @@ pub struct ShardStats {
     pub memory_bytes: u64,
     /// Tables on disk.
     pub tables: u64,
-    /// Buckets of two hours on disk.
-    pub buckets: u64,
+    /// The start of the oldest day that has tables, in Unix milliseconds.
+    pub oldest_day_ms: Option<i64>,
     /// Exemplars kept.
     pub exemplars: u64,
     /// Deletions whose samples are still in files.
