@@ -237,7 +237,6 @@ impl Evaluator {
     ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
-        let result = result.and_then(|value| allowance.reserve_alerts(rule, &value).map(|()| value));
         let samples = match &result {
             Ok(Value::Vector(samples)) => samples.len(),
             Ok(_) => 1,

@@ -35,6 +35,8 @@ const ALERT_BYTES: usize = 128;
 const PAIR_BYTES: usize = 16;
 /// The number of copies of an alert in memory: in the state, in its series, encoded, and in transit to the alert manager.
 const ALERT_COPIES: usize = 4;
+/// The memory of a label or annotation beside its text, in all copies together: it is two strings in a map.
+const PAIR_MEMORY_BYTES: usize = 256;
 
 /// Accounts for the size of one evaluation's alerts as they are created.
 struct SizeBudget<'a> {
@@ -50,24 +52,26 @@ impl<'a> SizeBudget<'a> {
         SizeBudget { iteration, alert_bytes: ALERT_BYTES + iteration.external_url.len() + rule.link.len() + external, bytes: 0 }
     }
 
-    fn add(&mut self, bytes: usize) -> Result<(), String> {
+    /// Adds `bytes`, among which are so many labels and annotations.
+    fn add(&mut self, pairs: usize, bytes: usize) -> Result<(), String> {
         self.bytes += bytes;
         if self.bytes > ALERTS_BYTES_MAX {
             let advice = "let the expression give fewer series, or shorten labels and annotations";
             return Err(format!("the alerts of this rule have more than {} MiB; {advice}", ALERTS_BYTES_MAX >> 20));
         }
-        self.iteration.take_memory(ALERT_COPIES * bytes)
+        self.iteration.take_memory(ALERT_COPIES * bytes + PAIR_MEMORY_BYTES * pairs)
     }
 
     /// One more alert with these labels.
     fn add_alert(&mut self, labels: &Labels) -> Result<(), String> {
-        self.add(self.alert_bytes + labels.iter().map(|label| pair_bytes(&label.name, &label.value)).sum::<usize>())
+        let pairs = labels.len() + self.iteration.alert_labels.len();
+        self.add(pairs, self.alert_bytes + labels.iter().map(|label| pair_bytes(&label.name, &label.value)).sum::<usize>())
     }
 
     /// Accounts for an alert that is kept from the last evaluation.
     fn add_kept(&mut self, alert: &Alert) -> Result<(), String> {
         self.add_alert(&alert.labels)?;
-        self.add(alert.annotations.iter().map(|(name, text)| pair_bytes(name, text)).sum())
+        self.add(alert.annotations.len(), alert.annotations.iter().map(|(name, text)| pair_bytes(name, text)).sum())
     }
 }
 
@@ -131,7 +135,10 @@ pub(super) fn step(
     let taken = if is_over { room } else { findings.len() };
     let refused: Vec<Labels> = findings.keys().skip(taken).cloned().collect();
     let over = |alert: &&Alert| !alert.is_active() && refused.binary_search(&alert.labels).is_ok();
-    alerts.extend(state.alerts.iter().filter(over).cloned());
+    for old in state.alerts.iter().filter(over) {
+        scale.add_kept(old)?;
+        alerts.push(old.clone());
+    }
     alerts.extend(findings.into_iter().take(taken).map(|(labels, finding)| begun(labels, finding, iteration.time_ms)));
     alerts.iter_mut().for_each(|alert| advance(alert, iteration.time_ms, holds));
     alerts.append(&mut kept);
@@ -161,7 +168,7 @@ fn findings(
     let mut findings = BTreeMap::new();
     for sample in vector {
         scale.add_alert(&sample.labels)?;
-        scale.add(pair_bytes(ALERT_NAME, &rule.definition.name))?;
+        scale.add(1, pair_bytes(ALERT_NAME, &rule.definition.name))?;
         let value = match &sample.value {
             SampleValue::Float(value) => Value::Number(*value),
             SampleValue::Histogram(histogram) => histogram.to_string().into(),
@@ -174,7 +181,7 @@ fn findings(
             .into();
         let mut expanded = |name: &str, template| {
             let text = expand(template, &data, &context);
-            scale.add(pair_bytes(name, &text)).map(|()| text)
+            scale.add(1, pair_bytes(name, &text)).map(|()| text)
         };
         // Without `NOTIFY_LABEL`, or any client that writes a series could make the server call an address of its choice.
         let mut labels: Vec<Label> =

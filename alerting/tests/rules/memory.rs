@@ -48,6 +48,18 @@ fn alerts_that_are_over_count_while_they_are_kept() {
 }
 
 #[test]
+fn short_annotations_count_as_much_in_alerts_that_are_kept() {
+    let annotations = (0..1000).map(|number| format!("a{number}: a")).collect::<Vec<_>>().join(", ");
+    for hold in ["0s", "1h"] {
+        let rule = format!("{{alert: A, expr: m, keep_firing_for: {hold}, annotations: {{{annotations}}}}}");
+        let (firing, of_firing) = evaluate(&rule, RuleState::default(), 0..1, usize::MAX);
+        let (kept, of_kept) = evaluate(&rule, firing.state, 0..0, usize::MAX);
+        assert_eq!(kept.state.alerts.len(), 1, "{hold}");
+        assert!(of_firing > 256_000 && of_kept > 256_000, "{hold}: {of_firing} and {of_kept} bytes");
+    }
+}
+
+#[test]
 fn long_labels_of_a_group_are_not_copied_for_thousands_of_rules() {
     let group = format!("{{name: g, labels: {{a: {}}}, rules: [{}]}}", "a".repeat(100_000), "{record: r, expr: m},".repeat(1000));
     assert!(read_group(&group, &ReadOptions::default()).is_err_and(|problems| problems[0].cause.contains("split the group")));
