@@ -63,6 +63,8 @@ fn slow_work_is_charged_more_than_copying() {
         ("reReplaceAll `a*b|a` `` $x", 1),
         ("reReplaceAll `[ab]*a[ab]{20}c|a` `` $x", 1),
         ("reReplaceAll `a` `` $x", 60),
+        ("match `[bc]{1000}` $x", 10),
+        ("reReplaceAll `a(?:b[a-z]{100})?` `` $x", 1),
     ];
     for (action, rounds) in cases {
         assert!(run(action, rounds).is_err_and(|error| error.contains("steps")), "{action}");

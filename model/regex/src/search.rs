@@ -8,8 +8,12 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::{RegexError, compile, search_bytes, syntax, template};
 
-/// The cost per byte that a pattern's [`width`] can cause. The width is a worst case, far from what `^(.{0,1000}).*` really takes.
+/// A search costs half of its pattern's [`width`] per byte, up to this. Beyond it, only [`STATES_PER_COST`] applies.
 const WIDTH_COST_MAX: usize = 16;
+/// So many states, each followed for one byte, cost one. The width is a worst case, far from what `^(.{0,1000}).*` really takes.
+const STATES_PER_COST: usize = 8;
+/// Up to this [`width`], the lazy DFA usually fits into its cache, and then follows all states as one.
+const SIMPLE_WIDTH: usize = 12;
 /// A larger expression costs one more per byte for each so many bytes of its own.
 const USUAL_EXPRESSION_BYTES: usize = 4 << 10;
 /// The cost of a match, apart from the bytes that it reads.
@@ -22,8 +26,10 @@ pub struct SearchRegex {
     parse_steps: usize,
     /// See [`width`]. With capture groups, each state also carries their positions.
     width: usize,
-    /// See [`may_overrun`].
-    may_overrun: bool,
+    /// See [`optional_bytes`].
+    optional_bytes: usize,
+    /// See [`alphabet`].
+    alphabet: u128,
     /// The length of the longest match.
     match_bytes_max: usize,
     names: Arc<[(String, usize)]>,
@@ -36,7 +42,8 @@ impl SearchRegex {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
             parse_steps: parsed.steps,
             width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
-            may_overrun: may_overrun(&parsed.hir, false),
+            optional_bytes: optional_bytes(&parsed.hir),
+            alphabet: alphabet(&parsed.hir),
             match_bytes_max: parsed.hir.properties().maximum_len().unwrap_or(usize::MAX),
             names: parsed.names.into(),
         })
@@ -54,7 +61,14 @@ impl SearchRegex {
 
     /// The cost of one search in so many bytes. The unit is a byte searched with a simple pattern, some tens of nanoseconds.
     pub fn search_cost(&self, bytes: usize) -> usize {
-        bytes.saturating_mul(self.width.div_ceil(2).min(WIDTH_COST_MAX).max(1 + self.cost_bytes() / USUAL_EXPRESSION_BYTES))
+        let of_width = self.width.div_ceil(2).min(WIDTH_COST_MAX).max(self.width / STATES_PER_COST);
+        bytes.saturating_mul(of_width.max(1 + self.cost_bytes() / USUAL_EXPRESSION_BYTES))
+    }
+
+    /// The cost of what a search may have read of so many bytes behind its match. The next search reads them again.
+    fn overrun_cost(&self, bytes: usize) -> usize {
+        let states = if self.width <= SIMPLE_WIDTH { 1 } else { self.width };
+        bytes.min(self.optional_bytes).saturating_mul(states) / STATES_PER_COST + bytes.min(self.match_bytes_max) / 256
     }
 
     /// Whether a part of `text` matches.
@@ -68,11 +82,16 @@ impl SearchRegex {
     pub fn replace_all<E>(&self, text: &str, template: &str, charge: impl Fn(usize, usize) -> Result<(), E>) -> Result<String, E> {
         let mut replaced = String::new();
         let mut end = 0;
+        // No search reads beyond the first byte behind its match that the pattern cannot match.
+        let mut stop = 0;
+        let may_match = |byte: &&u8| !byte.is_ascii() || self.alphabet & (1u128 << **byte) != 0;
         for groups in self.compiled.captures_iter(text) {
             let Some(found) = groups.get_match() else { continue };
             replaced.push_str(text.get(end..found.start()).unwrap_or_default());
             let work = MATCH_COST + self.width + template.len() * (1 + self.names.len() / 16);
-            let work = work.saturating_add((text.len() - found.end()).min(self.match_bytes_max) / if self.may_overrun { 8 } else { 256 });
+            stop = found.end().max(stop);
+            stop += text.as_bytes().iter().skip(stop).take_while(may_match).count();
+            let work = work.saturating_add(self.overrun_cost(stop - found.end()));
             let expanded =
                 template::expand(template, text, &groups, &self.names, |bytes| charge(bytes.saturating_add(replaced.len()), work))?;
             replaced.push_str(&expanded);
@@ -100,16 +119,32 @@ fn width(tree: &Hir) -> usize {
     }
 }
 
-/// Whether a search is likely to read far beyond its match, as `a*b|a` reads to the end before it settles for `a`: there is an unbounded
-/// repetition in a part that a match can do without.
-fn may_overrun(tree: &Hir, is_optional: bool) -> bool {
-    let parts_are_optional = match tree.kind() {
-        HirKind::Repetition(repetition) if repetition.max.is_none() && is_optional => return true,
-        HirKind::Repetition(repetition) => repetition.max != Some(repetition.min),
-        HirKind::Alternation(_) => true,
-        _ => false,
-    };
-    tree.kind().subs().iter().any(|part| may_overrun(part, is_optional || parts_are_optional))
+/// The length of the parts that a match can do without. A search may read so far beyond its match, as `a*b|a` reads to the end before it
+/// settles for `a`.
+fn optional_bytes(tree: &Hir) -> usize {
+    let longest = |part: &Hir| part.properties().maximum_len().unwrap_or(usize::MAX);
+    match tree.kind() {
+        HirKind::Repetition(repetition) => match repetition.max {
+            None => longest(&repetition.sub),
+            Some(max) if max == repetition.min => optional_bytes(&repetition.sub).saturating_mul(max as usize),
+            Some(_) => longest(tree),
+        },
+        HirKind::Alternation(_) => longest(tree),
+        other => other.subs().iter().map(optional_bytes).fold(0, usize::saturating_add),
+    }
+}
+
+/// A bit for each ASCII character that some part of the pattern matches.
+fn alphabet(tree: &Hir) -> u128 {
+    let with = |bits: u128, first: u32, last: u32| (first..=last.min(127)).fold(bits, |bits, code| bits | (1u128 << code));
+    match tree.kind() {
+        HirKind::Literal(literal) => literal.0.iter().fold(0, |bits, &byte| with(bits, u32::from(byte), u32::from(byte))),
+        HirKind::Class(Class::Unicode(class)) => {
+            class.ranges().iter().fold(0, |bits, range| with(bits, u32::from(range.start()), u32::from(range.end())))
+        }
+        HirKind::Class(Class::Bytes(_)) => u128::MAX,
+        other => other.subs().iter().fold(0, |bits, part| bits | alphabet(part)),
+    }
 }
 
 #[cfg(test)]
