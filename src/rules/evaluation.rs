@@ -1,11 +1,13 @@
 //! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, Texts, template_samples};
 use model::labels::METRIC_NAME;
+use model::matcher::MatchOp;
 use promql::ast::{Expr, VectorSelector};
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
@@ -431,7 +433,8 @@ impl RuleQuery<'_> {
 struct Unwritten {
     /// The index, name and samples of each rule.
     rules: Vec<(usize, String, Vec<Sample>)>,
-    names: Vec<String>,
+    names: HashSet<String>,
+    count: usize,
 }
 
 impl Unwritten {
@@ -439,10 +442,11 @@ impl Unwritten {
         if samples.is_empty() {
             return;
         }
+        self.count += samples.len();
         self.rules.push((index, rule.definition.name.clone(), samples));
         match rule.definition.is_alert() {
             true => self.names.extend(["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()]),
-            false => self.names.push(rule.definition.name.clone()),
+            false => self.names.extend([rule.definition.name.clone()]),
         }
     }
 
@@ -451,18 +455,16 @@ impl Unwritten {
     }
 
     fn is_full(&self) -> bool {
-        self.rules.iter().map(|(.., samples)| samples.len()).sum::<usize>() >= UNWRITTEN_MAX
+        self.count >= UNWRITTEN_MAX
     }
 
     fn may_be_read_by(&self, rule: &Rule) -> bool {
-        let selects = |selector: &&VectorSelector, name: &str| {
-            // A regular expression may be slow, and to assume a match costs only an earlier write.
-            let mut of_name = selector.matchers.iter().filter(|matcher| &*matcher.name == METRIC_NAME);
-            of_name.all(|matcher| matcher.regex().is_some() || matcher.matches(name))
+        let may_select = |selector: &VectorSelector| {
+            // Only one name can be looked up. To assume a match for any other selector costs only an earlier write.
+            let of_name = selector.matchers.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
+            of_name.is_none_or(|matcher| self.names.contains(&*matcher.value))
         };
-        let selectors = rule.expr.selectors();
-        !self.names.is_empty()
-            && (has_in_templates(rule, "query") || selectors.iter().any(|selector| self.names.iter().any(|name| selects(selector, name))))
+        !self.names.is_empty() && (has_in_templates(rule, "query") || rule.expr.selectors().into_iter().any(may_select))
     }
 }
 
@@ -512,10 +514,12 @@ mod tests {
         let mut unwritten = Unwritten::default();
         assert!(!unwritten.may_be_read_by(&rule("b", "a")));
         unwritten.add(0, &rule("a", "x"), vec![Sample { labels: Labels::empty(), time_ms: 0, value: SampleValue::Float(1.0) }]);
-        for reader in ["a", "sum(rate(a[5m]))", "{__name__=~\"a|b\"}", "{job=\"x\"}", "c or (d + a offset 5m)"] {
+        for reader in
+            ["a", "sum(rate(a[5m]))", "{__name__=~\"a|b\"}", "{job=\"x\"}", "{__name__!=\"a\",job=\"x\"}", "c or (d + a offset 5m)"]
+        {
             assert!(unwritten.may_be_read_by(&rule("r", reader)), "{reader}");
         }
-        for other in ["b", "1", "{__name__!=\"a\",job=\"x\"}", "rate(ab[5m])"] {
+        for other in ["b", "1", "{__name__=\"b\",job=\"x\"}", "rate(ab[5m])"] {
             assert!(!unwritten.may_be_read_by(&rule("r", other)), "{other}");
         }
     }
