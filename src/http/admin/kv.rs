@@ -10,15 +10,16 @@ use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use raft::MetaAnswer;
-use raft::meta::kv::{Expect, KEY_BYTES_MAX, KvChange, KvCondition, VALUE_BYTES_MAX};
-use serde_json::{Value, json};
+use raft::meta::kv::{Expect, KEY_BYTES_MAX, KvChange, KvCondition, KvEntry, VALUE_BYTES_MAX};
+use serde_json::json;
 use tokio::time::Instant;
 
 use crate::coordination::store::{self, StoreError};
 use crate::http::App;
 use crate::http::admin::cluster::allow;
+use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
-use crate::http::prometheus::envelope::small;
+use crate::http::prometheus::envelope::{ResponseAnnotations, small, success, write_json};
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
@@ -31,14 +32,26 @@ pub async fn read(
     State(app): State<Arc<App>>,
     Extension(peer): Extension<PeerAddress>,
     Path(key): Path<String>,
+    read: Read,
 ) -> Result<Response, Failure> {
     allow(&app, peer)?;
     check_key(&key)?;
     catch_up(&app).await?;
-    let meta = app.node.meta();
-    let entry = meta.kv.get(&key).ok_or_else(|| Failure::new(Kind::NotFound, format!("there is no document {key:?}")))?;
-    let value = std::str::from_utf8(&entry.value).map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
-    Ok(tagged(entry.version, &json!({"key": key, "version": entry.version, "value": value})))
+    let entry = app.node.meta().kv.get(&key).cloned();
+    let entry = entry.ok_or_else(|| Failure::new(Kind::NotFound, format!("there is no document {key:?}")))?;
+    document(read, key, entry).await
+}
+
+/// Responds with a document, which is written from the store's own copy while the client reads it.
+pub async fn document(read: Read, key: String, entry: Arc<KvEntry>) -> Result<Response, Failure> {
+    let version = entry.version;
+    let written = success(read, ResponseAnnotations::default(), 1, move |out| {
+        let value = std::str::from_utf8(&entry.value).map_err(std::io::Error::other)?;
+        write!(out, "{{\"key\":{},\"value\":", json!(key))?;
+        write_json(out, &value)?;
+        write!(out, ",\"version\":{version}}}")
+    });
+    Ok(tagged(version, written.await?))
 }
 
 /// `PUT /api/v1/kv/{key}`: stores the body, which must be text, as the value.
@@ -85,15 +98,14 @@ pub async fn change(app: &App, key: &str, conditions: Vec<KvCondition>, change: 
         refused => Failure::bad_data(refused.to_string()),
     })?;
     match answer {
-        MetaAnswer::Written { version } => Ok(tagged(version, &json!({"key": key, "version": version}))),
+        MetaAnswer::Written { version } => Ok(tagged(version, small(&json!({"key": key, "version": version})))),
         MetaAnswer::Conflict { version, .. } => Ok(conflict(key, version)),
         MetaAnswer::Refused { reason } => Err(Failure::bad_data(reason)),
         other => Err(Failure::new(Kind::Internal, format!("the meta group answered {other:?}"))),
     }
 }
 
-pub fn tagged(version: u64, data: &Value) -> Response {
-    let mut response = small(data);
+fn tagged(version: u64, mut response: Response) -> Response {
     if let Ok(tag) = HeaderValue::try_from(format!("\"{version}\"")) {
         response.headers_mut().insert(header::ETAG, tag);
     }
@@ -136,6 +148,8 @@ pub fn conditions(key: &str, headers: &HeaderMap) -> Result<Vec<KvCondition>, Fa
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
+
     use super::*;
 
     fn conditions_of(pairs: &[(header::HeaderName, &'static str)]) -> Result<Vec<KvCondition>, Failure> {
@@ -152,6 +166,21 @@ mod tests {
             assert!(conditions_of(&nonsense).is_err(), "{nonsense:?}");
         }
         assert!(conditions_of(&[(header::IF_MATCH, "\"1\""), (header::IF_NONE_MATCH, "*")]).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_large_document_is_written_while_it_is_read() {
+        let (read, value) = (Read::of_test().await, "\"".repeat(VALUE_BYTES_MAX));
+        let budget = Arc::clone(&read.delivery.budget);
+        let entry = Arc::new(KvEntry { version: 7, value: value.clone().into_bytes() });
+        let response = document(read, "k".to_owned(), Arc::clone(&entry)).await.expect("begun");
+        // Its text is twice the budget, so the writer waits, with the stored value and no copy.
+        assert!((1..=1 << 20).contains(&budget.used()), "{}", budget.used());
+        assert_eq!(Arc::strong_count(&entry), 2);
+        assert_eq!(response.headers()[header::ETAG], "\"7\"");
+        let body = answer::pieces(response).map(|piece| piece.to_vec()).concat().await;
+        let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+        assert!(body["data"] == json!({"key": "k", "version": 7, "value": value}));
     }
 
     #[test]

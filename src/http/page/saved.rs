@@ -44,13 +44,12 @@ pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<Stri
 }
 
 /// `GET /api/v1/saved/{kind}/{name}`
-pub async fn read(State(app): State<Arc<App>>, Path((kind, name)): Path<(String, String)>) -> Result<Response, Failure> {
+pub async fn read(State(app): State<Arc<App>>, read: Read, Path((kind, name)): Path<(String, String)>) -> Result<Response, Failure> {
     let key = named(&kind, &name)?;
     kv::catch_up(&app).await?;
-    let meta = app.node.meta();
-    let entry = meta.kv.get(&key).ok_or_else(|| Failure::new(Kind::NotFound, format!("there is no {kind} {name:?}")))?;
-    let value = std::str::from_utf8(&entry.value).map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
-    Ok(kv::tagged(entry.version, &json!({"key": name, "version": entry.version, "value": value})))
+    let entry = app.node.meta().kv.get(&key).cloned();
+    let entry = entry.ok_or_else(|| Failure::new(Kind::NotFound, format!("there is no {kind} {name:?}")))?;
+    kv::document(read, name, entry).await
 }
 
 /// `PUT /api/v1/saved/{kind}/{name}`: the body, JSON, becomes the value. `If-Match` and `If-None-Match` as for `kv`.

@@ -1,7 +1,7 @@
 //! The success envelope of the Prometheus API: `{"status":"success","data":…,"warnings":[…],"infos":[…]}`, written directly to the response
 //! stream.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -36,12 +36,21 @@ where
         write_annotations(out, "infos", "info", &annotations.infos)?;
         out.write_all(b"}")
     };
+    respond(read, head(), values, write).await
+}
+
+/// Like [`success`], without the envelope. `head` carries the status and headers. Use it for every body that grows with what is stored:
+/// `write` should share the stored values and not copy them, because only its output is counted.
+pub async fn respond<W>(read: Read, head: Response, values: usize, write: W) -> Result<Response, Failure>
+where
+    W: Fn(&mut dyn Write) -> io::Result<()> + Send + 'static,
+{
     let Read { admitted, delivery } = read;
     let mut body = SmallBody(Vec::new());
     if values <= INLINE_VALUES_MAX && write(&mut body).is_ok() {
-        return Ok(head().map(|_| body.0.into()));
+        return Ok(head.map(|_| body.0.into()));
     }
-    let written = answer::respond(delivery, head(), move |out| {
+    let written = answer::respond(delivery, head, move |out| {
         let _held = admitted;
         Ok(write(out)?)
     });
@@ -69,9 +78,17 @@ pub fn write_array(out: &mut dyn Write, elements: impl IntoIterator<Item = serde
     out.write_all(b"[")?;
     for (at, element) in elements.into_iter().enumerate() {
         out.write_all(if at > 0 { b"," } else { b"" })?;
-        out.write_all(&serde_json::to_vec(&element)?)?;
+        write_json(out, &element)?;
     }
     out.write_all(b"]")
+}
+
+/// Writes a value without holding its text, which escapes can make six times as long.
+pub fn write_json(out: &mut dyn Write, value: &impl serde::Serialize) -> io::Result<()> {
+    // A compressor is slow with many short writes.
+    let mut buffered = BufWriter::new(out);
+    serde_json::to_writer(&mut buffered, value)?;
+    buffered.into_inner().map(drop).map_err(io::IntoInnerError::into_error)
 }
 
 /// A success response for small data that is already in memory.
@@ -81,7 +98,8 @@ pub fn small(data: &serde_json::Value) -> Response {
     response
 }
 
-fn head() -> Response {
+/// The head of a JSON response.
+pub fn head() -> Response {
     [(header::CONTENT_TYPE, "application/json")].into_response()
 }
 

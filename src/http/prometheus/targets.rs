@@ -10,7 +10,6 @@ use axum::extract::State;
 use axum::response::Response;
 use model::time_text::rfc3339;
 use proto::scrape as wire;
-use scraping::labels::MutableLabels;
 use scraping::scrape_target::Target;
 use scraping::scrape_target::api::{Health, active_target, dropped_target, steps};
 use serde_json::{Map, Value, json};
@@ -109,24 +108,21 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let limit = params.get("limit").filter(|text| !text.is_empty()).map(str::parse::<i64>).transpose();
     let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok());
     let metric = params.get("metric").unwrap_or("").to_owned();
-    let mut labels: BTreeMap<(String, u64), MutableLabels> = BTreeMap::new();
+    let mut wanted: BTreeMap<(String, u64), Arc<Target>> = BTreeMap::new();
     let selector = params.get("match_target").filter(|text| !text.is_empty());
     let selector = selector.map(|text| app.queries.parse_selector(text, &mut PatternBudget::default())).transpose();
     let selector = selector.map_err(|failure| Failure::parameter("match_target", failure))?;
     for (job, pool) in app.scraper.pools().iter() {
         let is_wanted = |target: &&Arc<Target>| selector.iter().flatten().all(|matcher| matcher.matches(target.labels.get(&matcher.name)));
-        labels.extend(
-            read.admitted
-                .filter(pool.active.iter(), is_wanted)?
-                .into_iter()
-                .map(|target| ((job.clone(), target.hash), target.labels.clone())),
+        wanted.extend(
+            read.admitted.filter(pool.active.iter(), is_wanted)?.into_iter().map(|target| ((job.clone(), target.hash), Arc::clone(target))),
         );
     }
-    if labels.is_empty() || limit == Some(0) {
+    if wanted.is_empty() || limit == Some(0) {
         return Ok(small(&json!([])));
     }
     let targets = match selector {
-        Some(_) => labels.keys().map(|(job, hash)| wire::TargetId { job: job.clone(), hash: *hash }).collect(),
+        Some(_) => wanted.keys().map(|(job, hash)| wire::TargetId { job: job.clone(), hash: *hash }).collect(),
         None => Vec::new(),
     };
     let shows_metric = metric.is_empty();
@@ -138,7 +134,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     envelope::success(read, annotations, values, move |out| {
         let known = found.iter().filter_map(|of_target| {
             let id = of_target.target.as_ref()?;
-            Some((labels.get(&(id.job.clone(), id.hash))?, &of_target.metrics))
+            Some((&wanted.get(&(id.job.clone(), id.hash))?.labels, &of_target.metrics))
         });
         // As in Prometheus, whole targets are taken until there are `limit` entries.
         let mut left = limit.map_or(usize::MAX, |limit| limit as usize);

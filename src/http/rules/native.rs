@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 
 use super::shown;
 use crate::http::App;
+use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
+use crate::http::prometheus::envelope;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::rules::native_rule::{NativeRule, shown_address};
@@ -27,9 +29,14 @@ pub async fn create(State(app): State<Arc<App>>, body: Received) -> Result<Respo
 }
 
 /// `GET /alerts/rules`
-pub async fn list(State(app): State<Arc<App>>) -> Result<Response, NativeFailure> {
-    let rules: Vec<Value> = shown::native_groups(&app).await?.iter().filter_map(rule_json).collect();
-    Ok(answer::json(json!({"rules": rules})))
+pub async fn list(State(app): State<Arc<App>>, read: Read) -> Result<Response, NativeFailure> {
+    let groups = shown::native_groups(&app).await?;
+    let written = envelope::respond(read, envelope::head(), groups.len(), move |out| {
+        out.write_all(b"{\"rules\":")?;
+        envelope::write_array(out, groups.iter().filter_map(rule_json))?;
+        out.write_all(b"}")
+    });
+    Ok(written.await?)
 }
 
 /// `GET /alerts/rules/{id}`

@@ -4,62 +4,76 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use alerting::rules::GroupDefinition;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use raft::meta::kv::VALUE_BYTES_MAX;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::shown;
 use crate::http::App;
+use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::prometheus::envelope;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
 use crate::rules::EditError;
+use crate::rules::catalog::RuleGroup;
 
 /// Grafana looks for this exact message to detect whether rules can be edited.
 const NO_GROUP: &str = "group does not exist";
 
 /// `GET /config/v1/rules`
-pub async fn all(State(app): State<Arc<App>>) -> Result<Response, PlainFailure> {
-    yaml(&namespaces(&app, |_| true).await?)
+pub async fn all(State(app): State<Arc<App>>, read: Read) -> Result<Response, PlainFailure> {
+    yaml(read, namespaces(&app, |_| true).await?).await
 }
 
 /// `GET /config/v1/rules/{namespace}`
-pub async fn namespace(State(app): State<Arc<App>>, Path(namespace): Path<String>) -> Result<Response, PlainFailure> {
-    yaml(&namespaces(&app, |name| name == namespace).await?)
+pub async fn namespace(State(app): State<Arc<App>>, read: Read, Path(namespace): Path<String>) -> Result<Response, PlainFailure> {
+    let namespaces = namespaces(&app, |name| name == namespace).await?;
+    yaml(read, namespaces).await
 }
 
 /// `GET /config/v1/rules/{namespace}/{group}`
-pub async fn group(State(app): State<Arc<App>>, Path((namespace, name)): Path<(String, String)>) -> Result<Response, PlainFailure> {
-    let mut groups = namespaces(&app, |known| known == namespace).await?.remove(&namespace).unwrap_or_default();
-    let position = groups.iter().position(|group| group.name == name);
-    let position = position.ok_or_else(|| PlainFailure::new(StatusCode::NOT_FOUND, NO_GROUP))?;
-    yaml(&groups.swap_remove(position))
+pub async fn group(
+    State(app): State<Arc<App>>,
+    read: Read,
+    Path((namespace, name)): Path<(String, String)>,
+) -> Result<Response, PlainFailure> {
+    let groups = namespaces(&app, |known| known == namespace).await?.remove(&namespace).unwrap_or_default();
+    let group = groups.into_iter().find(|group| group.0.definition.name == name);
+    let group = group.ok_or_else(|| PlainFailure::new(StatusCode::NOT_FOUND, NO_GROUP))?;
+    yaml(read, group).await
 }
 
-async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<GroupDefinition>>, Failure> {
-    let mut namespaces: BTreeMap<String, Vec<GroupDefinition>> = BTreeMap::new();
-    for view in shown::groups(app).await? {
-        let id = &view.group.id;
-        // A placeholder for a group that this node cannot parse must not be exported and posted back.
-        if !is_wanted(&id.namespace) || view.group.error.is_some() {
-            continue;
-        }
-        let mut definition = view.group.definition.clone();
+/// Serializes to a group's definition without its secrets. Only the group that is being written is copied.
+struct ShownGroup(Arc<RuleGroup>);
+
+impl Serialize for ShownGroup {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut definition = self.0.definition.clone();
         shown::hide_address(&mut definition.labels);
         definition.rules.iter_mut().for_each(|rule| shown::hide_address(&mut rule.labels));
-        namespaces.entry(id.namespace.clone()).or_default().push(definition);
+        definition.serialize(serializer)
+    }
+}
+
+async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<ShownGroup>>, Failure> {
+    let mut namespaces: BTreeMap<String, Vec<ShownGroup>> = BTreeMap::new();
+    for view in shown::groups(app).await? {
+        let group = view.group;
+        // A placeholder for a group that this node cannot parse must not be exported and posted back.
+        if is_wanted(&group.id.namespace) && group.error.is_none() {
+            namespaces.entry(group.id.namespace.clone()).or_default().push(ShownGroup(group));
+        }
     }
     Ok(namespaces)
 }
 
-fn yaml(shown: &impl Serialize) -> Result<Response, PlainFailure> {
-    let text = serde_yaml_ng::to_string(shown);
-    let text = text.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
+async fn yaml(read: Read, shown: impl Serialize + Send + 'static) -> Result<Response, PlainFailure> {
+    let head = [(header::CONTENT_TYPE, "application/yaml")].into_response();
+    Ok(envelope::respond(read, head, 0, move |out| serde_yaml_ng::to_writer(out, &shown).map_err(std::io::Error::other)).await?)
 }
 
 /// `POST /config/v1/rules/{namespace}`: the body is one group.
@@ -87,4 +101,23 @@ fn accepted(done: Result<(), EditError>) -> Result<Response, PlainFailure> {
         EditError::Unavailable(text) => PlainFailure::new(StatusCode::SERVICE_UNAVAILABLE, text),
     })?;
     Ok((StatusCode::ACCEPTED, answer::json(serde_json::json!({"status": "success"}))).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_list_is_written_while_it_is_read() {
+        let read = Read::of_test().await;
+        let budget = Arc::clone(&read.delivery.budget);
+        let list = Arc::new(vec!["x".repeat(1000); 3000]);
+        let response = yaml(read, Arc::clone(&list)).await.expect("begun");
+        assert!((1..=1 << 20).contains(&budget.used()), "{}", budget.used());
+        assert_eq!(Arc::strong_count(&list), 2, "the writer waits for the client");
+        let body = answer::pieces(response).map(|piece| piece.to_vec()).concat().await;
+        assert!(body == serde_yaml_ng::to_string(&list).expect("text").into_bytes());
+    }
 }

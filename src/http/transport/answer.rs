@@ -32,6 +32,8 @@ use crate::system::throttle;
 const PIECE_BYTES: usize = 32 << 10;
 /// The largest response that is sent with a `Content-Length` instead of being streamed.
 pub const WHOLE_BYTES_MAX: usize = 128 << 10;
+/// The largest body that a handler's slot pays for while it waits for room, so that `/metrics` is served when the budget is full.
+const SLOT_BYTES_MAX: usize = 1 << 20;
 /// After the first piece, how long the headers are held back in case the response ends.
 const END_WAIT: Duration = Duration::from_millis(50);
 
@@ -75,6 +77,8 @@ struct Pieces {
 impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(PIECE_BYTES - self.buffer.len());
+        // A piece is counted by its length, so it must have no spare capacity.
+        self.buffer.reserve_exact(PIECE_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..taken]);
         if self.buffer.len() == PIECE_BYTES {
             self.flush()?;
@@ -84,9 +88,14 @@ impl Write for Pieces {
 
     fn flush(&mut self) -> io::Result<()> {
         throttle::checkpoint(Instant::now());
+        self.buffer.shrink_to_fit();
         match std::mem::take(&mut self.buffer) {
             piece if piece.is_empty() => Ok(()),
-            piece => self.sender.send(piece, self.deadline).map_err(io::Error::other),
+            piece => self.sender.send(piece, self.deadline).map_err(|failure| {
+                // The piece is lost, and this is the cause, whatever a serializer makes of the error.
+                self.sender.end(Err(failure.clone()));
+                io::Error::other(failure)
+            }),
         }
     }
 }
@@ -154,7 +163,8 @@ mod without_raw_value {
 struct Counted;
 
 /// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. The slot `slot` is held while a large
-/// response waits for budget, so that the number of slots limits how many are in memory.
+/// response waits for budget, so that the number of slots limits how many are in memory. One above `SLOT_BYTES_MAX` is counted whole
+/// meanwhile, or refused at once.
 pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send + 'static) -> Response {
     if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
         return response;
@@ -167,9 +177,15 @@ pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send
         delivery.encoding = Encoding::Identity;
     }
     if body.len() > WHOLE_BYTES_MAX {
+        let mut held = delivery.budget.held(&delivery.client);
+        if body.len() > SLOT_BYTES_MAX
+            && let Err(error) = held.grow(body.len())
+        {
+            return Failure::from(QueryFailure::from(error)).into_response();
+        }
         head.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
         let written = respond(delivery, head, move |out| {
-            let _slot = slot;
+            let _held = (slot, held);
             Ok(out.write_all(&body)?)
         });
         return written.await.unwrap_or_else(|failure| Failure::from(failure).into_response());
@@ -296,6 +312,28 @@ mod tests {
             drop(body);
             assert_eq!(budget.used(), 0, "{length}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_body_is_counted_while_it_waits_for_its_client() {
+        // More than may be queued, so the writer keeps the body.
+        let (delivery, length) = (to(Encoding::Identity), 30 << 20);
+        let budget = Arc::clone(&delivery.budget);
+        let unread = deliver(delivery, "x".repeat(length).into_response(), ()).await;
+        assert!(budget.used() > length, "{}", budget.used());
+        assert_eq!(pieces(unread).map(|piece| piece.to_vec()).concat().await.len(), length);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_serializer_cannot_hide_why_a_piece_was_not_sent() {
+        let delivery = Delivery { deadline: Instant::now(), ..to(Encoding::Identity) };
+        let mut all = delivery.budget.held(&Client::Node);
+        all.grow(64 << 20).expect("room");
+        let hiding = respond(delivery, ().into_response(), |out| {
+            fill(out, PIECE_BYTES).map_err(|failure| QueryFailure::Internal(failure.to_string()))
+        });
+        assert!(matches!(hiding.await, Err(QueryFailure::Timeout(_))));
     }
 
     #[tokio::test]
