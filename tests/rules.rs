@@ -294,8 +294,13 @@ async fn rules_and_alertmanagers_of_a_prometheus_configuration_are_used() -> Tes
     let told = |sink: &Sink, name: &str| sink.of(name).first().map(|alert| alert["labels"].clone()).ok_or_else(|| "nothing".to_owned());
     let labels = wait::until("the alert to be told", LIMIT, || async { told(&sink, "One") }).await?;
     assert_eq!(labels, json!({"alertname": "One", "region": "eu"}));
-    let own = client.get("/api/v2/alerts", &[]).await?.json()?;
-    assert_eq!(own[0]["labels"], labels, "the own alert manager is told the same");
+    // The external one can have it before the own one has committed it.
+    let own = wait::until("the own alert manager to have an alert", LIMIT, || async {
+        let answer = client.get("/api/v2/alerts", &[]).await.map_err(|error| error.to_string())?;
+        answer.json().map_err(|error| error.to_string())?.get(0).cloned().ok_or_else(|| answer.text())
+    })
+    .await?;
+    assert_eq!(own["labels"], labels, "the own alert manager is told the same");
     let shown = client.get("/api/v1/alertmanagers", &[]).await?.data()?;
     assert_eq!(shown["activeAlertmanagers"], json!([{"url": format!("{}/api/v2/alerts", sink.address)}]));
 
