@@ -160,6 +160,17 @@ pub async fn active_targets(client: &Client) -> anyhow::Result<Vec<Value>> {
     Ok(data["activeTargets"].as_array().context("a list of targets")?.clone())
 }
 
+/// Waits until three nodes have targets, and returns the node of each target.
+async fn wait_three_scrapers(cluster: &Cluster) -> anyhow::Result<Vec<u64>> {
+    let owners = wait::until("three nodes that scrape", BEGIN_LIMIT, || async {
+        let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
+        let owners: Vec<u64> = active.iter().filter_map(|target| target["scraper"].as_u64()).collect();
+        let distinct: BTreeSet<u64> = owners.iter().copied().collect();
+        if distinct.len() == 3 { Ok(owners) } else { Err(format!("{owners:?}")) }
+    });
+    Ok(owners.await?)
+}
+
 #[tokio::test]
 async fn every_kind_of_target_fares_as_in_prometheus() -> TestResult {
     let behaviours: [(&str, Behaviour, &str); 7] = [
@@ -177,9 +188,14 @@ async fn every_kind_of_target_fares_as_in_prometheus() -> TestResult {
         text.push_str(&format!("- job_name: {job}\n  static_configs: [{{targets: ['{}']}}]\n  {more}\n", target.address));
         targets.push(target);
     }
-    let configuration = Configuration::new(&text)?;
+    // A node that started late gets targets after five seconds, and their health is then unknown again. So these come after that.
+    let many: Vec<String> = (0..48).map(|number| format!("{{targets: ['127.0.0.1:1'], labels: {{id: '{number}'}}}}")).collect();
+    let configuration = Configuration::new(&format!("scrape_configs: [{{job_name: many, static_configs: [{}]}}]", many.join(", ")))?;
     let cluster = cluster(3, &configuration.path()).await?;
+    wait_three_scrapers(&cluster).await?;
+    configuration.write("prometheus.yml", &text)?;
     let client = cluster.client(2);
+    expect_status(&client.post("/-/reload", &[], "").await?, 200);
     for (job, is_up) in
         [("good", 1.0), ("openmetrics", 1.0), ("guarded", 1.0), ("fallback", 1.0), ("broken", 0.0), ("slow", 0.0), ("page", 0.0)]
     {
@@ -227,13 +243,7 @@ async fn targets_of_a_dead_node_go_on() -> TestResult {
     let mut cluster = cluster(3, &configuration.path()).await?;
     expect_now(&cluster.client(1), "count(up{job=\"many\"} == 1)", Some(48.0)).await?;
     // All three have joined in before one of them goes.
-    let owners = wait::until("three nodes that scrape", BEGIN_LIMIT, || async {
-        let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
-        let owners: Vec<u64> = active.iter().filter_map(|target| target["scraper"].as_u64()).collect();
-        let distinct: BTreeSet<u64> = owners.iter().copied().collect();
-        if distinct.len() == 3 { Ok(owners) } else { Err(format!("{owners:?}")) }
-    })
-    .await?;
+    let owners = wait_three_scrapers(&cluster).await?;
     let began = now();
     wait::pace(Duration::from_secs(3)).await;
     let killed = now();
