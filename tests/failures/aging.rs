@@ -82,7 +82,8 @@ async fn a_cluster_outlives_shards_that_were_emptied() -> TestResult {
 async fn a_damaged_replica_keeps_what_it_has_until_there_is_another() -> TestResult {
     const SERIES: usize = 100;
     let arguments = ["--cluster-shards-per-node", "1", "--raft-log-retain-bytes", "0", "--storage-scrub-interval", "0s"];
-    let mut cluster = Cluster::start_with(TERN, 3, &arguments).await?;
+    // With this retention yesterday is never compacted, which would replace files from 06:00 UTC on.
+    let mut cluster = Cluster::start_with(TERN, 3, &[&arguments[..], &["--storage-retention", "1d"]].concat()).await?;
     let now = recent_second();
     // Several files, of which one will be harmed.
     for hours in (0..12).step_by(2) {

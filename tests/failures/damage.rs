@@ -286,6 +286,8 @@ async fn a_bit_that_flips_under_a_running_node_never_changes_an_answer() -> Test
     let at = recent_second();
     let elements: Value = (0..SAMPLES).map(|n| element("m", &[("n", &n.to_string())], at - n as i64 % 50, n)).collect();
     expect_status(&cluster.client(1).ingest(&elements).await?, 204);
+    // A node seals only what it has applied.
+    cluster.wait_replicas_equal().await?;
     for (_, client) in cluster.clients() {
         expect_status(&client.post("/debug/flush", &[], "").await?, 204);
     }
