@@ -229,6 +229,26 @@ pub(super) fn put_column(encoder: &mut Encoder, elements: &[i64], out: &mut Vec<
     }
 }
 
+/// The most elements for [`put_short_column`].
+pub(super) const SHORT_COLUMN_MAX: usize = 8;
+
+/// Like [`put_column`], without a plan: the differences of neighbours, all at the width of the largest.
+pub(super) fn put_short_column(elements: &[i64], out: &mut Vec<u8>) {
+    varint::put_signed(out, elements[0]);
+    let (mut numbers, mut all) = ([0u64; SHORT_COLUMN_MAX], 0u64);
+    for (number, pair) in numbers.iter_mut().zip(elements.windows(2)) {
+        *number = varint::zigzag(pair[1].wrapping_sub(pair[0]));
+        all |= *number;
+    }
+    if all == 0 {
+        out.push(SHAPE_CONSTANT);
+    } else {
+        let width = bits::bit_length(all);
+        out.extend_from_slice(&[Predictor::Previous.to_bits() | FLAG_UNIFORM, width as u8]);
+        bits::pack(&numbers[..elements.len() - 1], width, out);
+    }
+}
+
 /// Reads what [`put_column`] wrote.
 pub(super) fn take_column(cursor: &mut Cursor<'_>, count: usize, elements: &mut Vec<i64>) -> Result<()> {
     match parse_column(cursor, count)? {

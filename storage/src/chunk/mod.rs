@@ -132,6 +132,11 @@ impl Encoder {
     pub(crate) fn put_integers(&mut self, integers: &[i64], out: &mut Vec<u8>) {
         integers::put_column(&mut self.integers, integers, out);
     }
+
+    /// Like [`Self::put_integers`], for one of very many columns: a short one is not worth a search for its smallest form.
+    pub(crate) fn put_counts(&mut self, counts: &[i64], out: &mut Vec<u8>) {
+        if counts.len() <= integers::SHORT_COLUMN_MAX { integers::put_short_column(counts, out) } else { self.put_integers(counts, out) }
+    }
 }
 
 /// Reads what [`Encoder::put_times`] wrote.

@@ -325,3 +325,16 @@ fn values_that_all_have_the_same_number_of_decimals_are_stored_as_decimals() {
         assert!(bytes < 20, "{bytes}");
     }
 }
+
+proptest! {
+    #[test]
+    fn counts_come_back(counts in prop::collection::vec(any::<i64>(), 1..12), shift in 0u32..64) {
+        let counts: Vec<i64> = counts.into_iter().map(|count| count >> shift).collect();
+        let (mut bytes, mut decoded) = (Vec::new(), Vec::new());
+        Encoder::new().put_counts(&counts, &mut bytes);
+        let mut cursor = Cursor::new(&bytes, FORMAT);
+        take_integers(&mut cursor, counts.len(), &mut decoded).unwrap();
+        prop_assert!(cursor.is_empty());
+        prop_assert_eq!(decoded, counts);
+    }
+}

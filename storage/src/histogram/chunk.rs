@@ -15,7 +15,6 @@
 //! crc32c (4, little endian)
 //! ```
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::histogram::buckets::{bucket_count, indexes};
@@ -34,6 +33,9 @@ const HAS_LAYOUT: u8 = 1 << 2;
 const CELLS_MAX: usize = 1 << 20;
 /// A chunk ends when its columns are more than twice those of its largest layout and this many.
 const SPARE_COLUMNS: usize = 32;
+/// It also ends when it has more than this many numbers for each bucket that its samples have, and for [`SPARE_COLUMNS`] more a sample.
+/// Absent buckets take no room in the head, but are encoded and decoded like the others.
+const CELLS_PER_BUCKET_MAX: usize = 4;
 
 /// A histogram and its time.
 pub type HistogramSample = (i64, Histogram);
@@ -49,22 +51,36 @@ pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSampl
     }
 }
 
-/// The buckets of all samples of a chunk.
-#[derive(Clone, Default)]
+/// The buckets of all samples of a chunk, by rising index.
+#[derive(Default)]
 struct Buckets {
-    positive: BTreeSet<i32>,
-    negative: BTreeSet<i32>,
+    positive: Vec<i32>,
+    negative: Vec<i32>,
 }
 
 impl Buckets {
-    fn add(&mut self, layout: &Layout<'_>) {
-        self.positive.extend(indexes(layout.positive));
-        self.negative.extend(indexes(layout.negative));
+    fn with(&self, layout: Layout<'_>) -> Self {
+        Self { positive: merged(&self.positive, layout.positive), negative: merged(&self.negative, layout.negative) }
     }
 
     fn count(&self) -> usize {
         self.positive.len() + self.negative.len()
     }
+}
+
+/// The indexes that are in `known` or in `spans`. All three are sorted.
+fn merged(known: &[i32], spans: &[Span]) -> Vec<i32> {
+    let (mut all, mut at) = (Vec::with_capacity(known.len() + bucket_count(spans)), 0);
+    for index in indexes(spans) {
+        while at < known.len() && known[at] < index {
+            all.push(known[at]);
+            at += 1;
+        }
+        at += usize::from(known.get(at) == Some(&index));
+        all.push(index);
+    }
+    all.extend_from_slice(&known[at..]);
+    all
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -87,27 +103,22 @@ impl<'a> Layout<'a> {
 fn stretch(samples: &[HistogramSample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
-    let mut largest = layout.buckets();
-    let mut buckets = Buckets::default();
-    buckets.add(&layout);
+    let (mut largest, mut present) = (layout.buckets(), layout.buckets());
+    let mut buckets = Buckets::default().with(layout);
     for (position, (_, histogram)) in samples.iter().enumerate().skip(1) {
         if position == SAMPLES_MAX || !same_frame(first, histogram) {
             return (position, buckets);
         }
-        let here = Layout::of(histogram);
-        if here != layout {
-            let mut grown = buckets.clone();
-            grown.add(&here);
-            largest = largest.max(here.buckets());
-            if grown.count() > 2 * largest + SPARE_COLUMNS {
-                return (position, buckets);
-            }
-            if grown.count() * (position + 1) > CELLS_MAX {
-                return (position, buckets);
-            }
-            (layout, buckets) = (here, grown);
-        } else if buckets.count() * (position + 1) > CELLS_MAX {
+        let (here, rows) = (Layout::of(histogram), position + 1);
+        (largest, present) = (largest.max(here.buckets()), present + here.buckets());
+        let grown = (here != layout).then(|| buckets.with(here));
+        let columns = grown.as_ref().unwrap_or(&buckets).count();
+        let cells_max = CELLS_MAX.min(CELLS_PER_BUCKET_MAX * (present + SPARE_COLUMNS * rows));
+        if columns > 2 * largest + SPARE_COLUMNS || columns * rows > cells_max {
             return (position, buckets);
+        }
+        if let Some(grown) = grown {
+            (layout, buckets) = (here, grown);
         }
     }
     (samples.len(), buckets)
@@ -137,12 +148,14 @@ fn encode_one(encoder: &mut Encoder, base_ms: i64, samples: &[HistogramSample], 
     let sums: Vec<f64> = samples.iter().map(|sample| sample.1.sum).collect();
     encoder.put_values(&sums, &mut Hint::default(), &mut out);
     let columns = HistogramColumns::of(samples, buckets);
+    let mut values: Vec<f64> = Vec::new();
     for column in columns.bits.chunks_exact(samples.len()) {
         if is_float {
-            let values: Vec<f64> = column.iter().map(|bits| f64::from_bits(*bits as u64)).collect();
+            values.clear();
+            values.extend(column.iter().map(|bits| f64::from_bits(*bits as u64)));
             encoder.put_values(&values, &mut Hint::default(), &mut out);
         } else {
-            encoder.put_integers(column, &mut out);
+            encoder.put_counts(column, &mut out);
         }
     }
     let checksum = crc32c::crc32c(&out);
@@ -178,8 +191,7 @@ impl HistogramColumns {
     fn of(samples: &[HistogramSample], buckets: &Buckets) -> Self {
         let rows = samples.len();
         let mut bits = vec![0i64; (2 + buckets.count()) * rows];
-        let positive: Vec<i32> = buckets.positive.iter().copied().collect();
-        let negative: Vec<i32> = buckets.negative.iter().copied().collect();
+        let Buckets { positive, negative } = buckets;
         for (row, (_, histogram)) in samples.iter().enumerate() {
             let mut put = |column: usize, value: u64| bits[column * rows + row] = value as i64;
             let mut put_side = |first: usize, all: &[i32], spans: &[Span], values: &mut dyn Iterator<Item = u64>| {
@@ -194,14 +206,14 @@ impl HistogramColumns {
             let (spans, more_spans, second) = (&histogram.positive_spans, &histogram.negative_spans, 2 + positive.len());
             match &histogram.counts {
                 Counts::Integer { count, zero_count, positive: values, negative: more } => {
-                    put_side(2, &positive, spans, &mut values.iter().copied());
-                    put_side(second, &negative, more_spans, &mut more.iter().copied());
+                    put_side(2, positive, spans, &mut values.iter().copied());
+                    put_side(second, negative, more_spans, &mut more.iter().copied());
                     put(0, *count);
                     put(1, *zero_count);
                 }
                 Counts::Float { count, zero_count, positive: values, negative: more } => {
-                    put_side(2, &positive, spans, &mut values.iter().map(|value| value.to_bits()));
-                    put_side(second, &negative, more_spans, &mut more.iter().map(|value| value.to_bits()));
+                    put_side(2, positive, spans, &mut values.iter().map(|value| value.to_bits()));
+                    put_side(second, negative, more_spans, &mut more.iter().map(|value| value.to_bits()));
                     put(0, count.to_bits());
                     put(1, zero_count.to_bits());
                 }
@@ -398,14 +410,15 @@ struct Decoded {
 fn take_columns(cursor: &mut Cursor<'_>, frame: &Frame, runs: &[SameLayout], rows: usize) -> Result<Decoded> {
     let mut buckets = Buckets::default();
     for run in runs {
-        buckets.add(&Layout { positive: &run.positive, negative: &run.negative });
-        if buckets.count() > 4 * BUCKETS_MAX {
+        buckets = buckets.with(Layout { positive: &run.positive, negative: &run.negative });
+        // Checked after each run, since each takes a pass over all buckets so far.
+        if buckets.count() > 4 * BUCKETS_MAX || rows > 1 && buckets.count() * rows > CELLS_MAX {
             return Err(cursor.corrupt("too many buckets"));
         }
     }
     let columns = 2 + buckets.count();
     // Every column has a byte at least.
-    if columns > cursor.rest().len() || rows > 1 && buckets.count() * rows > CELLS_MAX {
+    if columns > cursor.rest().len() {
         return Err(cursor.corrupt("more columns than there can be"));
     }
     let (mut sums, mut integers, mut floats) = (Vec::new(), Vec::new(), Vec::new());
@@ -420,7 +433,7 @@ fn take_columns(cursor: &mut Cursor<'_>, frame: &Frame, runs: &[SameLayout], row
     if !cursor.is_empty() || sums.len() != rows || integers.len() + floats.len() != columns * rows {
         return Err(cursor.corrupt("columns of another length"));
     }
-    let (positive, negative) = (buckets.positive.into_iter().collect(), buckets.negative.into_iter().collect());
+    let Buckets { positive, negative } = buckets;
     Ok(Decoded { rows, positive, negative, sums, integers, floats })
 }
 
@@ -517,7 +530,20 @@ mod tests {
         DecodedChunk::of(bytes, 0).map(|chunk| (0..chunk.times.len()).map(|row| chunk.histogram(row)).collect())
     }
 
+    /// Has one observation in each of `length` buckets from the index `offset` on.
+    fn flat(offset: i32, length: u32) -> Histogram {
+        let counts = Counts::Integer { count: u64::from(length), zero_count: 0, positive: vec![1; length as usize], negative: vec![] };
+        Histogram { counts, positive_spans: vec![Span { offset, length }], ..samples::latencies(1) }
+    }
+
     proptest! {
+        #[test]
+        fn layouts_of_one_frame_come_back(list in prop::collection::vec(samples::any_histogram(), 1..24)) {
+            let framed = |histogram: Histogram| Histogram { schema: 0, zero_threshold: 0.0, custom_values: vec![], ..histogram };
+            let samples: Vec<HistogramSample> = (0i64..).zip(list.into_iter().map(framed)).collect();
+            assert_come_back(&samples);
+        }
+
         #[test]
         fn histograms_come_back(list in prop::collection::vec((0..9_000i64, samples::any_histogram(), 1..4usize), 1..12)) {
             let mut time = 0;
@@ -555,6 +581,16 @@ mod tests {
         let bytes = assert_come_back(&samples);
         println!("{:.1} bytes a sample", bytes as f64 / 480.0);
         assert!(bytes < 480 * 16, "{bytes} bytes for 480 histograms of 3 to 12 buckets");
+    }
+
+    #[test]
+    fn columns_are_in_proportion_to_the_buckets_that_samples_have() {
+        let histogram = |number: i32| if number % 100 == 0 { flat(0, 10_000) } else { flat(10_000 + number, 1) };
+        let samples: Vec<HistogramSample> = (0..300).map(|number| (i64::from(number), histogram(number))).collect();
+        let present: usize = samples.iter().map(|sample| Layout::of(&sample.1).buckets()).sum();
+        let cells: usize = chunks_of(&samples).iter().map(|chunk| DecodedChunk::of(chunk, 1_000).unwrap().columns.integers.len()).sum();
+        assert!(cells < 6 * present, "{cells} numbers for {present} buckets");
+        assert_come_back(&samples);
     }
 
     #[test]
