@@ -1,7 +1,7 @@
 //! Why a request's bytes could not be read. Syntax errors include a byte offset, a line or an element.
 //!
 //! All of them are client errors and must not be retried: 400, except [`DecodeError::TooLarge`] and [`DecodeError::TooManySeries`], which
-//! are 413, and [`DecodeError::UnknownEncoding`], which is 415.
+//! are 413, and [`DecodeError::UnknownEncoding`], which is 415. [`DecodeError::NoMemory`] is no fault of the request.
 
 use scraping::protobuf::Malformed;
 use thiserror::Error;
@@ -52,6 +52,10 @@ pub enum DecodeError {
     /// The `Content-Encoding` is not supported.
     #[error("content encoding {0:?} is not supported; send identity, snappy, gzip, deflate or zstd")]
     UnknownEncoding(String),
+
+    /// The budget that the columns count against has no room. Its owner reports that, and the sender may try again.
+    #[error("no memory is free to decode the request")]
+    NoMemory,
 }
 
 impl DecodeError {

@@ -28,10 +28,12 @@ pub fn side_bytes_max(body_bytes: usize) -> usize {
     (4 * body_bytes).max(1 << 20)
 }
 
+/// See [`check_decoded_bytes`].
+pub const DECODED_BYTES_MAX: usize = 256 << 20;
+
 /// Fails if a request has decoded to more than 256 MiB: two bytes of protobuf can encode a sample or a histogram. The largest real request,
 /// 128 MiB of float samples, stays below that.
 #[inline]
 pub fn check_decoded_bytes(bytes: usize) -> Result<(), DecodeError> {
-    const BYTES_MAX: usize = 256 << 20;
-    if bytes <= BYTES_MAX { Ok(()) } else { Err(DecodeError::TooLarge { what: "decoded request", limit_bytes: BYTES_MAX }) }
+    if bytes <= DECODED_BYTES_MAX { Ok(()) } else { Err(DecodeError::TooLarge { what: "decoded request", limit_bytes: DECODED_BYTES_MAX }) }
 }

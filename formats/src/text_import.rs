@@ -92,7 +92,8 @@ impl Sink for Import<'_> {
             }
             self.columns.push_exemplar(&exemplar.stored(timestamp_ms));
         }
-        Ok(())
+        let checked = self.columns.check_memory();
+        self.begun(checked)
     }
 
     fn skip_malformed(&mut self, error: &dyn Fn() -> ReadError) -> bool {

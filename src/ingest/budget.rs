@@ -3,8 +3,9 @@
 //! Whatever holds a request's bytes has a [`Reservation`] for them, which is released on drop. Nothing waits: a request that does not fit
 //! is rejected, and the sender retries.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use formats::columns::MemoryBudget;
 use parking_lot::Mutex;
 
 use crate::fairness::{Client, Shares};
@@ -70,6 +71,48 @@ impl Drop for Reservation {
     }
 }
 
+/// The reservation of a write whose body is complete. It is shared with the write's columns, which enlarge it while they are filled.
+#[derive(Debug)]
+pub struct WriteMemory {
+    reservation: Mutex<Reservation>,
+    /// What was reserved before decoding.
+    bytes_min: usize,
+    body_bytes: usize,
+    refusal: OnceLock<OverBudget>,
+}
+
+impl WriteMemory {
+    pub fn new(reservation: Reservation, body_bytes: usize) -> Arc<WriteMemory> {
+        Arc::new(WriteMemory { bytes_min: reservation.bytes, body_bytes, reservation: Mutex::new(reservation), refusal: OnceLock::new() })
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.reservation.lock().bytes
+    }
+
+    /// Grows or shrinks to a total of `bytes`, but not below what it began with. After one failure it always fails.
+    pub fn resize(&self, bytes: usize) -> Result<(), OverBudget> {
+        self.check()?;
+        let (mut held, bytes) = (self.reservation.lock(), bytes.max(self.bytes_min));
+        if bytes < held.bytes {
+            held.budget.shares.lock().remove(&held.client, held.bytes - bytes);
+            held.bytes = bytes;
+        }
+        held.grow_to(bytes).map_err(|refusal| *self.refusal.get_or_init(|| refusal))
+    }
+
+    /// Fails if memory was ever refused.
+    pub fn check(&self) -> Result<(), OverBudget> {
+        self.refusal.get().copied().map_or(Ok(()), Err)
+    }
+}
+
+impl MemoryBudget for WriteMemory {
+    fn allows(&self, bytes: usize) -> bool {
+        self.resize(self.bytes_min.max(self.body_bytes) + bytes).is_ok()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,6 +130,23 @@ mod tests {
         other.grow(60).unwrap();
         drop(other);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_write_gives_back_what_decoding_took_and_remembers_a_refusal() {
+        let budget = ByteBudget::new(100);
+        let (mut body, mut other) = (budget.reservation(Client::Node), budget.reservation(Client::Node));
+        body.grow(20).unwrap();
+        other.grow(10).unwrap();
+        let memory = WriteMemory::new(body, 15);
+        assert!(memory.allows(70));
+        assert_eq!(budget.used(), 100);
+        memory.resize(5).unwrap();
+        assert_eq!(budget.used(), 30);
+        assert!(!memory.allows(71));
+        assert_eq!(memory.resize(5), Err(OverBudget(100)));
+        drop(memory);
+        assert_eq!(budget.used(), 10);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use storage::labels::ShardId;
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::ingest::bounds::Bounds;
-use crate::ingest::budget::Reservation;
+use crate::ingest::budget::WriteMemory;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
@@ -75,7 +75,7 @@ impl Router {
 
     /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
     /// `part_starts` the first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is
-    /// added to `reservation`.
+    /// counted in `memory`.
     ///
     /// Errors: the budget is used up, or the request turns out to be malformed.
     pub fn route(
@@ -84,12 +84,12 @@ impl Router {
         topology: Topology,
         part_starts: Vec<usize>,
         has_pairs: bool,
-        reservation: &mut Reservation,
+        memory: &WriteMemory,
     ) -> Result<Routed, WriteFailure> {
         let (start, body_bytes) = (Instant::now(), body.len());
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
-        // Columns are accounted for after decoding: few requests are parsed at once, and each decoder has its own limits.
-        reservation.grow_to(needed(&columns))?;
+        // This gives back what the decoder held beside the columns, and fails if it was refused any memory.
+        memory.resize(needed(&columns))?;
         let dedup = Some(&self.settings.dedup).filter(|dedup| has_pairs && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let bounds = Bounds::now(self.retention.longest, &self.settings);
@@ -97,7 +97,7 @@ impl Router {
         routed.begin_refusals(part_starts);
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.
-        reservation.grow_to(needed(routed.columns()))?;
+        memory.resize(needed(routed.columns()))?;
         routed.resolve(&self.cache, |shard, hashes, ids| {
             self.node
                 .replica_for_lookups(shard)

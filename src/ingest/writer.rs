@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use crate::clock::Unconfirmed;
 use crate::config::IngestSettings;
 use crate::fairness::{Client, FairSemaphore, Permit};
-use crate::ingest::budget::{ByteBudget, Reservation};
+use crate::ingest::budget::{ByteBudget, Reservation, WriteMemory};
 use crate::ingest::committer::{Commit, Committer};
 use crate::ingest::origin::Origins;
 use crate::ingest::refusal_log::RefusalLog;
@@ -113,7 +113,7 @@ impl Writer {
     ) -> Writer {
         let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        // Columns count against the budget only once they are filled.
+        // A decoder asks the budget between entries, so each may hold a copy of one entry uncounted: a body at worst.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
@@ -222,11 +222,16 @@ impl Writer {
             if !is_inline && encoding.is_none() {
                 reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
             }
-            let decoded = writer.decode(body, encoding.as_deref(), &mut reservation, parse)?;
-            let routed = writer.router.route(decoded, topology, part_starts, rules.has_pairs, &mut reservation)?;
-            Ok((routed, reservation))
+            let start = Instant::now();
+            let body = writer.decompress(body, encoding.as_deref(), &mut reservation)?;
+            let memory = WriteMemory::new(reservation, body.len());
+            let decoded = writer.decode(body, &memory, parse).inspect(|_| writer.metrics.ingest.parse.observe_since(start));
+            let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, part_starts, rules.has_pairs, &memory));
+            // Whatever a decoder made of a lack of memory, the sender is to try again.
+            memory.check()?;
+            Ok((routed?, memory))
         };
-        let (mut routed, reservation) = if is_inline {
+        let (mut routed, memory) = if is_inline {
             let routed = job();
             self.pause.record(begun, Instant::now());
             routed?
@@ -237,9 +242,9 @@ impl Writer {
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         self.router.look_up_elsewhere(&mut routed).await;
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
-        let (writer, is_large) = (Arc::clone(self), reservation.bytes() > ENCODED_INLINE_BYTES_MAX);
-        let encode = move || (writer.router.encode(&mut routed, conflicts), routed, reservation);
-        let (batches, mut routed, _reservation) = if is_large { self.aside(&self.parsers, client, encode).await? } else { encode() };
+        let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
+        let encode = move || (writer.router.encode(&mut routed, conflicts), routed, memory);
+        let (batches, mut routed, _memory) = if is_large { self.aside(&self.parsers, client, encode).await? } else { encode() };
 
         // Commit.
         let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
@@ -266,28 +271,25 @@ impl Writer {
         job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
     }
 
-    /// Returns the columns, and the uncompressed body that they point into. Decompression stops when `memory` cannot grow.
-    fn decode<P>(
-        &self,
-        mut body: Bytes,
-        encoding: Option<&str>,
-        memory: &mut Reservation,
-        parse: P,
-    ) -> Result<(SampleColumns, Bytes), WriteFailure>
+    /// Stops when `memory` cannot grow.
+    fn decompress(&self, body: Bytes, encoding: Option<&str>, memory: &mut Reservation) -> Result<Bytes, WriteFailure> {
+        let Some(encoding) = encoding else { return Ok(body) };
+        let reserve = |bytes: usize| memory.grow(bytes).map_err(WriteFailure::from);
+        compression::decompress_counted(encoding, body, self.decompressed_bytes_max, reserve)
+    }
+
+    /// Returns the columns, and the body that they point into. Stops when `memory` cannot grow.
+    fn decode<P>(&self, body: Bytes, memory: &Arc<WriteMemory>, parse: P) -> Result<(SampleColumns, Bytes), WriteFailure>
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError>,
     {
-        let start = Instant::now();
-        if let Some(encoding) = encoding {
-            let reserve = |bytes: usize| memory.grow(bytes).map_err(WriteFailure::from);
-            body = compression::decompress_counted(encoding, body, self.decompressed_bytes_max, reserve)?;
-        }
         let mut columns = self.columns.lock().pop().unwrap_or_default();
+        // Samples that come without a body are counted already; see `RawBody::staged`.
+        if !body.is_empty() {
+            columns.count_against(Arc::<WriteMemory>::clone(memory));
+        }
         match parse(body, &mut columns) {
-            Ok(body) => {
-                self.metrics.ingest.parse.observe_since(start);
-                Ok((columns, body))
-            }
+            Ok(body) => Ok((columns, body)),
             Err(error) => {
                 self.keep(columns);
                 Err(error.into())

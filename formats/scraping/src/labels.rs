@@ -49,6 +49,17 @@ impl MutableLabels {
         false
     }
 
+    /// Adds a label for a parser, which calls [`Self::sort`] before anything reads them: `put` moves all labels behind the new one.
+    pub(crate) fn push_unsorted(&mut self, name: impl Into<String>, value: impl Into<String>) {
+        self.0.push((name.into(), value.into()));
+    }
+
+    /// Fails with a name that is there twice.
+    pub(crate) fn sort(&mut self) -> Result<(), String> {
+        self.0.sort_unstable_by(|left, right| left.0.cmp(&right.0));
+        self.0.windows(2).find(|pair| pair[0].0 == pair[1].0).map_or(Ok(()), |pair| Err(pair[0].0.clone()))
+    }
+
     /// Removes a label.
     pub fn remove(&mut self, name: &str) {
         if let Ok(place) = self.place(name) {

@@ -15,6 +15,7 @@
 //! - every key range lies inside the body or the arena, as its form says.
 
 mod kept;
+mod meter;
 mod presumption;
 mod refusals;
 mod spans;
@@ -33,6 +34,8 @@ pub use crate::request_limits::{REFUSED_LISTED_MAX, SERIES_MAX, SIDE_BYTES_MAX, 
 pub use crate::staged::{KeyForm, RefusalCause, RefusedSeries, Staged};
 use crate::staged::{StagedHistogram, StagedSeries};
 pub use kept::KeptLabels;
+pub use meter::MemoryBudget;
+pub(crate) use meter::Meter;
 pub use presumption::KeyCheck;
 pub(crate) use presumption::Presumption;
 pub use refusals::describe_labels;
@@ -79,6 +82,7 @@ pub struct SampleColumns {
     left_out: Option<Arc<str>>,
     /// Set if a key may hold more than labels.
     presumption: Option<&'static Presumption>,
+    pub(crate) meter: Meter,
 }
 
 impl SampleColumns {
@@ -110,13 +114,14 @@ impl SampleColumns {
         self.references.clear();
         self.left_out = None;
         self.presumption = None;
+        self.meter = Meter::default();
     }
 
-    /// Clears what was staged, but keeps the label to remove.
+    /// Clears what was staged, but keeps the label to remove and the budget.
     pub(crate) fn restart(&mut self) {
-        let left_out = self.left_out.take();
+        let kept = (self.left_out.take(), std::mem::take(&mut self.meter));
         self.clear();
-        self.left_out = left_out;
+        (self.left_out, self.meter) = kept;
     }
 
     /// Bytes held, so that a pool can drop a `SampleColumns` that one huge request has enlarged.
@@ -263,6 +268,7 @@ impl SampleColumns {
             if self.arena.len() > limit_bytes {
                 return Err(DecodeError::TooLarge { what: "text of all labels together", limit_bytes });
             }
+            self.check_memory()?;
             self.series[series] = StagedSeries { key_start, key_end: self.arena.len() as u32, form: KeyForm::Pairs, ..self.series[series] };
         }
         Ok(())
@@ -273,6 +279,10 @@ impl SampleColumns {
     pub fn begin_series(&mut self, form: KeyForm, key_start: usize, key_end: usize) -> Result<(), DecodeError> {
         debug_assert!(form != KeyForm::Pairs, "pairs live in the arena");
         self.check_series_count()?;
+        // The hot path of remote write: `push` makes this comparison anyway.
+        if self.series.len() == self.series.capacity() {
+            self.check_memory()?;
+        }
         let first_sample = self.timestamps.len() as u32;
         self.series.push(StagedSeries { key_start: key_start as u32, key_end: key_end as u32, first_sample, form, keeper: 0 });
         Ok(())
@@ -300,6 +310,7 @@ impl SampleColumns {
     #[inline]
     pub fn begin_series_from_arena(&mut self, mark: usize) -> Result<(), DecodeError> {
         crate::request_limits::check_decoded_bytes(self.arena.len())?;
+        self.check_memory()?;
         self.check_series_count()?;
         self.series.push(StagedSeries {
             key_start: mark as u32,

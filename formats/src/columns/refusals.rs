@@ -45,8 +45,10 @@ impl SampleColumns {
         self.check_refusals()
     }
 
-    /// Fails if series and refusals together are more than a request may have series: refusals take no memory, but time.
+    /// Fails if series and refusals together are more than a request may have series: refusals take no memory, but time. Also fails if
+    /// what looked malformed was a lack of memory.
     pub(crate) fn check_refusals(&self) -> Result<(), DecodeError> {
+        self.meter.check_refusal()?;
         if self.refusal_count + self.series.len() <= SERIES_MAX { Ok(()) } else { Err(DecodeError::TooManySeries(SERIES_MAX)) }
     }
 

@@ -34,6 +34,8 @@ enum Column {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowFormat {
     columns: Vec<(usize, Column)>,
+    /// The labels among them, so that each metric of a row need not search all columns.
+    labels: Vec<(usize, String)>,
 }
 
 impl RowFormat {
@@ -79,7 +81,11 @@ impl RowFormat {
         if columns.iter().all(|(_, column)| !matches!(column, Column::Metric(_))) {
             return Err("no metric column".to_string());
         }
-        Ok(RowFormat { columns })
+        let labels = columns
+            .iter()
+            .filter_map(|(position, column)| if let Column::Label(name) = column { Some((*position, name.clone())) } else { None })
+            .collect();
+        Ok(RowFormat { columns, labels })
     }
 
     /// Positions and names.
@@ -101,6 +107,9 @@ fn begins_description(text: &str) -> bool {
 pub fn decode(rows: &[u8], first_line: usize, format: &RowFormat, now_ms: i64, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     let text = String::from_utf8_lossy(if first_line == 1 { without_byte_order_mark(rows) } else { rows });
     let is_damaged = matches!(text, Cow::Owned(_));
+    if is_damaged {
+        columns.hold(text.len())?;
+    }
     // Each metric of a row has all of its labels, so legitimate rows expand more than other requests.
     let arena_max = columns.arena_mark() + 2 * arena_bytes_max(rows.len());
     let metric_count = format.metrics().count();
@@ -193,10 +202,8 @@ impl Row<'_> {
                 return Err(DecodeError::Text { line: self.line, reason: reason.to_string() });
             }
             columns.push_pair(METRIC_NAME.as_bytes(), name.as_bytes());
-            for (position, column) in &format.columns {
-                if let Column::Label(label) = column {
-                    columns.push_pair(label.as_bytes(), self.fields[*position].as_bytes());
-                }
+            for (position, label) in &format.labels {
+                columns.push_pair(label.as_bytes(), self.fields[*position].as_bytes());
             }
             columns.begin_series_from_arena(mark)?;
             columns.push_sample(timestamp_ms, ordinary(value));

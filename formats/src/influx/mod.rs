@@ -16,6 +16,8 @@ mod milliseconds;
 mod precision;
 mod reader;
 
+use std::borrow::Cow;
+
 use model::labels::METRIC_NAME;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -36,9 +38,14 @@ pub fn decode(body: &[u8], options: Options, columns: &mut SampleColumns) -> Res
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "line protocol", limit_bytes: u32::MAX as usize });
     }
-    let body = &*with_line_feeds(body);
+    let body = with_line_feeds(body);
+    if let Cow::Owned(copy) = &body {
+        columns.hold(copy.len())?;
+    }
+    let body = &*body;
     let moves = milliseconds::moves(Staging::new(body, &[], columns).run(options)?);
     if !moves.is_empty() {
+        columns.hold(size_of_val(&moves[..]))?;
         columns.restart();
         Staging::new(body, &moves, columns).run(options)?;
         columns.must_not_replace = true;
@@ -84,6 +91,7 @@ impl<'a> Staging<'a> {
         if let Some(problem) = &line.first_bad_value {
             self.refuse(line.start, line.bad_values, problem);
         }
+        self.columns.hold(line.fields.len() * size_of::<PointTime>())?;
         let arena_max = arena_bytes_max(self.body.len());
         let (prefix_end, mut name_start) = (line.prefix.len(), 0);
         for &(name_end, value) in &line.fields {

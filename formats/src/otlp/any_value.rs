@@ -232,7 +232,7 @@ mod tests {
 
     /// The text of a value that is given in OTLP's JSON.
     fn shown(any: &str) -> Result<String, String> {
-        let wire = json::to_protobuf_as(&json::KEY_VALUE, format!("{{\"key\":\"k\",\"value\":{any}}}").as_bytes());
+        let wire = json::to_protobuf_as(&json::KEY_VALUE, format!("{{\"key\":\"k\",\"value\":{any}}}").as_bytes(), Default::default());
         let wire = wire.map_err(|error| error.to_string())?;
         key_and_text(Cursor::new(&wire)).map(|(_, text)| text.into_owned()).map_err(|error| error.to_string())
     }

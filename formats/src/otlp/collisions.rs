@@ -77,7 +77,9 @@ pub enum PointAction {
 /// The first point of each series and millisecond of a request.
 #[derive(Default)]
 pub struct StagedPoints<'a> {
-    first: HashMap<(u64, i64), First<'a>>,
+    first: Vec<First<'a>>,
+    /// Positions in `first`, by series and time. A table has many empty slots, so its entries are small.
+    positions: HashMap<(u64, i64), usize>,
     /// Series, time and attributes of the points that were added to a first one.
     added: HashSet<(u64, i64, u64)>,
     /// Resource, scope with metric, and time of the point that began the last collection of each series.
@@ -94,13 +96,23 @@ struct First<'a> {
 }
 
 impl<'a> StagedPoints<'a> {
+    /// Its memory, at most. A table has up to 3.5 slots for each entry while it grows.
+    pub fn bytes(&self) -> usize {
+        let entry_bytes = self.positions.len() * size_of::<((u64, i64), usize)>()
+            + self.added.len() * size_of::<(u64, i64, u64)>()
+            + self.collections.len() * size_of::<(u64, (u64, u64, i64))>()
+            + self.stems.len() * size_of::<(u64, bool)>();
+        size_of_val(&self.first[..]) + entry_bytes * 7 / 2
+    }
+
     /// `series` is the hash of name and labels.
     pub fn admit(&mut self, series: u64, timestamp_ms: i64, origin: Origin<'a>) -> Result<PointAction, DecodeError> {
         let (timestamp_ms, is_shared) = self.collection_time(series, timestamp_ms, &origin);
-        let slot = match self.first.entry((series, timestamp_ms)) {
-            Entry::Occupied(first) => first.into_mut(),
+        let slot = match self.positions.entry((series, timestamp_ms)) {
+            Entry::Occupied(position) => &mut self.first[*position.get()],
             Entry::Vacant(free) => {
-                free.insert(First { origin, attributes_hash: None, is_added_to: false });
+                free.insert(self.first.len());
+                self.first.push(First { origin, attributes_hash: None, is_added_to: false });
                 return Ok(PointAction::Stage(is_shared.then_some(TWO_RESOURCES)));
             }
         };

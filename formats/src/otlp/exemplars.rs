@@ -85,11 +85,12 @@ fn read(whole: Cursor, timestamp_ms: i64) -> Result<Option<Exemplar>, DecodeErro
 
 /// All of the attributes or none.
 fn add_attributes(exemplar: Cursor, labels: &mut Vec<(String, String)>) -> Result<(), DecodeError> {
-    let found = match attributes(exemplar, tag(7, LENGTH)) {
+    let mut found = match attributes(exemplar, tag(7, LENGTH)) {
         Ok(found) => found,
         Err(Fault::Refused(..)) => return Ok(()),
         Err(Fault::Broken(error)) => return Err(error),
     };
+    found.retain(|(_, text)| !text.is_empty());
     let own = labels.iter().map(|(name, value)| name.chars().count() + value.chars().count());
     let added = found.iter().map(|(key, text)| key.chars().count() + text.chars().count());
     if own.chain(added).sum::<usize>() <= CHARACTERS_MAX {

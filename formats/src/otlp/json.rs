@@ -18,12 +18,12 @@ use scraping::protobuf::{FIXED64, LENGTH, VARINT, tag};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use storage::varint;
 
+use crate::columns::{Meter, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::line_blocks::without_byte_order_mark;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
-use crate::request_limits::check_decoded_bytes;
 use crate::sample_text::quote_non_finite;
 
 /// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
@@ -36,11 +36,22 @@ const PROBLEMS_MAX: usize = 64;
 
 /// An `ExportMetricsServiceRequest` as protobuf.
 pub fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    to_protobuf_for(body, &mut SampleColumns::new())
+}
+
+/// The same, counted against the budget of the empty `columns` that it will be decoded into.
+pub fn to_protobuf_for(body: &[u8], columns: &mut SampleColumns) -> Result<Vec<u8>, DecodeError> {
     let body = without_byte_order_mark(body);
-    to_protobuf_as(&METRICS_REQUEST, body).or_else(|error| match quote_non_finite(&as_unicode(body)) {
-        repaired if repaired == body => Err(error),
-        repaired => to_protobuf_as(&METRICS_REQUEST, &repaired),
-    })
+    let wire = to_protobuf_as(&METRICS_REQUEST, body, columns.meter.clone()).or_else(|error| {
+        // Two copies, of which the second may be longer.
+        let mut meter = columns.meter.clone();
+        meter.hold(3 * body.len());
+        meter.check(0)?;
+        let repaired = quote_non_finite(&as_unicode(body));
+        if repaired == body { Err(error) } else { to_protobuf_as(&METRICS_REQUEST, &repaired, meter) }
+    })?;
+    columns.hold(wire.len())?;
+    Ok(wire)
 }
 
 /// Replaces invalid UTF-8 by `?`, and the escapes of lone surrogates, which JavaScript writes for an emoji that was cut in half.
@@ -68,7 +79,7 @@ fn as_unicode(body: &[u8]) -> Vec<u8> {
 }
 
 /// Any message of the schema as protobuf.
-pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>, DecodeError> {
+pub(super) fn to_protobuf_as(message: &'static Message, body: &[u8], meter: Meter) -> Result<Vec<u8>, DecodeError> {
     if u32::try_from(body.len()).is_err() {
         return Err(DecodeError::TooLarge { what: "OTLP request", limit_bytes: u32::MAX as usize });
     }
@@ -77,7 +88,7 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
         return Err(DecodeError::OtlpJson { reason: format!("expected an object, got the string {}", excerpt(body)) });
     }
     let refuse = |error: serde_json::Error| DecodeError::OtlpJson { reason: error.to_string() };
-    let mut out = Output { bytes: Vec::with_capacity(body.len() / 2), ..Output::default() };
+    let mut out = Output { bytes: Vec::with_capacity(body.len() / 2), meter, ..Output::default() };
     let mut input = serde_json::Deserializer::from_slice(body);
     Content { message, out: &mut out }.deserialize(&mut input).map_err(refuse)?;
     input.end().map_err(refuse)?;
@@ -92,6 +103,7 @@ pub fn to_protobuf_as(message: &'static Message, body: &[u8]) -> Result<Vec<u8>,
 #[derive(Default)]
 struct Output {
     bytes: Vec<u8>,
+    meter: Meter,
     is_lenient: bool,
     /// The first wrong value of the innermost message that is read alone.
     problem: Option<String>,
@@ -298,7 +310,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
             return Err(A::Error::invalid_type(serde::de::Unexpected::Seq, &self));
         }
         while list.next_element_seed(FieldValue { field: self.field, out: &mut *self.out, in_list: true })?.is_some() {
-            check_decoded_bytes(self.out.bytes.len()).map_err(A::Error::custom)?;
+            self.out.meter.check_with_limit(self.out.bytes.len()).map_err(A::Error::custom)?;
         }
         Ok(())
     }

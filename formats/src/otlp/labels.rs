@@ -32,6 +32,9 @@ const NAMES_KEPT_MAX: usize = 4096;
 const SHOWN_LABELS_MAX: usize = 8;
 const SHOWN_BYTES_MAX: usize = 80;
 
+/// Up to this many labels are searched one by one.
+const FEW_LABELS: usize = 16;
+
 /// Keys and texts, as they were sent.
 pub type Attributes<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
@@ -42,29 +45,64 @@ type Label<'a> = (Rc<str>, Cow<'a, str>);
 #[derive(Clone, Debug, Default)]
 pub struct AttributeLabels<'a> {
     labels: Vec<Label<'a>>,
+    /// Positions in `labels`, sorted by name; empty for [`FEW_LABELS`].
+    by_name: Vec<u32>,
 }
 
 impl<'a> AttributeLabels<'a> {
+    fn position(&self, name: &str) -> Option<usize> {
+        if self.by_name.is_empty() {
+            return self.labels.iter().position(|label| &*label.0 == name);
+        }
+        let position = *self.by_name.get(self.rank(name))? as usize;
+        (&*self.labels[position].0 == name).then_some(position)
+    }
+
+    /// Where a name is in `by_name`, or belongs.
+    fn rank(&self, name: &str) -> usize {
+        self.by_name.partition_point(|position| &*self.labels[*position as usize].0 < name)
+    }
+
+    fn index(&mut self, position: usize) {
+        let rank = self.rank(&self.labels[position].0);
+        self.by_name.insert(rank, position as u32);
+    }
+
+    /// Adds a label whose name is new.
+    fn push(&mut self, name: Rc<str>, value: Cow<'a, str>) {
+        self.labels.push((name, value));
+        if self.labels.len() > FEW_LABELS {
+            for position in self.by_name.len()..self.labels.len() {
+                self.index(position);
+            }
+        }
+    }
+
     /// The value, if it is there and not empty.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.labels.iter().find(|label| &*label.0 == name).map(|label| &*label.1).filter(|value| !value.is_empty())
+        self.position(name).map(|position| &*self.labels[position].1).filter(|value| !value.is_empty())
     }
 
     pub fn set(&mut self, name: Rc<str>, value: Cow<'a, str>) {
-        match self.labels.iter_mut().find(|label| label.0 == name) {
-            Some(label) => label.1 = value,
-            None => self.labels.push((name, value)),
+        match self.position(&name) {
+            Some(position) => self.labels[position].1 = value,
+            None => self.push(name, value),
         }
     }
 
     /// Frees a label name by prefixing the existing label with `exported_`, repeatedly if that name is taken too.
     pub fn export(&mut self, name: &str) {
-        let Some(position) = self.labels.iter().position(|label| &*label.0 == name) else { return };
+        let Some(position) = self.position(name) else { return };
         let mut exported = format!("exported_{name}");
-        while self.labels.iter().any(|label| *label.0 == *exported) {
+        while self.position(&exported).is_some() {
             exported.insert_str(0, "exported_");
         }
+        let rank = self.rank(name);
         self.labels[position].0 = Rc::from(exported);
+        if !self.by_name.is_empty() {
+            self.by_name.remove(rank);
+            self.index(position);
+        }
     }
 
     /// Sets a label, and keeps another value that it had as `exported_…`.
@@ -249,12 +287,11 @@ impl<'s, 'a> Labeller<'s, 'a> {
         scope: &'r AttributeLabels<'a>,
     ) -> Result<AttributeLabels<'r>, Fault> {
         let mut labels: AttributeLabels<'r> = self.own_labels(attributes)?;
-        let own = labels.labels.len();
         for (name, value) in &resource.promoted.labels {
-            match labels.labels[..own].iter_mut().find(|label| label.0 == *name) {
-                Some(label) if label.1.is_empty() => label.1 = Cow::Borrowed(value),
+            match labels.position(name) {
+                Some(own) if labels.labels[own].1.is_empty() => labels.labels[own].1 = Cow::Borrowed(value),
                 Some(_) => {}
-                None => labels.labels.push((Rc::clone(name), Cow::Borrowed(value))),
+                None => labels.push(Rc::clone(name), Cow::Borrowed(value)),
             }
         }
         self.add_identity(resource, &mut labels);
@@ -294,7 +331,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
     fn own_labels(&mut self, mut attributes: Attributes<'a>) -> Result<AttributeLabels<'a>, Fault> {
         // In the order of the keys, so that what is joined does not depend on the sender's order.
         attributes.sort_by_key(|(key, _)| *key);
-        let mut labels = AttributeLabels { labels: Vec::with_capacity(attributes.len() + 4) };
+        let mut labels = AttributeLabels { labels: Vec::with_capacity(attributes.len() + 4), by_name: Vec::new() };
         for position in 0..attributes.len() {
             let (key, value) = (attributes[position].0, std::mem::take(&mut attributes[position].1));
             if !self.settings.strategy.escapes() {
@@ -302,13 +339,15 @@ impl<'s, 'a> Labeller<'s, 'a> {
                 continue;
             }
             let name = self.label_name(key)?;
-            match labels.get(&name) {
+            match labels.position(&name) {
+                Some(other) if labels.labels[other].1.is_empty() => labels.labels[other].1 = value,
                 Some(other) => {
-                    let joined = format!("{other};{value}");
                     self.note_joined(&attributes[..position], key, &name);
-                    labels.set(name, Cow::Owned(joined));
+                    let joined = labels.labels[other].1.to_mut();
+                    joined.push(';');
+                    joined.push_str(&value);
                 }
-                None => labels.set(name, value),
+                None => labels.push(name, value),
             }
         }
         Ok(labels)
@@ -356,4 +395,26 @@ fn name_and_version<'a>(mut scope: Cursor<'a>) -> Result<(&'a str, &'a str), Dec
         }
     }
     Ok((name, version))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_labels_are_found_by_their_index_and_keep_their_order() {
+        let names: Vec<String> = (0..200).map(|number| format!("l{}", number * 7 % 200)).collect();
+        let mut labels = AttributeLabels::default();
+        for name in names.iter().chain(&names) {
+            labels.set(Rc::from(name.as_str()), Cow::Borrowed(name.as_str()));
+        }
+        assert_eq!(labels.by_name.len(), 200);
+        assert!(labels.iter().map(|(name, _)| name).eq(names.iter().map(String::as_str)));
+        assert!(names.iter().all(|name| labels.get(name) == Some(name.as_str())));
+        for value in ["a", "b"] {
+            labels.impose(&Rc::from("l7"), value);
+        }
+        let found = ["l7", "exported_l7", "exported_exported_l7", "l70", "z"].map(|name| labels.get(name));
+        assert_eq!(found, [Some("b"), Some("l7"), Some("a"), Some("l70"), None]);
+    }
 }

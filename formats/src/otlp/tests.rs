@@ -272,7 +272,7 @@ fn a_resource_that_cannot_be_labelled_takes_its_points_with_it() {
 fn exemplars_go_to_the_series_that_counts_them() {
     let exemplar = |value: f64, trace: &str| {
         json!({"timeUnixNano": at(9), "asDouble": value, "traceId": trace, "spanId": "0000000000000000",
-            "filteredAttributes": attributes(&json!({"user": "u"}))})
+            "filteredAttributes": attributes(&json!({"user": "u", "empty": ""}))})
     };
     let exemplars = json!([exemplar(0.05, "01"), exemplar(0.5, "02"), exemplar(0.6, &"04".repeat(17)), exemplar(7.0, "AAAAAAAAAAM="), exemplar(8.0, "?"), {"timeUnixNano": at(9)}]);
     let point = json!({"timeUnixNano": at(1), "count": 3, "bucketCounts": [1, 1, 1], "explicitBounds": [0.1, 1], "exemplars": exemplars});

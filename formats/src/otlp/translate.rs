@@ -23,7 +23,7 @@ use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::columns::{RefusalCause, SERIES_MAX, SampleColumns};
-use crate::decode_error::{DecodeError, excerpt};
+use crate::decode_error::{DecodeError, excerpt, excerpt_up_to};
 use crate::otlp::collisions::{Origin, PointAction, StagedPoints};
 use crate::otlp::exemplars::Exemplars;
 use crate::otlp::fault::Fault;
@@ -82,6 +82,7 @@ pub fn decode(
         labeller: Labeller::new(settings),
         writer: SampleWriter::new(columns, arena_bytes_max(body.len())),
         staged: StagedPoints::default(),
+        held_bytes: 0,
         start_times,
         start_times_left: [0; 2],
         first_of_replicas: None,
@@ -95,7 +96,7 @@ pub fn decode(
     while !request.is_empty() {
         match request.tag()? {
             PART => translation.resource_metrics(request.message()?)?,
-            PROBLEM => translation.refuse(RefusalCause::Warning, 0, &String::from_utf8_lossy(request.bytes()?)),
+            PROBLEM => translation.refuse(RefusalCause::Warning, 0, &excerpt_up_to(request.bytes()?, REASON_BYTES_MAX)),
             other => request.skip(other)?,
         }
     }
@@ -112,6 +113,8 @@ struct Translation<'t, 'a> {
     labeller: Labeller<'t, 'a>,
     writer: SampleWriter<'t>,
     staged: StagedPoints<'a>,
+    /// How much of `staged` is counted against the budget.
+    held_bytes: usize,
     start_times: &'t StartTimes,
     /// The remaining points to track for the current resource: others, and cumulative ones.
     start_times_left: [usize; 2],
@@ -224,7 +227,7 @@ impl<'a> Translation<'_, 'a> {
     /// Rejects the points of a message with an invalid JSON value, counting at least one. `depth` as for [`count_points`].
     fn refuse_malformed(&mut self, whole: Cursor<'a>, depth: usize, problem: &[u8]) -> Result<(), DecodeError> {
         let count = count_points(whole, depth)?.max(1);
-        self.refuse(RefusalCause::Malformed, count, &String::from_utf8_lossy(problem));
+        self.refuse(RefusalCause::Malformed, count, &excerpt_up_to(problem, REASON_BYTES_MAX));
         self.points += count;
         self.writer.columns.check_refusals()
     }
@@ -293,6 +296,8 @@ impl<'a> Translation<'_, 'a> {
                     let point = data.message()?;
                     self.tolerate(1, metric.name, |this| this.point(point, &context))?;
                     self.points += 1;
+                    let held_before = std::mem::replace(&mut self.held_bytes, self.staged.bytes());
+                    self.writer.columns.hold(self.held_bytes - held_before)?;
                     // Points that are rejected or added take no room in the columns, but cost time.
                     self.writer.check_spelled(self.labeller.expanded_label_bytes)?;
                     if self.points > SERIES_MAX {
@@ -439,7 +444,7 @@ fn count_points(mut whole: Cursor, depth: usize) -> Result<usize, DecodeError> {
 /// Rejects a point whose JSON had a wrong value.
 fn check_json(mut point: Cursor) -> Result<(), Fault> {
     match point.tag().is_ok_and(|first| first == PROBLEM).then(|| point.bytes()) {
-        Some(Ok(problem)) => Err(Fault::value(String::from_utf8_lossy(problem).into_owned())),
+        Some(Ok(problem)) => Err(Fault::value(excerpt_up_to(problem, REASON_BYTES_MAX))),
         _ => Ok(()),
     }
 }

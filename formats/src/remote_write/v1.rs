@@ -21,7 +21,6 @@ use crate::columns::{KeyForm, Presumption, RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::protobuf_label;
 use crate::remote_write::histogram;
-use crate::request_limits::check_decoded_bytes;
 
 pub(super) const SERIES: u32 = tag(1, LENGTH);
 /// The series of remote write 2.0.
@@ -129,6 +128,7 @@ fn decode_with(
             METADATA => {
                 if let Some(metadata) = parse_metadata(request.message()?)? {
                     columns.push_metadata(metadata);
+                    columns.check_memory()?;
                 }
             }
             other => {
@@ -151,7 +151,7 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
     columns.begin_series(KeyForm::Protobuf, key_start, series.at())?;
     let mut scattered = false;
     while !series.is_empty() {
-        check_decoded_bytes(columns.bytes())?;
+        columns.check_size()?;
         match series.tag()? {
             SAMPLE => {
                 let (timestamp_ms, value) = parse_sample(series.message()?)?;

@@ -28,7 +28,6 @@ use crate::decode_error::{DecodeError, excerpt};
 use crate::label_forms::{LabelProblem, SERIES_BYTES_MAX};
 use crate::remote_write::histogram;
 use crate::remote_write::v1::{EXEMPLAR_TIMESTAMP, EXEMPLAR_VALUE, METRIC_TYPE, parse_sample};
-use crate::request_limits::check_decoded_bytes;
 use crate::request_limits::side_bytes_max;
 
 const SYMBOL: u32 = tag(4, LENGTH);
@@ -84,7 +83,7 @@ fn find_symbols(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeEr
                 let start = request.at() as u32;
                 request.bytes()?;
                 columns.symbols.push((start, request.at() as u32));
-                check_decoded_bytes(columns.symbols.len() * 8)?;
+                columns.check_size()?;
             }
             other => request.skip(other)?,
         }
@@ -112,7 +111,7 @@ fn parse_series(
     let (mut invalid_metadata, mut invalid_histograms) = (None, None);
     columns.references.clear();
     while !series.is_empty() {
-        check_decoded_bytes(columns.bytes())?;
+        columns.check_size()?;
         match series.tag()? {
             REFERENCES => parse_references(series.message()?, columns)?,
             REFERENCE => {
@@ -315,7 +314,7 @@ fn parse_references(mut packed: Cursor, columns: &mut SampleColumns) -> Result<(
     while !packed.is_empty() {
         let reference = reference(&mut packed)?;
         columns.references.push(reference);
-        check_decoded_bytes(columns.references.len() * 4)?;
+        columns.check_size()?;
     }
     Ok(())
 }

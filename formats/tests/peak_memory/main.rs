@@ -7,6 +7,7 @@ mod allocator;
 #[path = "../properties/mod.rs"]
 mod properties;
 mod grow;
+mod budget;
 
 use std::path::Path;
 use std::time::Duration;

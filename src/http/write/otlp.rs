@@ -133,7 +133,7 @@ async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Resul
     let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
         let body = match form {
             Form::Protobuf => body,
-            Form::Json => Bytes::from(otlp::json::to_protobuf(&body)?),
+            Form::Json => Bytes::from(otlp::json::to_protobuf_for(&body, columns)?),
         };
         otlp::translate::decode(&body, &translation, lookback, bounds.oldest_ms..=bounds.newest_ms, &start_times, columns)?;
         // The columns hold copies of the labels; nothing points into the body.

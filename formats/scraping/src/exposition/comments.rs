@@ -2,8 +2,12 @@
 //!
 //! A malformed one is treated as an ordinary comment, and never causes a sample to be rejected.
 
+use std::borrow::Cow;
+
+use storage::exemplar::{HELP_BYTES_MAX, UNIT_BYTES_MAX};
 use storage::{Metadata, MetricType};
 
+use super::problem::{ENTRY_BYTES_MAX, FAMILIES_BYTES_MAX};
 use super::series_text::{quoted_end, unescaped};
 
 /// Which of the three a comment is.
@@ -37,19 +41,32 @@ pub fn hides_samples(body: &[u8]) -> bool {
     if !line.starts_with(b"#") || line.contains(&b'\n') {
         return false;
     }
-    let line = String::from_utf8_lossy(line);
-    (!body.ends_with(b"\n") && has_value(&line))
-        || line.split_once("# TYPE ").and_then(|(_, rest)| name(rest)).is_some_and(|(_, rest)| has_value(rest))
+    let after_type = || memchr::memmem::find(line, b"# TYPE ").map(|at| lossy_start(&line[at + "# TYPE ".len()..], ENTRY_BYTES_MAX));
+    (!body.ends_with(b"\n") && has_value(line))
+        || after_type().is_some_and(|text| name(&text).is_some_and(|(_, rest)| has_value(rest.as_bytes())))
 }
 
 /// Whether a comment goes on after a carriage return with what looks like a sample.
 pub fn hides_sample_after_return(line: &[u8]) -> bool {
-    memchr::memchr(b'\r', line).is_some_and(|at| has_value(&String::from_utf8_lossy(&line[at..])))
+    memchr::memchr(b'\r', line).is_some_and(|at| has_value(&line[at..]))
 }
 
 /// Whether a word after the first one looks like a number.
-fn has_value(text: &str) -> bool {
-    text.split(BLANKS).skip(1).any(|word| word == "NaN" || word.starts_with(|first: char| "0123456789+-.".contains(first)))
+fn has_value(text: &[u8]) -> bool {
+    let mut words = text.split(|byte| matches!(byte, b' ' | b'\t')).skip(1);
+    words.any(|word| word == b"NaN" || matches!(word.first(), Some(b'0'..=b'9' | b'+' | b'-' | b'.')))
+}
+
+/// The first `bytes_max` bytes as text. Each invalid one becomes three.
+fn lossy_start(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)])
+}
+
+/// The part of a help text or unit that is stored.
+pub fn kept_text(bytes: &[u8], bytes_max: usize) -> String {
+    // With three more bytes, a character that is cut in half lies beyond the limit.
+    let text = lossy_start(bytes, bytes_max + 3);
+    text[..text.floor_char_boundary(bytes_max)].to_owned()
 }
 
 /// The type that a `TYPE` line gives; `rest` is the text after the keyword.
@@ -60,25 +77,30 @@ pub fn metric_type(rest: &[u8]) -> MetricType {
 
 /// The name of the family that a comment is about; empty if there is none.
 pub fn family(rest: &[u8]) -> String {
-    let rest = String::from_utf8_lossy(rest);
+    let rest = lossy_start(rest, ENTRY_BYTES_MAX);
     name(rest.trim_start_matches(BLANKS)).map(|(name, _)| name).unwrap_or_default()
 }
 
 /// Merges consecutive lines about the same family into one entry.
 pub fn families<'a>(lines: impl Iterator<Item = &'a [u8]>, is_openmetrics: bool) -> Vec<Metadata> {
     let mut families: Vec<Metadata> = Vec::new();
+    let mut bytes = 0;
     for line in lines {
         let Some((keyword, rest)) = keyword(line) else { continue };
         let rest = String::from_utf8_lossy(rest);
         let Some((family, text)) = name(rest.trim_start_matches(BLANKS)) else { continue };
+        bytes += family.len() + text.len().min(HELP_BYTES_MAX);
+        if bytes > FAMILIES_BYTES_MAX {
+            break;
+        }
         if families.last().is_none_or(|last| last.metric != family) {
             families.push(Metadata { metric: family, ..Metadata::default() });
         }
         let Some(last) = families.last_mut() else { continue };
         match keyword {
-            Keyword::Help => last.help = unescaped(text, is_openmetrics),
+            Keyword::Help => last.help = kept_text(unescaped(text, is_openmetrics).as_bytes(), HELP_BYTES_MAX),
             Keyword::Type => last.metric_type = MetricType::parse(text.trim_ascii_end()).unwrap_or_default(),
-            Keyword::Unit => last.unit = text.trim_ascii_end().to_owned(),
+            Keyword::Unit => last.unit = kept_text(text.trim_ascii_end().as_bytes(), UNIT_BYTES_MAX),
         }
     }
     families
@@ -135,6 +157,13 @@ mod tests {
         ] {
             assert!(!hides_samples(body.as_bytes()), "{body}");
         }
+    }
+
+    #[test]
+    fn only_the_stored_part_of_a_help_text_is_kept() {
+        let line = [&b"# HELP a "[..], &[0xff; 10_000][..]].concat();
+        assert_eq!(families([&line[..]].into_iter(), false)[0].help, "\u{fffd}".repeat(HELP_BYTES_MAX / 3));
+        assert_eq!([3, 4, 5].map(|bytes_max| kept_text("a\u{1f600}\u{1f600}".as_bytes(), bytes_max)), ["a", "a", "a\u{1f600}"]);
     }
 
     #[test]

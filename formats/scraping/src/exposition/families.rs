@@ -8,14 +8,16 @@
 //! A series' key is made of the family's name, the raw bytes of the labels, and which part of a histogram it is.
 
 use model::labels::METRIC_NAME;
+use storage::exemplar::{HELP_BYTES_MAX, UNIT_BYTES_MAX};
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::labels::MutableLabels;
 
 use super::HistogramOptions;
+use super::comments::kept_text;
 use super::feed::{Attached, Feed};
-use super::problem::{FAMILIES_MAX, Problem, ReadError, check_entry};
+use super::problem::{FAMILIES_BYTES_MAX, FAMILIES_MAX, Problem, ReadError, check_entry};
 use super::sample::{Sink, Value};
 use super::series_memory::Context;
 use super::wire::Field;
@@ -41,7 +43,14 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
             headers.push(header);
         }
     }
-    reader.feed.finish(headers_hash, || headers.iter().map(Header::metadata).collect());
+    reader.feed.finish(headers_hash, || {
+        let mut bytes = 0;
+        let has_room = |family: &Metadata| {
+            bytes += family.metric.len() + family.help.len() + family.unit.len();
+            bytes <= FAMILIES_BYTES_MAX
+        };
+        headers.iter().map(Header::metadata).take_while(has_room).collect()
+    });
     Ok(())
 }
 
@@ -60,8 +69,8 @@ impl Header<'_> {
     }
 
     fn metadata(&self) -> Metadata {
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Metadata { metric: self.name.to_owned(), metric_type: self.metric_type, help: text(self.help), unit: text(self.unit) }
+        let (help, unit) = (kept_text(self.help, HELP_BYTES_MAX), kept_text(self.unit, UNIT_BYTES_MAX));
+        Metadata { metric: self.name.to_owned(), metric_type: self.metric_type, help, unit }
     }
 }
 

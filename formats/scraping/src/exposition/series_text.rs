@@ -168,7 +168,7 @@ impl<'a> Braces<'a> {
             self.skip_blanks();
             if self.peek() == Some(b'}') {
                 self.at += 1;
-                return Ok(());
+                return labels.sort().map_err(|name| if name == METRIC_NAME { Problem::TwoNames } else { Problem::TwoLabels(name) });
             }
             let is_quoted = self.peek() == Some(b'"');
             let name = if is_quoted { self.quoted()? } else { self.bare_name()?.to_owned() };
@@ -177,9 +177,7 @@ impl<'a> Braces<'a> {
                 if !may_name_metric || name.is_empty() {
                     return Err(Problem::NoLabelName);
                 }
-                if !labels.put(METRIC_NAME, name) {
-                    return Err(Problem::TwoNames);
-                }
+                labels.push_unsorted(METRIC_NAME, name);
             } else {
                 self.value_of(name, labels)?;
             }
@@ -209,7 +207,8 @@ impl<'a> Braces<'a> {
         if name.is_empty() || name == METRIC_NAME {
             return Err(Problem::NoLabelName);
         }
-        if labels.put(&name, value) { Ok(()) } else { Err(Problem::TwoLabels(name)) }
+        labels.push_unsorted(name, value);
+        Ok(())
     }
 
     fn bare_name(&mut self) -> Result<&'a str, Problem> {

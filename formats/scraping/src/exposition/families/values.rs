@@ -24,14 +24,12 @@ pub fn read_labels(pairs: &[&[u8]], labels: &mut MutableLabels) -> Result<(), Pr
         if name.is_empty() || name == METRIC_NAME {
             return Err(Problem::NoLabelName);
         }
-        if !labels.put(name, value) {
-            return Err(Problem::TwoLabels(name.to_owned()));
-        }
+        labels.push_unsorted(name, value);
         if labels.len() > LABELS_MAX {
             return Err(Problem::TooManyLabels);
         }
     }
-    Ok(())
+    labels.sort().map_err(Problem::TwoLabels)
 }
 
 /// A NaN from outside must not look like a stale marker.

@@ -1,0 +1,75 @@
+//! Every decoder asks its budget while it works, and stops when that has no room.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use formats::columns::{MemoryBudget, SampleColumns};
+use formats::csv::decode::RowFormat;
+use formats::decode_error::DecodeError;
+use formats::otlp::settings::OtlpSettings;
+use formats::remote_write::{v1, v2};
+use formats::{csv, influx, json_lines, native_json, otlp, text_import};
+use scraping::exposition::Format;
+
+use crate::MIB;
+use crate::allocator::peak_of;
+use crate::grow::field;
+
+/// Each takes 32 bytes at least.
+const SERIES: usize = 300_000;
+
+#[derive(Debug)]
+struct OneMebibyte;
+
+impl MemoryBudget for OneMebibyte {
+    fn allows(&self, bytes: usize) -> bool {
+        bytes <= MIB
+    }
+}
+
+fn check(name: &str, body: &[u8], decode: impl Fn(&[u8], &mut SampleColumns) -> Result<(), DecodeError>) {
+    let peak = peak_of(|| {
+        let mut columns = SampleColumns::new();
+        columns.count_against(Arc::new(OneMebibyte));
+        assert_eq!(decode(body, &mut columns), Err(DecodeError::NoMemory), "{name}");
+    });
+    // Vectors double, and this counts their capacity.
+    assert!(peak <= 6 * MIB, "{name} takes {} KiB", peak >> 10);
+}
+
+#[test]
+fn text_decoders_stop_at_the_budget() {
+    let lines = |line: &str| line.repeat(SERIES).into_bytes();
+    let rows = RowFormat::parse("1:metric:m").expect("a format");
+    check("CSV", &lines("1\n"), |body, columns| csv::decode::decode(body, 1, &rows, 0, columns));
+    check("text", &lines("m 1\n"), |body, columns| text_import::decode(Format::Text, body, 0, columns));
+    check("JSON", &lines("{\"name\":\"m\",\"value\":1}\n"), |body, columns| native_json::decode(body, 0, columns));
+    let exported = lines("{\"metric\":{\"__name__\":\"m\"},\"values\":[1],\"timestamps\":[1]}\n");
+    check("JSON lines", &exported, |body, columns| json_lines::decode::decode(body, 1, columns));
+    let options = influx::Options { precision: influx::Precision::BySize, database: "", separator: "_", now_ms: 0 };
+    check("Influx", &lines("m v=1\n"), |body, columns| influx::decode(body, options, columns));
+}
+
+#[test]
+fn protobuf_decoders_stop_at_the_budget() {
+    let sample = field(2, &[0x10, 0x80, 0x80, 0x80, 0x80, 0x80, 0x30]);
+    let series = field(1, &[field(1, &[field(1, b"__name__"), field(2, b"m")].concat()), sample.clone()].concat());
+    check("remote write 1", &series.repeat(SERIES), v1::decode);
+    check("remote write 1, presuming", &series.repeat(SERIES), v1::decode_presuming);
+    let series = field(5, &[field(1, &[1, 2]), sample].concat());
+    let body = [field(4, b""), field(4, b"__name__"), field(4, b"m"), series.repeat(SERIES)].concat();
+    check("remote write 2", &body, v2::decode);
+}
+
+/// The columns of these points take 0.9 MB; the rest is the search for points that collide.
+#[test]
+fn what_otlp_holds_beside_the_columns_is_counted() {
+    let point = |second: u64| field(1, &[&[0x19][..], &(second * 1_000_000_000).to_le_bytes()[..], &[0x21][..], &[0; 8][..]].concat());
+    let points: Vec<u8> = (1..=20_000).flat_map(point).collect();
+    let body = field(1, &field(2, &field(2, &[field(1, b"m"), field(5, &points)].concat())));
+    check("OTLP", &body, |body, columns| {
+        otlp::translate::decode(body, &OtlpSettings::default(), Duration::ZERO, 0..=i64::MAX, &Default::default(), columns)
+    });
+    let json = format!("{{\"resourceMetrics\":[{}{{}}]}}", "{},".repeat(SERIES));
+    check("OTLP JSON", json.as_bytes(), |body, columns| otlp::json::to_protobuf_for(body, columns).map(drop));
+}
