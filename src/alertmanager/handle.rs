@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::configuration::{Document, OwnFile, hash};
+use super::configuration::{Document, OwnFile, hash, parse_in_turn};
 use super::history::{Episode, HistoryQuery, episodes};
 use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Queue};
@@ -275,13 +275,14 @@ impl AlertManager {
     }
 
     /// Validates a `__notify__` value. The error says what to change.
-    pub fn check_notify(&self, notify: &str) -> Result<(), String> {
-        let mut config = stored(&self.0.node.meta().kv)?.config;
+    pub async fn check_notify(&self, notify: &str) -> Result<(), String> {
+        let meta = self.0.node.meta();
+        let config = parse_in_turn(move || stored(&meta.kv)).await?.config;
         if config.receiver(notify).is_some() {
             return Ok(());
         }
         if is_address(notify) {
-            return config.add_direct(notify).map(drop);
+            return config.check_direct(notify);
         }
         let known: Vec<&str> = config.receivers.iter().map(|receiver| receiver.name.as_str()).collect();
         Err(format!("no receiver is called {notify:?}; there are {}, or write the address of a webhook or a mailbox", known.join(", ")))

@@ -21,9 +21,9 @@ pub struct Listings {
     waiting: Mutex<HashMap<String, Weak<OnceCell<Listing>>>>,
 }
 
-/// Whether the response to a GET of this path grows with the number of alerts or silences.
+/// Whether the response to a GET of this path grows with the number of alerts or silences, or with the configuration.
 pub fn is_listing(path: &str) -> bool {
-    matches!(path, "/alerts" | "/alerts/groups" | "/silences")
+    matches!(path, "/alerts" | "/alerts/groups" | "/silences" | "/status")
 }
 
 impl Listings {

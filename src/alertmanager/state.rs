@@ -139,7 +139,7 @@ impl ManagerState {
         if self.direct.contains_key(&name) {
             return Ok((name, false));
         }
-        self.config.clone().add_direct(address).map_err(|cause| format!("notify {name}: {cause}"))?;
+        self.config.check_direct(address).map_err(|cause| format!("notify {name}: {cause}"))?;
         if self.direct.len() >= DIRECT_MAX {
             let used: BTreeSet<&String> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.get(NOTIFY_LABEL)).collect();
             self.direct.retain(|name, _| used.contains(name));

@@ -130,7 +130,7 @@ impl RuleDriver {
     async fn write_native(&self, id: &str, rule: &NativeRule, expect: Expect) -> Result<(), EditError> {
         if let Some(notify) = &rule.notify {
             let hint = "notify is a webhook's address, a mail address, or a receiver's name from the alert manager's configuration";
-            self.alertmanager().check_notify(notify.trim()).map_err(|cause| EditError::Invalid(InvalidRule::new(cause, hint)))?;
+            self.alertmanager().check_notify(notify.trim()).await.map_err(|cause| EditError::Invalid(InvalidRule::new(cause, hint)))?;
         }
         let text = serde_json::to_string(rule).map_err(|error| EditError::invalid(error.to_string()))?;
         let key = native_id(id).rules_key();

@@ -1,6 +1,6 @@
 //! The routing tree: which receivers an alert reaches, and with which others it is grouped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use model::matcher::Matcher;
 
@@ -65,15 +65,21 @@ impl RoutingTree {
         };
         let mut tree = RoutingTree { nodes: Vec::new(), direct: BTreeMap::new() };
         tree.add(&config.route, &root);
+        let parent = tree.nodes[0].clone();
         for receiver in &config.receivers {
             let route = Route {
                 receiver: receiver.name.clone(),
                 matchers: vec![Matcher::equal(NOTIFY_LABEL, receiver.name.as_str())],
                 ..Route::default()
             };
-            let parent = tree.nodes[0].clone();
             let index = tree.add(&route, &parent);
             tree.direct.insert(receiver.name.clone(), index);
+        }
+        let mut counts: HashMap<(&str, &str), usize> = HashMap::new();
+        for Node { key, receiver, ordinal, .. } in &mut tree.nodes {
+            let count = counts.entry((key.as_str(), receiver.as_str())).or_default();
+            *ordinal = *count;
+            *count += 1;
         }
         tree
     }
@@ -85,7 +91,7 @@ impl RoutingTree {
         let mut labels = parent.labels.clone();
         labels.extend(route.labels.clone());
         let node = Node {
-            ordinal: self.nodes.iter().filter(|node| node.key == key && node.receiver == receiver).count(),
+            ordinal: 0,
             key,
             receiver,
             group_by: route.group_by.clone().unwrap_or_else(|| parent.group_by.clone()),

@@ -186,3 +186,44 @@ fn fields_that_are_mistakes_are_not_left_out() {
         assert!(error.contains(&format!("field {field} not found")), "{error}");
     }
 }
+
+#[test]
+fn what_a_configuration_expands_to_is_limited() {
+    let long = "x".repeat(100_000);
+    let list = |count: usize, element: &dyn Fn(usize) -> String| (0..count).map(element).collect::<Vec<_>>().join(",");
+    let (routes, names) = ("{},".repeat(1500), list(1500, &|number| format!("{{name: r{number}}}")));
+    let hooks = format!("{{name: b, webhook_configs: [{}]}}", "{url: 'http://a.test'},".repeat(1500));
+    let patterns = list(17_000, &|number| format!("a=~{number}"));
+    for (receivers, rest, cure) in [
+        ("", format!("route: {{receiver: a, labels: {{note: {long}}}, routes: [{routes}]}}"), "every route"),
+        ("", format!("route: {{receiver: a, routes: [{{matchers: [a={long}], routes: [{routes}]}}]}}"), "every route"),
+        (names.as_str(), format!("route: {{receiver: a, group_by: [{long}]}}"), "every route"),
+        (hooks.as_str(), format!("route: {{receiver: a}}\nglobal: {{http_config: {{bearer_token: {long}}}}}"), "copy of `global`"),
+        ("", format!("route: {{receiver: a}}\ninhibit_rules: [{{source_matchers: ['{patterns}']}}]"), "simpler regular expressions"),
+        ("", format!("route: {{receiver: a}}\ntemplates: [&long {long}{}]", ", *long".repeat(350) + &", ''".repeat(20_000)), "an alias"),
+    ] {
+        let error = Config::parse("f", &format!("receivers: [{{name: a}}, {receivers}]\n{rest}")).map(drop).expect_err(cure).to_string();
+        assert!(error.contains("more than 128 MiB") && error.contains(cure), "{error}");
+    }
+
+    let text = format!("receivers: [{{name: a}}]\nroute: {{receiver: a}}\nglobal: {{http_config: {{bearer_token: {}}}}}", long.repeat(9));
+    let mut config = Config::parse("f", &text).unwrap();
+    let refusal = (0..200).find_map(|number| config.add_direct(&format!("http://a.test/{number}")).err());
+    assert!(refusal.is_some_and(|error| error.contains("copy of `global`")));
+}
+
+#[test]
+fn thousands_of_routes_and_receivers_are_within_the_limit() {
+    let ca = format!("{}\\n", "A".repeat(64)).repeat(40);
+    let route =
+        |number| format!("  - {{receiver: r{number}, matchers: ['team=~\"team-{number}-.*\"'], match_re: {{severity: page|ticket}}}}\n");
+    let receiver = |number| format!("- {{name: r{number}, webhook_configs: [{{url: 'http://a.test/{number}'}}]}}\n");
+    let text = format!(
+        "global: {{http_config: {{tls_config: {{ca: \"{ca}\"}}}}}}\nroute:\n  receiver: r0\n  routes:\n{}receivers:\n{}",
+        (0..4000).map(route).collect::<String>(),
+        (0..4000).map(receiver).collect::<String>()
+    );
+    let tree = RoutingTree::new(&Config::parse("f", &text).unwrap());
+    let labels = LabelSet::from([("team".to_owned(), "team-3999-a".to_owned()), ("severity".to_owned(), "page".to_owned())]);
+    assert_eq!(tree.route(&labels)[0].receiver, "r3999");
+}

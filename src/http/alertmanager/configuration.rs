@@ -11,7 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::alertmanager::Document;
+use crate::alertmanager::{Document, parse_in_turn};
 use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
@@ -35,9 +35,7 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
     check(&app, peer)?;
     let document = app.alertmanager.configuration().await.map_err(unavailable)?;
     let document = document.ok_or_else(|| Failure::new(Kind::NotFound, "the Alertmanager is not configured"))?;
-    let config = document.parse().map_err(|error| Failure::new(Kind::Internal, error))?.config;
-    let shown = UserConfig { template_files: document.templates.into_iter().collect(), alertmanager_config: config.print() };
-    let text = serde_yaml_ng::to_string(&shown).map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let text = parse_in_turn(move || shown(document)).await.map_err(|error| Failure::new(Kind::Internal, error))?;
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
@@ -45,7 +43,8 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
 pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Received) -> Result<Response, Failure> {
     check(&app, peer)?;
     let body = body.at_most(BODY_BYTES_MAX)?;
-    let document = document(&body).map_err(|cause| Failure::bad_data(format!("error validating Alertmanager config: {cause}")))?;
+    let checked = parse_in_turn(move || document(&body)).await;
+    let document = checked.map_err(|cause| Failure::bad_data(format!("error validating Alertmanager config: {cause}")))?;
     app.alertmanager.set_configuration(Some(&document)).await.map_err(unavailable)?;
     Ok(StatusCode::CREATED.into_response())
 }
@@ -62,6 +61,12 @@ fn check(app: &App, peer: PeerAddress) -> Result<(), Failure> {
     if app.accounts.is_some() { Ok(()) } else { allow(app, peer) }
 }
 
+fn shown(document: Document) -> Result<String, String> {
+    let alertmanager_config = document.parse()?.config.print();
+    let shown = UserConfig { template_files: document.templates.into_iter().collect(), alertmanager_config };
+    serde_yaml_ng::to_string(&shown).map_err(|error| error.to_string())
+}
+
 fn document(body: &[u8]) -> Result<Document, String> {
     let sent: UserConfig = yaml::from_slice(body).map_err(|error| error.to_string())?;
     if sent.alertmanager_config.contains(HIDDEN) {
@@ -69,10 +74,11 @@ fn document(body: &[u8]) -> Result<Document, String> {
     }
     let templates = sent.template_files.into_iter().collect();
     let document = Document { file: "alertmanager_config".to_string(), folder: None, text: sent.alertmanager_config, templates };
+    // First, because aliases repeat templates, and a parsed template takes a hundred times its text.
+    document.encode()?;
     if let Some(unknown) = document.parse()?.config.left_out.first() {
         return Err(format!("{}:{unknown}", document.file));
     }
-    document.encode()?;
     Ok(document)
 }
 
@@ -97,5 +103,12 @@ mod tests {
         ] {
             assert!(document(config).is_err_and(|error| error.contains(expected)), "{expected}");
         }
+    }
+
+    #[test]
+    fn templates_are_measured_before_they_are_parsed() {
+        let text = "x".repeat(400_000);
+        let body = format!("alertmanager_config: invalid\ntemplate_files: {{a: &text {text}, b: *text, c: *text}}");
+        assert!(document(body.as_bytes()).is_err_and(|error| error.contains("and its templates have")));
     }
 }

@@ -5,6 +5,7 @@ use yaml::section::Fields;
 use yaml::setting::Context;
 use yaml::{Node, YamlError};
 
+use super::budget::Budget;
 use super::chat::{Mattermost, RocketChat, Slack};
 use super::global::Global;
 use super::http::HttpConfig;
@@ -49,9 +50,15 @@ macro_rules! kinds {
         pub const LISTS: &[&str] = &[$($list),*];
 
         /// Reads all lists of integrations from a receiver.
-        pub fn read_all(fields: &mut Fields, global: &Global, context: &Context) -> Result<Vec<Integration>, YamlError> {
+        pub fn read_all(
+            fields: &mut Fields,
+            global: &Global,
+            context: &Context,
+            budget: &mut Budget,
+        ) -> Result<Vec<Integration>, YamlError> {
             let mut integrations = Vec::new();
             $(for (index, node) in fields.take($list).map_or(Ok(&[][..]), Node::list)?.iter().enumerate() {
+                budget.integration().map_err(|message| node.error(message))?;
                 let mut settings = $kind::read(node, context)?;
                 settings.inherit(global).map_err(|message| node.error(message))?;
                 integrations.push(Integration { index, settings: Settings::$kind(Box::new(settings)) });

@@ -5,6 +5,7 @@
 //! `global`, so that [`Config`] holds the effective configuration; [`Config::print`] writes it as YAML that amtool 0.25 reads. Secrets are
 //! never shown. Fields that refer to files keep the path: the file is read when a notification is sent.
 
+mod budget;
 pub mod setting;
 pub mod url;
 pub mod http;
@@ -23,6 +24,7 @@ use yaml::section::Fields;
 use yaml::setting::Context;
 use yaml::{Kind, Node, YamlError, load};
 
+use self::budget::Budget;
 use self::global::Global;
 use self::integration::Integration;
 use self::route::{InhibitRule, Route, names, print_time_interval, read_time_intervals};
@@ -42,6 +44,8 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
+/// Limit on the warnings about templates. Each has a copy of its receiver's name.
+const TEMPLATE_ERRORS_MAX: usize = 100;
 /// Fields that affect routing, timing or security. In a section that does not have them, they are indentation errors and never ignored.
 const NEVER_LEFT_OUT: &str = "global route routes receiver receivers inhibit_rules equal templates time_intervals mute_time_intervals \
     active_time_intervals continue group_by group_wait group_interval repeat_interval fallback_receiver send_resolved to channel url api_url \
@@ -63,6 +67,8 @@ pub struct Config {
     pub warnings: Vec<String>,
     /// The unknown fields; see [`Config::parse_usable`].
     pub left_out: Vec<YamlError>,
+    /// Direct receivers are charged to it too.
+    budget: Budget,
 }
 
 /// A receiver. One without integrations discards its alerts.
@@ -104,14 +110,30 @@ impl Config {
         if self.receiver(&name).is_some() {
             return Ok(name);
         }
+        let (receiver, budget) = self.read_direct(&name, address)?;
+        self.receivers.push(receiver);
+        self.budget = budget;
+        Ok(name)
+    }
+
+    /// Fails if [`Config::add_direct`] would.
+    pub fn check_direct(&self, address: &str) -> Result<(), String> {
+        let name = direct_name(address);
+        if self.receiver(&name).is_some() { Ok(()) } else { self.read_direct(&name, address).map(drop) }
+    }
+
+    /// The receiver for an address, and the budget with it.
+    fn read_direct(&self, name: &str, address: &str) -> Result<(Receiver, Budget), String> {
+        let mut budget = self.budget.clone();
+        budget.route(self.route.passed_on_bytes())?;
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
         // These fields are templates, and an address may be made of a series' labels.
         let address = address.replace("{{", r#"{{ "{{" }}"#);
         // JSON is YAML, and escapes any character in the address.
         let text = serde_json::json!({"name": name, list: [{"send_resolved": true, field: address}]}).to_string();
-        let receiver = load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &reading_context(|_| true)));
-        self.receivers.push(receiver.map_err(|error| error.message)?);
-        Ok(name)
+        let receiver =
+            load(&text).and_then(|documents| Receiver::read(&documents.first, &self.global, &reading_context(|_| true), &mut budget));
+        Ok((receiver.map_err(|error| error.message)?, budget))
     }
 
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
@@ -126,13 +148,15 @@ impl Config {
     /// The receivers' templates that fail to parse or call an undefined template, with receiver and error. An undefined template is listed
     /// once. Alertmanager accepts such a file and fails only when it notifies, so these are warnings.
     pub fn template_errors(&self, templates: &Templates) -> Vec<String> {
-        let (mut errors, mut seen) = (Vec::new(), BTreeSet::new());
+        let (mut errors, mut seen) = (Vec::<String>::new(), BTreeSet::new());
         for receiver in &self.receivers {
+            let shown = format!("{:.200}", receiver.name);
             let check = &mut |text: &str| match templates.parse("text", text) {
-                Ok(template) => errors.extend(templates.undefined(&template, &mut seen).iter().map(|name| {
-                    format!("receiver {:?}: template {name:?} not defined; correct the name, or add its file to `templates`", receiver.name)
+                _ if errors.len() >= TEMPLATE_ERRORS_MAX => {}
+                Ok(template) => errors.extend(templates.undefined(&template, &mut seen).iter().take(TEMPLATE_ERRORS_MAX).map(|name| {
+                    format!("receiver {shown:?}: template {name:?} not defined; correct the name, or add its file to `templates`")
                 })),
-                Err(error) => errors.push(format!("receiver {:?}: {error}", receiver.name)),
+                Err(error) => errors.push(format!("receiver {shown:?}: {error}")),
             };
             visit_templates(&receiver.print(), check);
         }
@@ -211,6 +235,7 @@ fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
         return Err(root.error("cannot unmarshal this into a configuration; write fields such as `route:` and `receivers:`"));
     }
     let mut fields = Fields::of(root, "the configuration")?;
+    let mut budget = Budget::of(root)?;
     let mut warnings = Vec::new();
     if let Some(position) = documents.second {
         warnings.push(format!("line {}: only the first document of the file counts", position.line));
@@ -220,7 +245,7 @@ fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
     let global = fields.take("global").map_or(Ok(Global::default()), |node| Global::read(node, context))?;
     let route = fields.take("route");
     let inhibit_rules =
-        list(fields.take("inhibit_rules"))?.iter().map(|node| InhibitRule::read(node, context)).collect::<Result<_, _>>()?;
+        list(fields.take("inhibit_rules"))?.iter().map(|node| InhibitRule::read(node, context, &mut budget)).collect::<Result<_, _>>()?;
     let receiver_nodes = list(fields.take("receivers"))?;
     let templates = names(fields.take("templates"))?.into_iter().filter(|pattern| !pattern.is_empty()).collect();
     let mut time_intervals = BTreeMap::new();
@@ -237,7 +262,8 @@ fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
     }
     fields.finish_in(context)?;
 
-    let receivers: Vec<Receiver> = receiver_nodes.iter().map(|node| Receiver::read(node, &global, context)).collect::<Result<_, _>>()?;
+    let receivers: Vec<Receiver> =
+        receiver_nodes.iter().map(|node| Receiver::read(node, &global, context, &mut budget)).collect::<Result<_, _>>()?;
     let mut defined = HashSet::new();
     for (receiver, node) in receivers.iter().zip(&receiver_nodes) {
         if !defined.insert(receiver.name.as_str()) {
@@ -245,13 +271,18 @@ fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
         }
     }
     check_fallbacks(&receivers, &receiver_nodes)?;
-    let route = route.map(|node| Route::read(node, context)).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
+    let route =
+        route.map(|node| Route::read(node, context, &mut budget)).transpose()?.ok_or_else(|| root.error("no route provided in config"))?;
     check_routes(&route, &defined, &time_intervals)?;
+    route.charge(0, &mut budget)?;
+    // Every receiver has a built-in route below the root.
+    let root_bytes = route.passed_on_bytes();
+    receiver_nodes.iter().try_for_each(|node| budget.route(root_bytes).map_err(|message| node.error(message)))?;
     // A section may have been read several times, through an alias.
     let mut left_out = context.take_unknown();
     left_out.sort_by_key(|error| error.position);
     left_out.dedup();
-    Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out })
+    Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out, budget: budget.without_patterns() })
 }
 
 /// Sections for Alertmanager features that Tern implements differently. Only their field names are checked.
@@ -310,11 +341,11 @@ fn check_routes(root: &Route, receivers: &HashSet<&str>, intervals: &BTreeMap<St
 }
 
 impl Receiver {
-    fn read(node: &Node, global: &Global, context: &Context) -> Result<Self, YamlError> {
+    fn read(node: &Node, global: &Global, context: &Context, budget: &mut Budget) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "receivers")?;
         let name = fields.take("name").map_or(Ok(""), Node::text)?.to_owned();
         let mut labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, context))?;
-        let integrations = integration::read_all(&mut fields, global, context)?;
+        let integrations = integration::read_all(&mut fields, global, context, budget)?;
         let fallback_receiver = fields.take("fallback_receiver").map(Node::text).transpose()?.map(str::to_owned);
         let fallback_after_ms = fields.take("fallback_after").map(duration_ms).transpose()?;
         fields.finish_in(context)?;

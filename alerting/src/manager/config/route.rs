@@ -1,6 +1,6 @@
 //! `route`, `inhibit_rules` and `time_intervals` as written in the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use model::labels::is_classic_label_name;
 use model::matcher::{MatchOp, Matcher};
@@ -9,10 +9,11 @@ use yaml::section::Fields;
 use yaml::setting::Context;
 use yaml::{Node, Position, YamlError};
 
+use super::budget::{Budget, VALUE_BYTES};
 use super::setting::{DurationMs, Setting};
 use crate::duration::duration_ms;
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{matcher_text, new_matcher, parse_matchers};
+use crate::manager::matcher::{matcher_text, matchers_text, new_matcher, parse_matchers_with};
 use crate::manager::time_interval::{InclusiveRange, Location, MinuteRange, TimeInterval, minute_text, weekday_name};
 
 /// By which labels the alerts of a route are grouped.
@@ -46,12 +47,12 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, context: &Context, budget: &mut Budget) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "route")?;
         let mut route = Route { position: node.position, ..Route::default() };
         route.receiver = fields.take("receiver").map_or(Ok(""), Node::text)?.to_owned();
         route.group_by = fields.take("group_by").map(read_group_by).transpose()?;
-        route.matchers = read_matchers(&mut fields, ["match", "match_re", "matchers"])?;
+        route.matchers = read_matchers(&mut fields, ["match", "match_re", "matchers"], budget)?;
         route.mute_time_intervals = names(fields.take("mute_time_intervals"))?;
         route.active_time_intervals = names(fields.take("active_time_intervals"))?;
         route.continues = fields.take("continue").map_or(Ok(false), Node::boolean)?;
@@ -67,10 +68,24 @@ impl Route {
             .take("routes")
             .map_or(Ok(&[][..]), Node::list)?
             .iter()
-            .map(|node| Route::read(node, context))
+            .map(|node| Route::read(node, context, budget))
             .collect::<Result<_, _>>()?;
         fields.finish_in(context)?;
         Ok(route)
+    }
+
+    /// The most that the routing tree copies from this node to each node below it.
+    pub(super) fn passed_on_bytes(&self) -> usize {
+        let group_by = if let Some(GroupBy::Labels(names)) = &self.group_by { names.as_slice() } else { &[] };
+        let texts = self.labels.keys().chain(self.labels.values()).chain(group_by).chain([&self.receiver]);
+        matchers_text(&self.matchers).len() + texts.map(|text| VALUE_BYTES + text.len()).sum::<usize>()
+    }
+
+    /// Charges the nodes of the routing tree for this route and all below it.
+    pub(super) fn charge(&self, inherited_bytes: usize, budget: &mut Budget) -> Result<(), YamlError> {
+        let bytes = inherited_bytes + self.passed_on_bytes();
+        budget.route(bytes).map_err(|message| YamlError::new(self.position, message))?;
+        self.routes.iter().try_for_each(|route| route.charge(bytes, budget))
     }
 
     /// The node and all below it, parents first.
@@ -131,11 +146,12 @@ fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
         let refusal = || node.error("cannot have wildcard group_by (`...`) and other labels at the same time");
         return if alone { Ok(GroupBy::All) } else { Err(refusal()) };
     }
-    for (at, name) in labels.iter().enumerate() {
+    let mut seen = HashSet::new();
+    for name in &labels {
         if name.is_empty() {
             return Err(node.error("invalid label name \"\" in group_by list"));
         }
-        if labels[..at].contains(name) {
+        if !seen.insert(name) {
             return Err(node.error(format!("duplicated label {name:?} in group_by")));
         }
     }
@@ -143,7 +159,11 @@ fn read_group_by(node: &Node) -> Result<GroupBy, YamlError> {
 }
 
 /// Reads and sorts the matchers from a map of values, a map of regular expressions and a list.
-fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str; 3]) -> Result<Vec<Matcher>, YamlError> {
+fn read_matchers(
+    fields: &mut Fields,
+    [values, expressions, list]: [&'static str; 3],
+    budget: &mut Budget,
+) -> Result<Vec<Matcher>, YamlError> {
     let mut matchers = Vec::new();
     for (field, operator) in [(values, MatchOp::Equal), (expressions, MatchOp::Regex)] {
         for (key, value) in fields.take(field).map_or(Ok(&[][..]), Node::map)? {
@@ -154,11 +174,13 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
             if operator == MatchOp::Regex && value.is_null() {
                 return Err(value.error(format!("invalid regexp value for {name:?}; write an expression, or \"\" for a missing label")));
             }
-            matchers.push(old_matcher(name, operator, value.text()?).map_err(|message| value.error(message))?);
+            matchers.push(old_matcher(name, operator, value.text()?, budget).map_err(|message| value.error(message))?);
         }
     }
     for node in fields.take(list).map_or(Ok(&[][..]), Node::list)? {
-        matchers.extend(parse_matchers(node.text()?).map_err(|message| node.error(message))?);
+        let parsed = parse_matchers_with(node.text()?, &mut |name, operator, value| budget.matcher(name, operator, value));
+        // The error of one syntax may hide that the other has exceeded the budget.
+        matchers.extend(budget.matcher_bytes(0).and(parsed).map_err(|message| node.error(message))?);
     }
     // The order in which they appear in group keys.
     matchers.sort_by(|left, right| (&left.name, &left.value, left.op).cmp(&(&right.name, &right.value, right.op)));
@@ -166,9 +188,16 @@ fn read_matchers(fields: &mut Fields, [values, expressions, list]: [&'static str
 }
 
 /// Alertmanager stores a `match_re` expression anchored. That text is part of group keys, by which services identify incidents.
-fn old_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher, String> {
-    let written = new_matcher(name, operator, value)?;
-    if operator.is_regex() { new_matcher(name, operator, &format!("^(?:{value})$")) } else { Ok(written) }
+fn old_matcher(name: &str, operator: MatchOp, value: &str, budget: &mut Budget) -> Result<Matcher, String> {
+    if !operator.is_regex() {
+        return budget.matcher(name, operator, value);
+    }
+    let anchored = format!("^(?:{value})$");
+    if !budget.has_compiled(&anchored) {
+        // It must be valid as it is written, too.
+        new_matcher(name, operator, value)?;
+    }
+    budget.matcher(name, operator, &anchored)
 }
 
 fn print_matchers(matchers: &[Matcher]) -> Option<Value> {
@@ -185,12 +214,12 @@ pub struct InhibitRule {
 }
 
 impl InhibitRule {
-    pub fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+    pub fn read(node: &Node, context: &Context, budget: &mut Budget) -> Result<Self, YamlError> {
         let mut fields = Fields::of(node, "inhibit_rules")?;
         let rule = InhibitRule {
             name: fields.take("name").map_or(Ok(""), Node::text)?.to_owned(),
-            source_matchers: read_matchers(&mut fields, ["source_match", "source_match_re", "source_matchers"])?,
-            target_matchers: read_matchers(&mut fields, ["target_match", "target_match_re", "target_matchers"])?,
+            source_matchers: read_matchers(&mut fields, ["source_match", "source_match_re", "source_matchers"], budget)?,
+            target_matchers: read_matchers(&mut fields, ["target_match", "target_match_re", "target_matchers"], budget)?,
             equal: names(fields.take("equal"))?,
         };
         fields.finish_in(context)?;

@@ -35,6 +35,9 @@ struct PlainMatcher {
     is_equal: bool,
 }
 
+/// Creates a matcher from its name, operator and value, as [`new_matcher`] does.
+pub type Make<'a> = dyn FnMut(&str, MatchOp, &str) -> Result<Matcher, String> + 'a;
+
 fn yes() -> bool {
     true
 }
@@ -44,8 +47,8 @@ impl PlainMatcher {
         Self { name: name.into(), value, is_regex: operator.is_regex(), is_equal: operator.is_equal() }
     }
 
-    fn compile(self) -> Result<Matcher, String> {
-        new_matcher(&self.name, MatchOp::new(self.is_equal, self.is_regex), &self.value)
+    fn compile(self, make: &mut Make<'_>) -> Result<Matcher, String> {
+        make(&self.name, MatchOp::new(self.is_equal, self.is_regex), &self.value)
     }
 }
 
@@ -56,7 +59,10 @@ pub fn serialize<S: Serializer>(matchers: &[Matcher], serializer: S) -> Result<S
 
 /// The inverse of [`serialize`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Matcher>, D::Error> {
-    Vec::<PlainMatcher>::deserialize(deserializer)?.into_iter().map(|plain| plain.compile().map_err(serde::de::Error::custom)).collect()
+    Vec::<PlainMatcher>::deserialize(deserializer)?
+        .into_iter()
+        .map(|plain| plain.compile(&mut new_matcher).map_err(serde::de::Error::custom))
+        .collect()
 }
 
 /// [`serialize`] to a JSON value.
@@ -138,7 +144,12 @@ pub fn matchers_text(matchers: &[Matcher]) -> String {
 
 /// Reads a list of matchers as a configuration gives them: separated by commas, in braces or not.
 pub fn parse_matchers(input: &str) -> Result<Vec<Matcher>, String> {
-    choose(utf8::parse(input), classic::parse_list(input))
+    parse_matchers_with(input, &mut new_matcher)
+}
+
+/// [`parse_matchers`] for a caller that limits what is compiled.
+pub fn parse_matchers_with(input: &str, make: &mut Make<'_>) -> Result<Vec<Matcher>, String> {
+    choose(utf8::parse(input), classic::parse_list(input), make)
 }
 
 /// Reads one matcher, as a filter of the API gives it. Braces are rejected.
@@ -151,14 +162,19 @@ pub fn parse_matcher(input: &str) -> Result<Matcher, String> {
         0 => Err("no matchers".to_owned()),
         count => Err(format!("expected 1 matcher, found {count}")),
     });
-    let mut matchers = choose(one, classic::parse(input).map(|matcher| vec![matcher]))?;
+    let mut matchers = choose(one, classic::parse(input).map(|matcher| vec![matcher]), &mut new_matcher)?;
     matchers.pop().ok_or_else(|| "no matchers".to_owned())
 }
 
 /// The classic meaning wins if both syntaxes parse. Regular expressions are compiled only for the one that is used.
-fn choose(utf8: Result<Vec<PlainMatcher>, String>, classic: Result<Vec<PlainMatcher>, String>) -> Result<Vec<Matcher>, String> {
-    let compile = |matchers: Vec<PlainMatcher>| matchers.into_iter().map(PlainMatcher::compile).collect::<Result<Vec<_>, _>>();
-    classic.and_then(compile).or_else(|error| utf8.and_then(compile).map_err(|_| error))
+fn choose(
+    utf8: Result<Vec<PlainMatcher>, String>,
+    classic: Result<Vec<PlainMatcher>, String>,
+    make: &mut Make<'_>,
+) -> Result<Vec<Matcher>, String> {
+    let mut compile =
+        |matchers: Vec<PlainMatcher>| matchers.into_iter().map(|plain| plain.compile(&mut *make)).collect::<Result<Vec<_>, _>>();
+    classic.and_then(&mut compile).or_else(|error| utf8.and_then(&mut compile).map_err(|_| error))
 }
 
 /// The total memory of one request's regular expressions. A pattern of a few bytes can compile to megabytes.
