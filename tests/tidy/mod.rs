@@ -90,6 +90,25 @@ fn documents_name_only_what_is_there() {
 }
 
 #[test]
+fn proxies_are_told_to_refuse_every_path_of_administration() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("read {path}: {error}"));
+    let part = |path: &str, from: &str, to: &str| {
+        let text = read(path);
+        text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).unwrap_or_else(|| panic!("{path} lacks {from:?}")).0.to_owned()
+    };
+    let refused = part("deploy/haproxy.cfg", "acl administration path_beg ", "\n");
+    for function in ["fn lifecycle()", "fn deletion()", "fn admin_routes()"] {
+        for path in part("src/http/routes.rs", function, "\n}").split('"').skip(1).step_by(2) {
+            assert!(refused.split(' ').any(|prefix| path.starts_with(prefix)), "add {path} to `acl administration` in deploy/haproxy.cfg");
+        }
+    }
+    for (file, from, to) in [("deploy/README.md", "the proxy has to refuse", "\n"), ("deploy/tern.yaml", "# Who may use /api", "admin: ")] {
+        let list = format!("{from}{}", part(file, from, to));
+        refused.split(' ').for_each(|prefix| assert!(list.contains(prefix), "add {prefix} to the paths that a proxy refuses in {file}"));
+    }
+}
+
+#[test]
 fn the_architecture_is_short_and_the_code_names_its_decisions() {
     expect_none(decisions::breaches(root(), &all_files(root())));
 }
