@@ -138,10 +138,6 @@ impl RuleDriver {
         &self.alertmanager
     }
 
-    pub(super) fn queries(&self) -> &Runner {
-        &self.evaluator.queries
-    }
-
     /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
         let options = self.catalog.options();

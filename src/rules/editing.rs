@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerting::rules::{GroupDefinition, read_group};
-use promql::ast::Expr;
+use alerting::rules::{GroupDefinition, ReadOptions, read_group};
 use raft::meta::kv::{Expect, KvChange, KvCondition};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use yaml::Node;
 
@@ -15,7 +15,7 @@ use super::keys::{self, RULES, RuleGroupId, Source, folder};
 use super::native_rule::{InvalidRule, NAMESPACE, NativeRule, shown_address};
 use crate::coordination::store::{self, StoreError};
 use crate::query::patterns::PatternBudget;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{run_in_slot, spawn_blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,8 +56,7 @@ impl RuleDriver {
             let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
             Ok::<(GroupDefinition, String), String>((definition, text))
         };
-        let read = spawn_blocking(read).await.unwrap_or_else(|error| Err(error.to_string()));
-        let (definition, text) = read.map_err(EditError::invalid)?;
+        let (definition, text) = parse_in_turn(move || read().map_err(EditError::invalid)).await?;
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
         id.check().and_then(|()| keys::check_size(text.len())).map_err(EditError::invalid)?;
         self.refuse_foreign(&id).await?;
@@ -111,19 +110,8 @@ impl RuleDriver {
     }
 
     async fn check_native(&self, rule: &NativeRule, id: &str) -> Result<(), EditError> {
-        let expression = self.expression(rule)?;
-        let definition = rule.group(id, &expression).map_err(EditError::Invalid)?;
-        let text = serde_yaml_ng::to_string(&definition).map_err(|error| EditError::invalid(error.to_string()))?;
-        keys::check_size(text.len()).map_err(EditError::invalid)?;
-        let hint = "labels and annotations are templates, as in Prometheus' rule files: {{ $labels.instance }}, {{ $value }}";
-        let problems = read_group(&text, &self.catalog().options()).err().into_iter().flatten();
-        let causes: Vec<String> = problems.map(|problem| problem.cause).collect();
-        if causes.is_empty() { Ok(()) } else { Err(EditError::Invalid(InvalidRule::new(causes.join(", "), hint))) }
-    }
-
-    fn expression(&self, rule: &NativeRule) -> Result<Arc<Expr>, EditError> {
-        let hint = "expr is PromQL, e.g. sum(rate(http_errors_total[5m])) by (service)";
-        self.queries().parse(&rule.expr).map_err(|failure| EditError::Invalid(InvalidRule::new(format!("expr: {failure}"), hint)))
+        let (rule, id, options) = (rule.clone(), id.to_owned(), self.catalog().options());
+        parse_in_turn(move || check_native(&rule, &id, &options)).await
     }
 
     /// Validates `notify` against this node's copy of the configuration, so pass a read barrier first.
@@ -183,6 +171,26 @@ impl RuleDriver {
         store::write(self.node(), conditions, changes, Instant::now() + TIMEOUT).await?;
         Ok(())
     }
+}
+
+/// A megabyte of templates takes tens of megabytes while it is parsed, so one request parses at a time.
+async fn parse_in_turn<T: Send + 'static>(parse: impl FnOnce() -> Result<T, EditError> + Send + 'static) -> Result<T, EditError> {
+    static TURN: Semaphore = Semaphore::const_new(1);
+    run_in_slot(&TURN, parse).await.unwrap_or_else(|error| Err(EditError::invalid(error.to_string())))
+}
+
+fn check_native(rule: &NativeRule, id: &str, options: &ReadOptions) -> Result<(), EditError> {
+    let hint = "expr is PromQL, e.g. sum(rate(http_errors_total[5m])) by (service)";
+    let invalid = |cause: String| EditError::Invalid(InvalidRule::new(format!("expr: {cause}"), hint));
+    PatternBudget::default().take(&rule.expr).map_err(|failure| invalid(failure.to_string()))?;
+    let expression = promql::parse(&rule.expr, options.parser).map_err(|error| invalid(error.to_string()))?;
+    let definition = rule.group(id, &expression).map_err(EditError::Invalid)?;
+    let text = serde_yaml_ng::to_string(&definition).map_err(|error| EditError::invalid(error.to_string()))?;
+    keys::check_size(text.len()).map_err(EditError::invalid)?;
+    let hint = "labels and annotations are templates, as in Prometheus' rule files: {{ $labels.instance }}, {{ $value }}";
+    let problems = read_group(&text, options).err().into_iter().flatten();
+    let causes: Vec<String> = problems.map(|problem| problem.cause).collect();
+    if causes.is_empty() { Ok(()) } else { Err(EditError::Invalid(InvalidRule::new(causes.join(", "), hint))) }
 }
 
 fn native_id(id: &str) -> RuleGroupId {
