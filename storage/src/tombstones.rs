@@ -162,7 +162,11 @@ impl DeletedIntervals {
         if self.is_empty() {
             return 0;
         }
-        let hides = |time: i64| self.0.iter().any(|(start, end, bound)| *bound >= seal && (*start..=*end).contains(&time));
+        // By their starts, each with the latest end so far.
+        let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
+        hidden.sort_unstable();
+        (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));
+        let hides = |time: i64| hidden[..hidden.partition_point(|(start, _)| *start <= time)].last().is_some_and(|(_, end)| time <= *end);
         let mut kept = range.start;
         for at in range.clone() {
             if !hides(timestamps[at]) {
@@ -205,6 +209,17 @@ mod tests {
             assert_eq!((times, values), (vec![15, 9, 21, 15], vec![0.0, 1.0, 4.0, 5.0]));
             assert!(tombstones.of_series(2).is_empty());
         }
+    }
+
+    #[test]
+    fn intervals_may_lie_within_each_other() {
+        let mut tombstones = Tombstones::default();
+        for (start_ms, end_ms, bound) in [(8, 8, 5), (2, 3, 5), (1, 5, 5), (0, 9, 4)] {
+            tombstones.add(set(&[1]), start_ms, end_ms, bound);
+        }
+        let mut times: Vec<i64> = (0..10).rev().collect();
+        tombstones.of_series(1).cut(5, 0..10, &mut times, &mut vec![0.0; 10]);
+        assert_eq!(times, [9, 7, 6, 0]);
     }
 
     #[test]
