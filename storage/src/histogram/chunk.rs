@@ -316,6 +316,13 @@ impl DecodedChunk {
         Ok(Self { frame, times, runs, columns })
     }
 
+    /// Roughly.
+    pub fn memory_bytes(&self) -> usize {
+        let spans: usize = self.runs.iter().map(|run| run.positive.len() + run.negative.len()).sum();
+        let numbers = self.columns.integers.capacity() + self.columns.floats.capacity() + self.frame.custom_values.len();
+        size_of::<f64>() * (numbers + 2 * self.times.len()) + size_of::<Span>() * spans
+    }
+
     /// `row` must be less than the number of its samples.
     pub fn histogram(&self, row: usize) -> Histogram {
         self.columns.histogram(&self.frame, &self.runs[self.runs.partition_point(|run| run.end <= row)], row)

@@ -3,8 +3,11 @@
 //! A bucket that does not change takes less than a bit on disk and eight bytes decoded, so the histograms of a day can be far larger than
 //! memory. Whatever reads tables or rollups merges and filters their times, and decodes only while it iterates.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+use model::histogram::Histogram;
 
 use super::chunk::{self, DecodedChunk, HistogramSample, Outline};
 use crate::chunk::Encoder;
@@ -12,6 +15,8 @@ use crate::error::Result;
 
 /// A batch ends when its histograms take this much memory.
 const BATCH_BYTES: usize = 16 << 20;
+/// Decoded chunks that overlap in time are held until they take this much memory. Samples of further ones may take as much again.
+const OPEN_BYTES_MAX: usize = 32 << 20;
 
 /// Histograms of one series.
 #[derive(Clone, Default)]
@@ -90,16 +95,38 @@ impl EncodedSamples {
     }
 
     /// Decodes the samples. If they are in the order of time, each chunk is decoded once, and only chunks that overlap are held together.
+    /// Those that overlap beyond [`OPEN_BYTES_MAX`] are decoded several times, each time for their next few samples.
     pub fn iter(&self) -> impl Iterator<Item = Result<HistogramSample>> {
         let mut open: Vec<(u32, DecodedChunk)> = Vec::new();
-        self.rows.iter().map(move |row| {
-            open.retain(|(chunk, _)| self.chunks[*chunk as usize].last_ms >= row.time_ms);
-            let at = open.iter().position(|(chunk, _)| *chunk == row.chunk).unwrap_or(open.len());
-            if at == open.len() {
-                let chunk = &self.chunks[row.chunk as usize];
-                open.push((row.chunk, DecodedChunk::of(&chunk.bytes, chunk.base_ms)?));
+        // Samples of chunks that are not open, by their position in `rows`.
+        let (mut ahead, mut ahead_bytes) = (BTreeMap::<usize, Histogram>::new(), 0);
+        self.rows.iter().enumerate().map(move |(position, row)| {
+            if let Some(histogram) = ahead.remove(&position) {
+                ahead_bytes -= histogram.memory_bytes();
+                return Ok((row.time_ms, histogram));
             }
-            Ok((row.time_ms, open[at].1.histogram(row.row as usize)))
+            open.retain(|(chunk, _)| self.chunks[*chunk as usize].last_ms >= row.time_ms);
+            if let Some((_, decoded)) = open.iter().find(|(chunk, _)| *chunk == row.chunk) {
+                return Ok((row.time_ms, decoded.histogram(row.row as usize)));
+            }
+            let chunk = &self.chunks[row.chunk as usize];
+            let decoded = DecodedChunk::of(&chunk.bytes, chunk.base_ms)?;
+            let histogram = decoded.histogram(row.row as usize);
+            if open.iter().map(|(_, it)| it.memory_bytes()).sum::<usize>() < OPEN_BYTES_MAX {
+                open.push((row.chunk, decoded));
+                return Ok((row.time_ms, histogram));
+            }
+            // So many of the next rows fit together, whichever chunks they are in.
+            let next = self.rows.iter().enumerate().skip(position + 1).take(OPEN_BYTES_MAX / histogram.memory_bytes());
+            for (position, later) in next.take_while(|(_, it)| it.time_ms <= chunk.last_ms).filter(|(_, it)| it.chunk == row.chunk) {
+                if ahead_bytes >= OPEN_BYTES_MAX {
+                    break;
+                }
+                let later = decoded.histogram(later.row as usize);
+                ahead_bytes += later.memory_bytes();
+                ahead.insert(position, later);
+            }
+            Ok((row.time_ms, histogram))
         })
     }
 

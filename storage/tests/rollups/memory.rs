@@ -96,6 +96,38 @@ fn the_histograms_of_a_series_are_never_decoded_all_at_once() {
     assert!(read(&world, 31, 34).unwrap() == expected(&[31, 32, 33, 34]));
 }
 
+/// Decoded, the chunks of these tables take 200 MiB, and all of them overlap.
+#[test]
+fn overlapping_chunks_of_histograms_are_not_decoded_together() {
+    const TABLES: u64 = 50;
+    const BUCKETS: usize = 1 << 13;
+    let sample = |at: u64| {
+        let mut positive = vec![0; BUCKETS];
+        positive[0] = at;
+        let counts = Counts::Integer { count: at, zero_count: 0, positive, negative: Vec::new() };
+        let positive_spans = vec![Span { offset: 0, length: BUCKETS as u32 }];
+        (FIRST_DAY * DAY_MS + at as i64, Histogram { sum: 1.0, counts, positive_spans, ..Histogram::stale() })
+    };
+    let mut world = World::new();
+    for table in 0..TABLES {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "wide")], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        for (time_ms, histogram) in (0..64).map(|row| sample(1 + row * TABLES + table)) {
+            builder.push_defined_histogram(series, time_ms, &histogram.encoded());
+        }
+        world.apply(builder);
+        world.seal();
+    }
+    let peak = peak_of(|| assert_eq!(world.shard.compact(world.shard.compactable(i64::MAX)[0]).unwrap(), 64 * TABLES));
+    assert!(peak < 128 << 20, "{peak} bytes");
+    for first in (1..=64 * TABLES).step_by(200) {
+        let (mut reader, mut times, expected) = (world.shard.reader(), Vec::new(), Vec::from_iter((first..first + 200).map(sample)));
+        reader.read(0, expected[0].0, expected[199].0, &mut times, &mut Vec::new()).unwrap();
+        assert!(reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).eq(expected), "from {first}");
+    }
+}
+
 /// Every sample is a chunk, and there are more than a seal collects at once.
 #[test]
 fn a_sparse_backfill_is_sealed_whole() {
