@@ -177,6 +177,8 @@ impl ManagerMetrics {
         page.sample(name, "version=\"v2\"", stats.invalid as f64);
         let help = "Alerts of the largest sender that were dropped to make room for those of others.";
         page.counter("tern_alertmanager_dropped_total", help, stats.alerts_dropped);
+        let help = "Stored alerts that were routed again, and lacked room for some of their groups or inhibition rules.";
+        page.counter("tern_alertmanager_partly_routed_total", help, stats.partly_routed);
         let Some(counts) = counts else { return };
         let name = "alertmanager_alerts";
         page.family(name, "gauge", "Alerts that fire, by state.");

@@ -139,7 +139,7 @@ impl ManagerState {
         if self.direct.contains_key(&name) {
             return Ok((name, false));
         }
-        self.config.check_direct(address).map_err(|cause| format!("notify {name}: {cause}"))?;
+        self.config.check_direct(address).map_err(|cause| format!("notify {name:.200}: {cause}"))?;
         if self.direct.len() >= DIRECT_MAX {
             let used: BTreeSet<&String> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.get(NOTIFY_LABEL)).collect();
             self.direct.retain(|name, _| used.contains(name));
@@ -156,7 +156,14 @@ impl ManagerState {
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
         self.history.note_notified(&self.manager, &notifications, now_ms);
-        self.context.metrics.add(self.manager.take_increments());
+        let increments = self.manager.take_increments();
+        if increments.partly_routed > 0 {
+            tracing::error!(
+                alerts = increments.partly_routed,
+                "no room for all groups and inhibition rules of some alerts; use fewer routes with continue, integrations or inhibit_rules"
+            );
+        }
+        self.context.metrics.add(increments);
         if !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
             self.observed_ms = now_ms;
             self.history.observe(&self.manager, certain_ms.saturating_sub(self.context.history_ms), now_ms);

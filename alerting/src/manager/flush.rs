@@ -17,11 +17,11 @@ use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// No attempt starts while the in-flight attempts of its queue hold this much memory. They keep even evicted alerts in memory.
-const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// No attempt starts while all in-flight attempts hold this much memory; see [`may_start`]. They keep even evicted alerts in memory.
+const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
-/// The memory of an attempt without its alerts and labels.
+/// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// How long an attempt is postponed at most before its full queue is checked again.
 const POSTPONED_MS: i64 = 100;
@@ -67,8 +67,11 @@ impl Manager {
         let is_over = |alert: &Alert| alert.ends_ms.max(alert.updated_ms) + RESOLVED_KEPT_MS <= now_ms;
         let over = self.current.alerts.iter().filter(|(fingerprint, record)| is_over(&record.alert) && !in_groups.contains(fingerprint));
         let over: Vec<u64> = over.map(|(fingerprint, _)| *fingerprint).collect();
-        for fingerprint in over {
-            self.remove_alert(fingerprint);
+        for fingerprint in &over {
+            self.remove_alert(*fingerprint);
+        }
+        if self.is_partly_routed && !over.is_empty() {
+            self.regroup(now_ms);
         }
         self.follow_silences(now_ms);
         for group in self.groups.values_mut() {
@@ -215,18 +218,23 @@ impl Manager {
                 let Some(pending) = pending else { continue };
                 let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
-                let queue = SendQueue { receiver: group.route.receiver.clone(), integration: name.clone(), is_large };
+                let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
+                let queue = SendQueue { receiver: receiver.to_owned(), integration: name.clone(), is_large };
                 due.push((pending.deadline_ms, id.clone(), queue));
             }
         }
         due.sort();
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
+        let (mut total, mut by_receiver) = (held.values().sum::<usize>(), BTreeMap::<String, usize>::new());
+        for (queue, bytes) in &held {
+            *by_receiver.entry(queue.receiver.clone()).or_default() += *bytes;
+        }
         for (_, id, queue) in due {
             let Some(pending) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.pending.as_mut()) else {
                 continue;
             };
-            let bytes = held.entry(queue.clone()).or_default();
-            if *bytes >= IN_FLIGHT_BYTES_MAX {
+            let (bytes, of_receiver) = (held.entry(queue.clone()).or_default(), by_receiver.entry(queue.receiver.clone()).or_default());
+            if !may_start(*bytes, *of_receiver, total) {
                 // Rounded, so that all postponed attempts are due together and keep their order.
                 pending.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
                 continue;
@@ -239,6 +247,8 @@ impl Manager {
                 continue;
             }
             *bytes += *notification.held_bytes;
+            *of_receiver += *notification.held_bytes;
+            total += *notification.held_bytes;
             self.in_flight.entry(queue).or_default().push(Arc::downgrade(&notification.held_bytes));
             notifications.push(notification);
         }
@@ -269,7 +279,9 @@ impl Manager {
         if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
             Arc::make_mut(&mut first.alert).annotations.insert(FALLBACK_REASON.to_owned(), reason);
         }
-        let held_bytes = ATTEMPT_BYTES + 2 * pairs_bytes(&group.labels) + alerts.iter().map(|alert| alert.bytes).sum::<usize>();
+        let route_labels = group.node.map(|index| self.current.tree.nodes()[index].labels.clone()).unwrap_or_default();
+        let group_bytes = group.route.key.len() + 2 * pairs_bytes(&group.labels) + pairs_bytes(route_labels.iter().chain(&entry.memory));
+        let held_bytes = ATTEMPT_BYTES + integration.bytes + group_bytes + alerts.iter().map(|alert| alert.bytes).sum::<usize>();
         Some(Notification {
             held_bytes: Arc::new(held_bytes),
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: pending.key.clone() },
@@ -278,7 +290,7 @@ impl Manager {
             reason: pending.reason,
             group_key: group.key(),
             group_labels: group.labels.clone(),
-            route_labels: group.node.map(|index| self.current.tree.nodes()[index].labels.clone()).unwrap_or_default(),
+            route_labels,
             alerts,
             left_out,
             attempt: pending.attempts,
@@ -355,6 +367,14 @@ impl Manager {
         }
         self.groups.insert(id.to_owned(), group);
     }
+}
+
+/// Whether an attempt may start, given the bytes that its queue, its receiver and all attempts hold. A queue gets a quarter of the room
+/// that the others leave, and a receiver half, so one that hangs never takes all. For the same reason a receiver gets three quarters for
+/// the first attempts of its queues.
+fn may_start(of_queue: usize, of_receiver: usize, total: usize) -> bool {
+    let free = IN_FLIGHT_BYTES_MAX.saturating_sub(total);
+    if of_queue == 0 { of_receiver < 3 * free } else { 3 * of_queue < free && of_receiver < free }
 }
 
 /// Activates the fallback receivers that are due. Returns whether there were any.

@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Included};
 use super::config::route::InhibitRule;
 use super::hash::fnv;
 use super::labels::{LabelSet, value};
-use super::matcher::all_match;
+use super::matcher::all_match_counting;
 
 /// An alert's role in one inhibition rule. It depends only on the labels, so it is computed once.
 #[derive(Clone, Copy, Debug)]
@@ -17,10 +17,12 @@ pub struct Role {
     is_target: bool,
 }
 
-/// The roles of an alert. It is a source of the rules whose source matchers it matches, even if it is silenced or not routed.
-pub fn roles(rules: &[InhibitRule], labels: &LabelSet) -> Vec<Role> {
+/// The roles of an alert. It is a source of the rules whose source matchers it matches, even if it is silenced or not routed. Adds
+/// the cost of matching to `steps`.
+pub fn roles(rules: &[InhibitRule], labels: &LabelSet, steps: &mut u64) -> Vec<Role> {
     let role = |(number, rule): (usize, &InhibitRule)| {
-        let (is_source, is_target) = (all_match(&rule.source_matchers, labels), all_match(&rule.target_matchers, labels));
+        let is_source = all_match_counting(&rule.source_matchers, labels, steps);
+        let is_target = all_match_counting(&rule.target_matchers, labels, steps);
         // A label that is missing on both sides is equal.
         let equal = rule.equal.iter().map(|name| value(labels, name).as_bytes());
         (is_source || is_target).then(|| Role { scope: (number, fnv(equal)), is_source, is_target })
@@ -76,7 +78,8 @@ mod tests {
             equal: vec!["zone".to_owned()],
             ..InhibitRule::default()
         }];
-        let of = |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect());
+        let of =
+            |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(), &mut 0);
         let (both, source, other) = (of(&[("s", "1"), ("t", "1")]), of(&[("s", "1")]), of(&[("s", "1"), ("zone", "b")]));
         let mut inhibition = Inhibition::default();
         [(1, &both), (2, &source), (3, &other)].iter().for_each(|(fingerprint, roles)| inhibition.insert(*fingerprint, roles, 100));

@@ -1,12 +1,15 @@
-//! Receives alerts: validates them, checks the sender's quota, and adds them to their groups.
+//! Receives alerts: validates them, checks the sender's quota, and adds them to their groups. After a reload, routes them again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alert::{Alert, PostedAlert};
-use super::documents::{AlertRecord, Key};
+use super::documents::{AlertRecord, Key, ROLE_BYTES, member_bytes};
+use super::group::{Group, RouteName, group_id};
+use super::inhibition::roles;
 use super::labels::fingerprint;
 use super::room::Sender;
-use super::state::Manager;
+use super::state::{ALERTS_BYTES_MAX, Manager};
 
 /// One part of a batch takes about this many steps of matching.
 const PART_STEPS: u64 = 16_000_000;
@@ -16,6 +19,8 @@ const STEPS_PER_BYTE: u64 = 8;
 const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
+/// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before.
+const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 
 const NO_ROOM: &str = "too many alerts; the alert manager has no room for more of this sender with this name; send fewer or smaller ones";
 const TOO_MUCH_WORK: &str =
@@ -120,7 +125,10 @@ impl Manager {
         let (positions, matched) = self.silences_matching(&record.alert.labels);
         matched.map_err(|_| TOO_MUCH_WORK)?;
         record.silences = Some(positions);
-        record.route(&self.current.tree, &self.current.setup.config, &self.groups);
+        let routes = self.current.tree.route_indices(&record.alert.labels, &mut self.steps);
+        if !self.add_roles_and_routes(&mut record, &routes, ALERTS_BYTES_MAX) {
+            return Err(NO_ROOM.to_owned());
+        }
         self.admit(fingerprint, &record, now_ms)?;
         if self.current.alerts.is_empty() {
             self.changed.insert(Key::Clock);
@@ -137,5 +145,111 @@ impl Manager {
             self.drop_alert(victim);
         }
         Ok(())
+    }
+
+    /// Gives an alert its inhibition roles, and then these routes, as far as they fit into `free` bytes. Returns whether all did.
+    fn add_roles_and_routes(&mut self, record: &mut AlertRecord, routes: &[usize], mut free: usize) -> bool {
+        let found = roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps);
+        let bytes = ROLE_BYTES * found.len();
+        self.steps += bytes as u64 * STEPS_PER_BYTE;
+        let has_roles = bytes <= free;
+        if has_roles {
+            record.roles = found;
+            free -= bytes;
+        }
+        routes.iter().all(|index| self.add_route(record, *index, &mut free)) && has_roles
+    }
+
+    /// Gives an alert a route and takes the cost from `free`. Returns false if it does not fit.
+    fn add_route(&mut self, record: &mut AlertRecord, index: usize, free: &mut usize) -> bool {
+        let node = &self.current.tree.nodes()[index];
+        let (route, labels) = (RouteName::of(node), record.group_labels(node));
+        let is_first = self.groups.get(&group_id(&route, &labels)).is_none_or(Group::is_empty);
+        let bytes = member_bytes(&self.current.setup.config, &route, &labels, is_first);
+        self.steps += (bytes + route.key.len()) as u64 * STEPS_PER_BYTE;
+        let Some(left) = free.checked_sub(bytes) else { return false };
+        *free = left;
+        record.routes.push(index);
+        record.group_bytes += bytes;
+        true
+    }
+
+    /// Puts all alerts into the emptied groups, as far as there is room, and evicts none. Every alert gets its first route before any gets
+    /// more. Firing alerts and small shares come first.
+    pub(super) fn route_again(&mut self, now_ms: i64) {
+        self.current.inhibition = Arc::default();
+        for (fingerprint, record) in &mut self.current.alerts {
+            let record = Arc::make_mut(record);
+            (record.routes, record.roles, record.group_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
+            self.alert_room.set(*fingerprint, record.claim());
+        }
+        let mut order: Vec<(u64, bool)> = self.current.alerts.keys().map(|fingerprint| (*fingerprint, false)).collect();
+        order.sort_by_cached_key(|(fingerprint, _)| {
+            self.current.alerts.get(fingerprint).map(|record| (record.alert.is_resolved(now_ms), self.alert_room.held(record.claim())))
+        });
+        for (fingerprint, has_more) in &mut order {
+            let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
+            let (routes, used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_room.used());
+            if let Some(&first) = routes.first()
+                && !self.add_route(&mut record, first, &mut ALERTS_BYTES_MAX.saturating_sub(used))
+            {
+                record.is_ungrouped = true;
+                self.add_route(&mut record, first, &mut OVERDRAWN_BYTES_MAX.saturating_sub(used));
+            }
+            *has_more = routes.len() > record.routes.len();
+            self.put_back(*fingerprint, record, now_ms);
+        }
+        let mut lacking = BTreeSet::new();
+        for (fingerprint, has_more) in order {
+            let Some(mut record) = self.current.alerts.remove(&fingerprint).map(Arc::unwrap_or_clone) else { continue };
+            // Found again, because the routes of all alerts together may not fit.
+            let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
+            let more = routes.get(record.routes.len()..).unwrap_or_default();
+            let free = ALERTS_BYTES_MAX.saturating_sub(self.alert_room.used());
+            if !self.add_roles_and_routes(&mut record, more, free) || record.is_ungrouped {
+                lacking.insert(fingerprint);
+            }
+            self.put_back(fingerprint, record, now_ms);
+        }
+        self.is_partly_routed = !lacking.is_empty();
+        self.retire_groups(&mut lacking);
+        self.increments.partly_routed += lacking.len() as u64;
+    }
+
+    fn put_back(&mut self, fingerprint: u64, record: AlertRecord, now_ms: i64) {
+        self.alert_room.set(fingerprint, record.claim());
+        self.put_alert(fingerprint, record);
+        self.join_groups(fingerprint, now_ms);
+    }
+
+    /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that saw them firing, and
+    /// removes empty groups. Adds the alerts that have no room for this to `lacking`.
+    fn retire_groups(&mut self, lacking: &mut BTreeSet<u64>) {
+        let (config, mut removed) = (Arc::clone(&self.current.setup.config), Vec::new());
+        for (id, group) in &mut self.groups {
+            if config.receiver(&group.route.receiver).is_none() {
+                removed.push(id.clone());
+                continue;
+            }
+            let notified: BTreeSet<u64> = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0)).copied().collect();
+            for fingerprint in &notified - &group.members {
+                let Some(record) = self.current.record_mut(fingerprint).filter(|record| !record.left.contains(id)) else { continue };
+                let bytes = member_bytes(&config, &group.route, &group.labels, group.is_empty());
+                if self.alert_room.used() + bytes > OVERDRAWN_BYTES_MAX {
+                    lacking.insert(fingerprint);
+                    continue;
+                }
+                record.group_bytes += bytes;
+                self.alert_room.set(fingerprint, record.claim());
+                group.former.insert(fingerprint);
+            }
+            if group.is_empty() {
+                removed.push(id.clone());
+            }
+        }
+        for id in removed {
+            self.groups.remove(&id);
+            self.changed.insert(Key::Group(id));
+        }
     }
 }

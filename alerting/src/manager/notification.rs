@@ -19,6 +19,8 @@ use super::routing::{NOTIFY_LABEL, shown};
 const ALERTS_BYTES_MAX: usize = 32 << 20;
 /// Rendering holds three copies of the alerts: as template data, as text, and as the request body.
 const COPIES: usize = 3;
+/// Limit on the rendered route labels of one group.
+const ROUTE_LABELS_BYTES_MAX: usize = 16 << 20;
 
 /// Identifies one notification: its group, the integration within the receiver, and the key that every attempt carries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -172,8 +174,13 @@ impl Notification {
         }
         let data = self.data(&self.route_labels);
         let context = Context { route_labels: RouteLabels::Templates, ..self.world.context() };
+        let mut bytes = 0;
         let render = |(name, text): (&String, &String)| {
-            let rendered = self.world.templates.expand_within(budget, name, text, &data, &context);
+            let rendered = match bytes < ROUTE_LABELS_BYTES_MAX {
+                true => self.world.templates.expand_within(budget, name, text, &data, &context).map_err(|error| error.to_string()),
+                false => Err(format!("the route's labels have more than {} MiB; shorten them", ROUTE_LABELS_BYTES_MAX >> 20)),
+            };
+            bytes += rendered.as_ref().map_or(0, String::len);
             (name.clone(), rendered.unwrap_or_else(|error| format!("<error expanding template: {error}>")))
         };
         self.route_labels.iter().map(render).collect()

@@ -80,6 +80,16 @@ impl<Id: Clone + Ord> Quota<Id> {
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
     }
 
+    /// The size of all items.
+    pub fn used(&self) -> usize {
+        self.bytes_of((0, [0; LEVELS]))
+    }
+
+    /// What the share of a claim holds at each level of the tree. The larger share has the larger result.
+    pub fn held(&self, claim: Claim) -> [usize; LEVELS] {
+        std::array::from_fn(|depth| self.bytes_of(node(claim.share, depth + 1)))
+    }
+
     /// Whether an item, new or changed, fits without evicting another. One that does not grow always fits.
     fn fits(&self, id: &Id, claim: Claim) -> bool {
         let before = self.claims.get(id).map_or(0, |before| before.bytes);

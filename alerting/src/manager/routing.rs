@@ -7,7 +7,7 @@ use model::matcher::Matcher;
 use super::config::Config;
 use super::config::route::{GroupBy, Route};
 use super::labels::{LabelSet, label_set_text};
-use super::matcher::{all_match, matchers_text};
+use super::matcher::{all_match_counting, matchers_text};
 
 const GROUP_WAIT_MS: i64 = 30_000;
 const GROUP_INTERVAL_MS: i64 = 300_000;
@@ -119,28 +119,28 @@ impl RoutingTree {
 
     /// The nodes that an alert reaches, in the order of the tree; at least one.
     pub fn route(&self, labels: &LabelSet) -> Vec<&Node> {
-        self.route_indices(labels).into_iter().map(|index| &self.nodes[index]).collect()
+        self.route_indices(labels, &mut 0).into_iter().map(|index| &self.nodes[index]).collect()
     }
 
-    /// The same as indexes into [`RoutingTree::nodes`].
-    pub fn route_indices(&self, labels: &LabelSet) -> Vec<usize> {
+    /// The same as indexes into [`RoutingTree::nodes`]. Adds the cost of matching to `steps`.
+    pub fn route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Vec<usize> {
         if let Some(index) = labels.get(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
             return vec![*index];
         }
         let mut found = Vec::new();
-        self.descend(0, labels, &mut found);
+        self.descend(0, labels, &mut found, steps);
         found
     }
 
     /// Depth first; the first child that matches ends the search unless it continues. Returns whether the node matches.
-    fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
+    fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>, steps: &mut u64) -> bool {
         let node = &self.nodes[index];
-        if !all_match(&node.matchers, labels) {
+        if !all_match_counting(&node.matchers, labels, steps) {
             return false;
         }
         let before = found.len();
         for child in &node.children {
-            if self.descend(*child, labels, found) && !self.nodes[*child].continues {
+            if self.descend(*child, labels, found, steps) && !self.nodes[*child].continues {
                 break;
             }
         }

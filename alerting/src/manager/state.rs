@@ -16,7 +16,7 @@ use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
 
 /// The room for all alerts, in bytes: about 130 000 typical ones.
-const ALERTS_BYTES_MAX: usize = 96 << 20;
+pub(super) const ALERTS_BYTES_MAX: usize = 96 << 20;
 /// The size of all documents, which the driver's store must have room for.
 pub const STORED_BYTES_MAX: usize = ALERTS_BYTES_MAX + SILENCES_STORED_BYTES_MAX;
 /// How long a resolved alert is kept, in milliseconds. Prometheus resends a resolved alert for 15 minutes, which must not count as new.
@@ -34,6 +34,8 @@ pub struct Manager {
     pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_room: Quota<u64>,
+    /// Some alerts lack routes or roles, and get them when others have made room.
+    pub(super) is_partly_routed: bool,
     pub(super) silence_room: Quota<String>,
     /// The `held_bytes` of started notifications.
     pub(super) in_flight: BTreeMap<SendQueue, Vec<Weak<usize>>>,
@@ -55,6 +57,7 @@ impl Manager {
             current: Snapshot::new(setup),
             groups: BTreeMap::new(),
             alert_room: Quota::new(ALERTS_BYTES_MAX),
+            is_partly_routed: false,
             silence_room: Quota::new(SILENCES_BYTES_MAX),
             in_flight: BTreeMap::new(),
             unmatched: Vec::new(),
@@ -197,7 +200,7 @@ impl Manager {
     }
 
     /// Puts every alert into the groups of the current routes.
-    fn regroup(&mut self, now_ms: i64) {
+    pub(super) fn regroup(&mut self, now_ms: i64) {
         let nodes: BTreeMap<RouteName, usize> =
             self.current.tree.nodes().iter().enumerate().map(|(index, node)| (RouteName::of(node), index)).collect();
         for group in self.groups.values_mut() {
@@ -216,15 +219,7 @@ impl Manager {
             }
             group.ends_due_ms = None;
         }
-        self.current.inhibition = Arc::default();
-        for (fingerprint, record) in std::mem::take(&mut self.current.alerts) {
-            let mut record = Arc::unwrap_or_clone(record);
-            record.route(&self.current.tree, &self.current.setup.config, &self.groups);
-            self.alert_room.set(fingerprint, record.claim());
-            self.put_alert(fingerprint, record);
-            self.join_groups(fingerprint, now_ms);
-        }
-        self.retire_groups();
+        self.route_again(now_ms);
     }
 
     /// Stores a new or changed alert that was already admitted.
@@ -253,7 +248,7 @@ impl Manager {
         self.remove_alert(fingerprint);
         for index in &record.routes {
             let node = &self.current.tree.nodes()[*index];
-            let id = group_id(&RouteName::of(node), &node.group_labels(&record.alert.labels));
+            let id = group_id(&RouteName::of(node), &record.group_labels(node));
             let Some(group) = self.groups.get_mut(&id) else { continue };
             // Moved out of `members` to keep the search below short at the next eviction. The next flush removes it.
             group.former.extend(group.members.take(&fingerprint));
@@ -269,7 +264,7 @@ impl Manager {
         let Some(record) = self.current.alerts.get(&fingerprint) else { return };
         for index in &record.routes {
             let node = &self.current.tree.nodes()[*index];
-            let (route, labels) = (RouteName::of(node), node.group_labels(&record.alert.labels));
+            let (route, labels) = (RouteName::of(node), record.group_labels(node));
             let id = group_id(&route, &labels);
             if record.left.contains(&id) {
                 continue;
@@ -286,27 +281,6 @@ impl Manager {
             if node.resolved_at_once {
                 group.expect_end(record.alert.ends_ms, now_ms);
             }
-        }
-    }
-
-    /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that saw them firing, and
-    /// removes empty groups.
-    fn retire_groups(&mut self) {
-        let mut removed = Vec::new();
-        for (id, group) in &mut self.groups {
-            let notified: BTreeSet<u64> = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0)).copied().collect();
-            for fingerprint in notified.difference(&group.members) {
-                if self.current.alerts.get(fingerprint).is_some_and(|record| !record.left.contains(id)) {
-                    group.former.insert(*fingerprint);
-                }
-            }
-            if group.is_empty() || self.current.setup.config.receiver(&group.route.receiver).is_none() {
-                removed.push(id.clone());
-            }
-        }
-        for id in removed {
-            self.groups.remove(&id);
-            self.changed.insert(Key::Group(id));
         }
     }
 
@@ -391,6 +365,7 @@ impl Manager {
 /// The attempts that share a limit on their memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SendQueue {
+    /// The receiver that has the integration, which may be a fallback receiver.
     pub receiver: String,
     pub integration: String,
     pub is_large: bool,
@@ -421,6 +396,8 @@ pub struct CounterIncrements {
     pub muted: u64,
     /// Alerts evicted from the largest share to make room for a smaller one.
     pub alerts_dropped: u64,
+    /// Stored alerts that were routed again, and lacked room for some of their groups or inhibition rules.
+    pub partly_routed: u64,
 }
 
 impl CounterIncrements {
@@ -433,5 +410,6 @@ impl CounterIncrements {
         self.inactive += more.inactive;
         self.muted += more.muted;
         self.alerts_dropped += more.alerts_dropped;
+        self.partly_routed += more.partly_routed;
     }
 }

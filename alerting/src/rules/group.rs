@@ -130,7 +130,7 @@ impl Rule {
         let bytes =
             |text: &String| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
         let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-        texts.map(bytes).chain(patterns.map(|pattern| pattern.memory_bytes())).sum()
+        texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum()
     }
 
     /// Whether this rule may take over the other rule's state at a reload.

@@ -1,7 +1,7 @@
 //! Limits on what one sender can use: room, matching work, and the size of responses and notifications. Other senders must not be affected.
 
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::api::Write;
+use alerting::manager::api::{Parameters, Server, Write, read};
 use alerting::manager::labels::LabelSet;
 use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
 use alerting::manager::{Batch, Sender};
@@ -94,9 +94,9 @@ fn a_flood_of_groups_stays_within_the_store() {
 
 #[test]
 fn an_alert_is_charged_for_each_integration_that_records_it() {
-    let webhooks = vec!["{url: '${sink}/hook'}"; 200].join(", ");
+    let webhooks = vec!["{url: '${sink}/hook'}"; 100].join(", ");
     let mut world = World::new(&format!("route: {{receiver: r}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));
-    let refusals = post(&mut world, Sender::client("a"), (0..12_000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
+    let refusals = post(&mut world, Sender::client("a"), (0..24_000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
     assert!(refusals[0].contains("no room"), "{refusals:?}");
 }
 
@@ -284,4 +284,89 @@ fn the_route_labels_of_a_list_share_one_budget() {
     let label = |group: usize, name: &str| groups[group]["routeLabels"][name].as_str().unwrap();
     assert_eq!((label(0, "slow"), label(29, "status")), ("ok", "firing"));
     assert!(label(29, "slow").contains("all templates together"), "{groups}");
+}
+
+/// A receiver with so many webhooks.
+fn receiver(name: &str, webhooks: usize) -> String {
+    format!("{{name: {name}, webhook_configs: [{}]}}", "{url: 'http://a.test'},".repeat(webhooks))
+}
+
+fn numbered(count: usize) -> impl Iterator<Item = PostedAlert> {
+    (0..count).map(|number| alert(&[("i", &number.to_string())], NEAR_MS))
+}
+
+#[test]
+fn a_reload_gives_every_alert_its_first_route_and_more_while_there_is_room() {
+    // A group of `wide` is charged 37 KB, so about 2600 fit.
+    let (receivers, routes) =
+        (format!("receivers: [{}, {}]", receiver("first", 1), receiver("wide", 100)), "{receiver: wide, continue: true},".repeat(20));
+    let mut world = World::new(CONFIG);
+    post(&mut world, Sender::client("a"), numbered(300));
+    post(&mut world, Sender::client("b"), [alert(&[("i", "real")], FAR_MS)]);
+    world.reload(Some(&format!("{receivers}\nroute: {{receiver: first, group_by: [i], routes: [{{continue: true}}, {routes}]}}")));
+    for _ in 0..2 {
+        assert!(world.manager.group_count() < 3200 && world.manager.take_increments().partly_routed > 100);
+        assert_eq!(world.get("/alerts/groups?receiver=first").1.as_array().unwrap().len(), 301);
+        assert_eq!(world.get("/alerts?filter=i=real").1[0]["receivers"].as_array().unwrap().len(), 21);
+        world.fail_over();
+    }
+}
+
+#[test]
+fn alerts_without_room_for_their_first_group_share_one() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, Sender::client("a"), numbered(4000));
+    world.reload(Some(&format!("receivers: [{}]\nroute: {{receiver: wide, group_by: [i]}}", receiver("wide", 100))));
+    let listed = world.get("/alerts/groups").1;
+    let groups = listed.as_array().unwrap();
+    assert!(groups.len() < 3000 && groups.len() == world.manager.group_count());
+    assert_eq!(groups.iter().map(|group| group["alerts"].as_array().unwrap().len()).sum::<usize>(), 4000);
+}
+
+#[test]
+fn inhibition_roles_take_room_and_steps() {
+    let config = format!("receivers: [{{name: a}}]\nroute: {{receiver: a}}\ninhibit_rules: [{}]", "{source_matchers: [a=b]},".repeat(2000));
+    let mut world = World::new(&config);
+    let refusals = post(&mut world, Sender::client("a"), numbered(1000));
+    assert!(refusals[0].contains("no room") && world.manager.steps() > 1000 * 2000 * 8, "{refusals:?}");
+
+    let mut world = World::new(CONFIG);
+    post(&mut world, Sender::client("a"), numbered(1000));
+    world.reload(Some(&config));
+    assert!(world.manager.take_increments().partly_routed > 100 && world.manager.alerts().count() == 1000);
+}
+
+#[test]
+fn an_attempt_is_charged_for_its_copies_of_the_configuration() {
+    let long = "x".repeat(100_000);
+    let hook = format!("{{url: 'http://a.test', http_config: {{bearer_token: {long}}}}}");
+    let mut world =
+        World::new(&format!("route: {{receiver: a, labels: {{a: {long}}}}}\nreceivers: [{{name: a, webhook_configs: [{hook}]}}]"));
+    post(&mut world, Sender::RULES, numbered(1));
+    assert!(*world.manager.tick(START_MS + 30_000)[0].held_bytes > 200_000);
+}
+
+#[test]
+fn the_integrations_of_a_hanging_receiver_leave_room_for_others() {
+    let route = "{receiver: slow, group_by: [i], routes: [{receiver: other, matchers: [i=real]}]}";
+    let mut world = World::new(&format!("route: {route}\nreceivers: [{}, {}]", receiver("slow", 100), receiver("other", 1)));
+    let annotations = LabelSet::from([("text".to_owned(), "x".repeat(60_000))]);
+    post(&mut world, Sender::RULES, numbered(60).map(|alert| PostedAlert { annotations: annotations.clone(), ..alert }));
+    let started = world.manager.tick(START_MS + 30_000);
+    assert!(started.iter().map(|notification| *notification.held_bytes).sum::<usize>() < 192 << 20);
+    post(&mut world, Sender::RULES, [alert(&[("i", "real")], NEAR_MS)]);
+    let later = world.manager.tick(START_MS + 31_000);
+    assert!(later.len() == 1 && later[0].receiver == "other");
+    drop(started);
+    assert!(world.manager.tick(START_MS + 32_000).len() > 1000, "the others have waited");
+}
+
+#[test]
+fn a_list_holds_the_route_labels_of_one_group_at_a_time() {
+    let labels: String = (0..1000).map(|number| format!("l{number}: a,")).collect();
+    let mut world = World::new(&format!("route: {{receiver: a, group_by: [i], labels: {{{labels}}}}}\nreceivers: [{{name: a}}]"));
+    post(&mut world, Sender::RULES, numbered(200));
+    let (snapshot, parameters) = (world.manager.snapshot(), Parameters::parse(""));
+    // The reply has 2 MiB, and the copies would have 12 and more.
+    assert!(peak_of(|| read(&snapshot, &Server::default(), "/alerts/groups", &parameters, START_MS)) < 10 << 20);
 }

@@ -192,7 +192,7 @@ fn what_a_configuration_expands_to_is_limited() {
     let long = "x".repeat(100_000);
     let list = |count: usize, element: &dyn Fn(usize) -> String| (0..count).map(element).collect::<Vec<_>>().join(",");
     let (routes, names) = ("{},".repeat(1500), list(1500, &|number| format!("{{name: r{number}}}")));
-    let hooks = format!("{{name: b, webhook_configs: [{}]}}", "{url: 'http://a.test'},".repeat(1500));
+    let hooks = list(15, &|number| format!("{{name: r{number}, webhook_configs: [{}]}}", "{url: 'http://a.test'},".repeat(100)));
     let patterns = list(17_000, &|number| format!("a=~{number}"));
     for (receivers, rest, cure) in [
         ("", format!("route: {{receiver: a, labels: {{note: {long}}}, routes: [{routes}]}}"), "every route"),
@@ -226,4 +226,26 @@ fn thousands_of_routes_and_receivers_are_within_the_limit() {
     let tree = RoutingTree::new(&Config::parse("f", &text).unwrap());
     let labels = LabelSet::from([("team".to_owned(), "team-3999-a".to_owned()), ("severity".to_owned(), "page".to_owned())]);
     assert_eq!(tree.route(&labels)[0].receiver, "r3999");
+}
+
+#[test]
+fn what_groups_copy_from_a_receiver_is_limited() {
+    let parse = |bytes: usize, count: usize| {
+        let (name, hooks) = ("x".repeat(bytes), "{url: 'http://a.test'},".repeat(count));
+        Config::parse("f", &format!("route: {{receiver: {name}}}\nreceivers: [{{name: {name}, webhook_configs: [{hooks}]}}]"))
+    };
+    assert!(parse(1025, 1).is_err_and(|error| error.to_string().contains("longer than 1024 bytes")));
+    assert!(parse(1, 101).is_err_and(|error| error.to_string().contains("more than 100 integrations")));
+    let address = format!("http://a.test/{}", "x".repeat(4096));
+    assert!(parse(1024, 100).unwrap().check_direct(&address).unwrap_err().contains("longer than 4096 bytes"));
+}
+
+#[test]
+fn patterns_are_charged_for_what_their_searches_keep() {
+    let parse = |count: usize, end: &str| {
+        let routes: String = (0..count).map(|number| format!("{{match_re: {{a: 'db{number}-{end}'}}}},")).collect();
+        Config::parse("f", &format!("receivers: [{{name: a}}]\nroute: {{receiver: a, routes: [{routes}]}}"))
+    };
+    assert!(parse(3000, "[0-9]+").is_ok() && parse(4500, ".*").is_ok());
+    assert!(parse(4500, "[0-9]+").is_err_and(|error| error.to_string().contains("simpler regular expressions")));
 }

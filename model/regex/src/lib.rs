@@ -93,8 +93,9 @@ impl AnchoredRegex {
     /// What to charge a request for this pattern: its memory, a byte for each step of parsing it, and a quarter of the memory to which
     /// its two lazy DFAs may grow. Those stay small without repetitions, and for literals around `.*`.
     pub fn cost_bytes(&self) -> usize {
-        let literals = self.pattern.replace(".*", "").replace(".+", "");
-        let may_grow = self.pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);
+        let pattern = self.pattern.replace("(?:", "(");
+        let literals = pattern.replace(".*", "").replace(".+", "");
+        let may_grow = pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);
         self.memory_bytes() + self.parse_steps + if may_grow { dfa_bytes(self.pattern.len()) / 2 } else { 0 }
     }
 

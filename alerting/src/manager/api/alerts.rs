@@ -59,13 +59,24 @@ struct Receiver<'a> {
     name: &'a str,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A group as it is listed. Its route's labels are rendered while it is written, so that the limit on the reply applies to them.
 struct ShownGroup<'a> {
-    alerts: Vec<Shown<'a>>,
+    listing: &'a Listing<'a>,
+    node: &'a Node,
     labels: Pairs<'a>,
-    receiver: Receiver<'a>,
-    route_labels: LabelSet,
+    alerts: Vec<Shown<'a>>,
+    budget: &'a SharedBudget,
+}
+
+impl Serialize for ShownGroup<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("alerts", &self.alerts)?;
+        map.serialize_entry("labels", &self.labels)?;
+        map.serialize_entry("receiver", &Receiver { name: &self.node.receiver })?;
+        map.serialize_entry("routeLabels", &route_labels(self.listing, self.node, &self.labels, &self.alerts, self.budget))?;
+        map.end()
+    }
 }
 
 /// Labels in the order of their names.
@@ -97,7 +108,8 @@ impl<'a> Listing<'a> {
             let is_silenced = self.snapshot.silenced_by(record, &self.active).next().is_some();
             let is_inhibited = self.snapshot.is_inhibited(record, self.now_ms);
             let wanted = (active || is_silenced || is_inhibited) && (silenced || !is_silenced) && (inhibited || !is_inhibited);
-            let is_routed = record.routes.iter().any(|node| self.wanted_nodes[*node]);
+            // An alert that waits for room has no route, and is not hidden.
+            let is_routed = record.routes.is_empty() || record.routes.iter().any(|node| self.wanted_nodes[*node]);
             if wanted && is_routed && all_match_within(matchers, &record.alert.labels, &mut work)? {
                 found.push(Shown { listing: self, fingerprint: *fingerprint, record, muted_by: &[] });
             }
@@ -156,16 +168,16 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Resu
         let record = alert.record;
         for index in record.routes.iter().copied().filter(is_wanted) {
             let node = &nodes[index];
-            let labels = Pairs(node.group_pairs(&record.alert.labels).collect());
+            let labels = Pairs(record.group_pairs(node).collect());
             let order = (label_set_order(labels.0.iter().copied()), labels, (&node.receiver, &node.key, node.ordinal), index);
             groups.entry(order).or_default().push(Shown { muted_by: &muted_by[index], ..alert });
         }
     }
-    let (mut found, budget) = (Vec::new(), SharedBudget::for_groups(groups.len()));
+    let budget = SharedBudget::for_groups(groups.len());
+    let mut found = Vec::new();
     for ((_, labels, _, index), mut alerts) in groups {
         alerts.sort_by_cached_key(|&Shown { record, .. }| notification_order(&record.alert.labels));
-        let route_labels = route_labels(&listing, &nodes[index], &labels, &alerts, &budget);
-        found.push(ShownGroup { alerts, labels, receiver: Receiver { name: &nodes[index].receiver }, route_labels });
+        found.push(ShownGroup { listing: &listing, node: &nodes[index], labels, alerts, budget: &budget });
     }
     Ok(Reply::ok(&found))
 }

@@ -26,6 +26,8 @@ const PATTERN_BYTES_MIN: usize = 8 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
     spent: usize,
+    /// What patterns may come to keep from their searches. It has the same limit, apart from the rest, because few patterns use it.
+    search_bytes: usize,
     /// The most that an integration inherits.
     global_bytes: usize,
     /// By pattern: equal ones are compiled once.
@@ -40,10 +42,11 @@ impl Budget {
         Ok(budget)
     }
 
-    /// Charges an integration, before it is read.
-    pub fn integration(&mut self) -> Result<(), String> {
+    /// Charges an integration, before it is read. Returns the size of what it sets and inherits.
+    pub fn integration(&mut self, node: &Node) -> Result<usize, String> {
         let cure = "every integration has a copy of `global`, so move long values to the integrations that need them, or use fewer";
-        self.spend(INTEGRATION_BYTES + self.global_bytes, cure)
+        self.spend(INTEGRATION_BYTES + self.global_bytes, cure)?;
+        Ok(node_bytes(node) + self.global_bytes)
     }
 
     /// Charges a node of the routing tree that holds `bytes`.
@@ -64,6 +67,7 @@ impl Budget {
             return Ok(matcher);
         }
         let matcher = new_matcher(name, operator, value)?;
+        self.search_bytes += matcher.regex().map_or(0, |regex| regex.cost_bytes() - regex.memory_bytes());
         self.matcher_bytes(pattern_bytes(&matcher).max(PATTERN_BYTES_MIN))?;
         self.compiled.insert(value.to_owned(), matcher.clone());
         Ok(matcher)
@@ -85,7 +89,7 @@ impl Budget {
 
     fn spend(&mut self, bytes: usize, cure: &str) -> Result<(), String> {
         self.spent = self.spent.saturating_add(bytes);
-        if self.spent > BYTES_MAX {
+        if self.spent.max(self.search_bytes) > BYTES_MAX {
             return Err(format!("the configuration takes more than {} MiB of memory; {cure}", BYTES_MAX >> 20));
         }
         Ok(())

@@ -58,10 +58,10 @@ macro_rules! kinds {
         ) -> Result<Vec<Integration>, YamlError> {
             let mut integrations = Vec::new();
             $(for (index, node) in fields.take($list).map_or(Ok(&[][..]), Node::list)?.iter().enumerate() {
-                budget.integration().map_err(|message| node.error(message))?;
+                let bytes = budget.integration(node).map_err(|message| node.error(message))?;
                 let mut settings = $kind::read(node, context)?;
                 settings.inherit(global).map_err(|message| node.error(message))?;
-                integrations.push(Integration { index, settings: Settings::$kind(Box::new(settings)) });
+                integrations.push(Integration { index, settings: Settings::$kind(Box::new(settings)), bytes });
             })*
             Ok(integrations)
         }
@@ -114,11 +114,20 @@ impl Settings {
 }
 
 /// An element of `KIND_configs`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Integration {
     /// Its index in the list of its kind, from 0.
     pub index: usize,
     pub settings: Settings,
+    /// The approximate size of a copy of its settings, without the defaults.
+    pub bytes: usize,
+}
+
+/// The size depends on how the settings are written.
+impl PartialEq for Integration {
+    fn eq(&self, other: &Self) -> bool {
+        self.index == other.index && self.settings == other.settings
+    }
 }
 
 impl Integration {

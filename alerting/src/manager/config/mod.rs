@@ -44,6 +44,11 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
+/// Limits on a receiver. Each of its groups has an entry for every integration, and may have the name in each.
+const NAME_BYTES_MAX: usize = 1 << 10;
+const INTEGRATIONS_MAX: usize = 100;
+/// Limit on the address of a direct receiver.
+const ADDRESS_BYTES_MAX: usize = 4 << 10;
 /// Limit on the warnings about templates. Each has a copy of its receiver's name.
 const TEMPLATE_ERRORS_MAX: usize = 100;
 /// Fields that affect routing, timing or security. In a section that does not have them, they are indentation errors and never ignored.
@@ -124,6 +129,9 @@ impl Config {
 
     /// The receiver for an address, and the budget with it.
     fn read_direct(&self, name: &str, address: &str) -> Result<(Receiver, Budget), String> {
+        if address.len() > ADDRESS_BYTES_MAX {
+            return Err(format!("the address is longer than {ADDRESS_BYTES_MAX} bytes; name a receiver of the configuration instead"));
+        }
         let mut budget = self.budget.clone();
         budget.route(self.route.passed_on_bytes())?;
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
@@ -354,6 +362,13 @@ impl Receiver {
         }
         if name.is_empty() {
             return Err(node.error("missing name in receiver"));
+        }
+        if name.len() > NAME_BYTES_MAX {
+            return Err(node.error(format!("the name of the receiver is longer than {NAME_BYTES_MAX} bytes; shorten it")));
+        }
+        if integrations.len() > INTEGRATIONS_MAX {
+            let cure = "split it into several receivers, on routes with `continue: true`";
+            return Err(node.error(format!("receiver {name:?} has more than {INTEGRATIONS_MAX} integrations; {cure}")));
         }
         if let Some(given) = labels.insert("name".to_owned(), name.clone()).filter(|given| *given != name) {
             return Err(node.error(format!("receiver label \"name\" must match receiver name {name:?}, got {given:?}")));

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::group_log::{GroupLog, write_group};
 
 use super::alert::Alert;
-use super::config::{Config, Receiver};
-use super::group::{AlertGroupId, Group, RouteName, group_id};
-use super::inhibition::{Role, roles};
-use super::labels::{fingerprint, pairs_bytes, value};
+use super::config::Config;
+use super::group::{AlertGroupId, Group, RouteName};
+use super::inhibition::Role;
+use super::labels::{LabelSet, fingerprint, pairs_bytes, value};
 use super::room::{Claim, Sender};
-use super::routing::{Node, RoutingTree};
+use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
 
 /// The key prefix of silences.
@@ -30,6 +30,8 @@ const MEMBER_BYTES: usize = 128;
 const MEMBER_ENTRY_BYTES: usize = 48;
 /// The same for a group, and for each of its integrations.
 const GROUP_BYTES: usize = 320;
+/// Approximate bytes of an alert's role in an inhibition rule.
+pub(super) const ROLE_BYTES: usize = 64;
 
 /// The key of a changed document. Sorted in write order: alerts come before the groups that notify about them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,9 +71,12 @@ pub(super) struct AlertRecord {
     pub bytes: usize,
     #[serde(skip)]
     pub group_bytes: usize,
-    /// The nodes of the routing tree that it reaches.
+    /// The nodes of the routing tree that it reaches; only the first of them if a reload found no room for all.
     #[serde(skip)]
     pub routes: Vec<usize>,
+    /// A reload found no room for its group, so it is in the group without labels.
+    #[serde(skip)]
+    pub is_ungrouped: bool,
     #[serde(skip)]
     pub roles: Vec<Role>,
     /// The silences that match it; `None` until a new leader has found them.
@@ -83,30 +88,35 @@ impl AlertRecord {
     pub fn new(alert: Alert, sender: Sender, now_ms: i64) -> AlertRecord {
         let (bytes, stored_ends_ms, alert) = (alert.bytes(), alert.ends_ms, Arc::new(alert));
         let (left, routes, roles) = (Vec::new(), Vec::new(), Vec::new());
-        AlertRecord { alert, changed_ms: now_ms, left, sender, stored_ends_ms, bytes, group_bytes: 0, routes, roles, silences: None }
+        let (changed_ms, group_bytes, is_ungrouped) = (now_ms, 0, false);
+        AlertRecord { alert, changed_ms, left, sender, stored_ends_ms, bytes, group_bytes, routes, is_ungrouped, roles, silences: None }
     }
 
-    /// Computes what depends on its labels and the configuration. The first alert of a group is charged for the group's document.
-    pub fn route(&mut self, tree: &RoutingTree, config: &Config, groups: &BTreeMap<AlertGroupId, Group>) {
-        let labels = &self.alert.labels;
-        self.routes = tree.route_indices(labels);
-        self.roles = roles(&config.inhibit_rules, labels);
-        let bytes_in = |node: &Node| {
-            let id = group_id(&RouteName::of(node), &node.group_labels(labels));
-            // The entry of an integration with a fallback receiver may also store its error.
-            let entries = |receiver: &Receiver| receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
-            let integrations: usize = config.line(&node.receiver).map(entries).sum();
-            let member = MEMBER_BYTES + MEMBER_ENTRY_BYTES * integrations.saturating_sub(1) + pairs_bytes(node.group_pairs(labels));
-            let is_first = groups.get(&id).is_none_or(|group| group.is_empty());
-            if is_first { member + node.key.len() + GROUP_BYTES * (1 + integrations) } else { member }
-        };
-        self.group_bytes = self.routes.iter().map(|index| bytes_in(&tree.nodes()[*index])).sum();
+    /// The labels of its group at a node, in the order of the names.
+    pub fn group_pairs<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a String, &'a String)> {
+        node.group_pairs(&self.alert.labels).filter(move |_| !self.is_ungrouped)
+    }
+
+    pub fn group_labels(&self, node: &Node) -> LabelSet {
+        if self.is_ungrouped { LabelSet::new() } else { node.group_labels(&self.alert.labels) }
     }
 
     pub fn claim(&self) -> Claim {
-        let alert = &self.alert;
-        Claim::new(self.sender, value(&alert.labels, "alertname"), self.bytes + self.group_bytes, alert.updated_ms, alert.ends_ms)
+        let (alert, bytes) = (&self.alert, self.bytes + self.group_bytes + ROLE_BYTES * self.roles.len());
+        Claim::new(self.sender, value(&alert.labels, "alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }
+}
+
+/// The bytes that an alert adds to a group. The first alert of a group is charged for the group's document.
+pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet, is_first: bool) -> usize {
+    let (mut entries, mut group_bytes) = (0usize, GROUP_BYTES + route.key.len() + route.receiver.len());
+    for receiver in config.line(&route.receiver) {
+        // The entry of an integration with a fallback receiver may also store its error.
+        let more = receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
+        entries += more;
+        group_bytes += more * (GROUP_BYTES + receiver.name.len());
+    }
+    MEMBER_BYTES + MEMBER_ENTRY_BYTES * entries.saturating_sub(1) + pairs_bytes(labels) + if is_first { group_bytes } else { 0 }
 }
 
 /// The document of an alert, or its removal.

@@ -121,6 +121,16 @@ pub fn all_match(matchers: &[Matcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(value(labels, &matcher.name)))
 }
 
+/// [`all_match`] for the configuration's matchers, which have to run. Adds their cost to `taken`.
+pub fn all_match_counting(matchers: &[Matcher], labels: &LabelSet, taken: &mut u64) -> bool {
+    *taken += 1;
+    matchers.iter().all(|matcher| {
+        let value = value(labels, &matcher.name);
+        *taken = taken.saturating_add(steps(matcher, value) as u64);
+        matcher.matches(value)
+    })
+}
+
 /// [`all_match`] for client-supplied matchers. Fails before a matcher would exceed the remaining steps. Matchers without a regular
 /// expression run first.
 pub fn all_match_within(matchers: &[Matcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
