@@ -19,6 +19,9 @@ const STEPS_PER_BYTE: u64 = 8;
 const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
+/// Alerts that are routed again may take this much for their inhibition roles and for groups that exist. The same alerts can cost more
+/// than they were charged, because nobody pays for a group once its first alert has gone.
+const KEPT_BYTES_MAX: usize = ALERTS_BYTES_MAX * 3 / 2;
 /// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before.
 const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 
@@ -126,7 +129,7 @@ impl Manager {
         matched.map_err(|_| TOO_MUCH_WORK)?;
         record.silences = Some(positions);
         let routes = self.current.tree.route_indices(&record.alert.labels, &mut self.steps);
-        if !self.add_roles_and_routes(&mut record, &routes, ALERTS_BYTES_MAX) {
+        if !self.add_roles_and_routes(&mut record, &routes, 0) {
             return Err(NO_ROOM.to_owned());
         }
         self.admit(fingerprint, &record, now_ms)?;
@@ -147,28 +150,40 @@ impl Manager {
         Ok(())
     }
 
-    /// Gives an alert its inhibition roles, and then these routes, as far as they fit into `free` bytes. Returns whether all did.
-    fn add_roles_and_routes(&mut self, record: &mut AlertRecord, routes: &[usize], mut free: usize) -> bool {
+    /// Gives an alert its inhibition roles, and then these routes, as far as they fit beside `used` bytes. Returns whether all did.
+    fn add_roles_and_routes(&mut self, record: &mut AlertRecord, routes: &[usize], mut used: usize) -> bool {
         let found = roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps);
         let bytes = ROLE_BYTES * found.len();
         self.steps += bytes as u64 * STEPS_PER_BYTE;
-        let has_roles = bytes <= free;
+        let has_roles = bytes == 0 || used + bytes <= KEPT_BYTES_MAX;
         if has_roles {
             record.roles = found;
-            free -= bytes;
+            used += bytes;
         }
-        routes.iter().all(|index| self.add_route(record, *index, &mut free)) && has_roles
+        routes.iter().all(|index| self.add_route(record, *index, &mut used)) && has_roles
     }
 
-    /// Gives an alert a route and takes the cost from `free`. Returns false if it does not fit.
-    fn add_route(&mut self, record: &mut AlertRecord, index: usize, free: &mut usize) -> bool {
+    /// Gives an alert a route and adds the cost to `used`. Returns false if it does not fit.
+    fn add_route(&mut self, record: &mut AlertRecord, index: usize, used: &mut usize) -> bool {
         let node = &self.current.tree.nodes()[index];
         let (route, labels) = (RouteName::of(node), record.group_labels(node));
-        let is_first = self.groups.get(&group_id(&route, &labels)).is_none_or(Group::is_empty);
+        let id = group_id(&route, &labels);
+        // It does not open a group that it has left.
+        let (group, has_left) = (self.groups.get(&id), record.left.contains(&id));
+        let is_first = !has_left && group.is_none_or(Group::is_empty);
+        let bytes_max = if record.is_ungrouped && record.routes.is_empty() {
+            OVERDRAWN_BYTES_MAX
+        } else if has_left || group.is_some() {
+            KEPT_BYTES_MAX
+        } else {
+            ALERTS_BYTES_MAX
+        };
         let bytes = member_bytes(&self.current.setup.config, &route, &labels, is_first);
         self.steps += (bytes + route.key.len()) as u64 * STEPS_PER_BYTE;
-        let Some(left) = free.checked_sub(bytes) else { return false };
-        *free = left;
+        if *used + bytes > bytes_max {
+            return false;
+        }
+        *used += bytes;
         record.routes.push(index);
         record.group_bytes += bytes;
         true
@@ -189,12 +204,12 @@ impl Manager {
         });
         for (fingerprint, has_more) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            let (routes, used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_room.used());
+            let (routes, mut used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_room.used());
             if let Some(&first) = routes.first()
-                && !self.add_route(&mut record, first, &mut ALERTS_BYTES_MAX.saturating_sub(used))
+                && !self.add_route(&mut record, first, &mut used)
             {
                 record.is_ungrouped = true;
-                self.add_route(&mut record, first, &mut OVERDRAWN_BYTES_MAX.saturating_sub(used));
+                self.add_route(&mut record, first, &mut used);
             }
             *has_more = routes.len() > record.routes.len();
             self.put_back(*fingerprint, record, now_ms);
@@ -205,8 +220,8 @@ impl Manager {
             // Found again, because the routes of all alerts together may not fit.
             let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
             let more = routes.get(record.routes.len()..).unwrap_or_default();
-            let free = ALERTS_BYTES_MAX.saturating_sub(self.alert_room.used());
-            if !self.add_roles_and_routes(&mut record, more, free) || record.is_ungrouped {
+            let used = self.alert_room.used();
+            if !self.add_roles_and_routes(&mut record, more, used) || record.is_ungrouped {
                 lacking.insert(fingerprint);
             }
             self.put_back(fingerprint, record, now_ms);

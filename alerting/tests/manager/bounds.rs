@@ -324,6 +324,39 @@ fn alerts_without_room_for_their_first_group_share_one() {
 }
 
 #[test]
+fn a_full_room_keeps_its_groups_and_inhibitions_at_a_reload_and_with_a_new_leader() {
+    let mut world = World::new(&format!(
+        "receivers: [{}]\nroute: {{receiver: wide, group_by: [team]}}\ninhibit_rules: [{{source_matchers: [kind=source]}}]",
+        receiver("wide", 10)
+    ));
+    let of_teams = |kind: &'static str, lasts_ms: i64| {
+        (0..300).map(move |number: usize| alert(&[("team", &number.to_string()), ("kind", kind)], lasts_ms))
+    };
+    // These pay for the groups. They have ended, so the flood evicts them.
+    post(&mut world, Sender::RULES, of_teams("first", 1));
+    post(&mut world, Sender::RULES, of_teams("second", NEAR_MS).chain([alert(&[("kind", "source")], NEAR_MS)]));
+    world.now_ms += 1000;
+    flood(&mut world, Sender::RULES, |_| String::new(), NEAR_MS);
+    let state = |world: &World| (world.manager.group_count(), world.manager.snapshot().counts(world.now_ms).alerts_suppressed);
+    let before = state(&world);
+    world.reload(None);
+    assert_eq!((state(&world), world.manager.take_increments().partly_routed), (before, 0));
+    world.fail_over();
+    assert_eq!((state(&world), world.manager.take_increments().partly_routed), (before, 0));
+}
+
+#[test]
+fn resolved_alerts_are_not_each_charged_for_the_group_that_they_have_left() {
+    let mut world = World::new(&format!("receivers: [{}]\nroute: {{receiver: wide}}", receiver("wide", 100)));
+    post(&mut world, Sender::RULES, (0..3000).map(|number| alert(&[("i", &number.to_string())], 1)));
+    world.run_until(START_MS + 31_000);
+    world.commit();
+    world.fail_over();
+    assert_eq!((world.manager.alerts().count(), world.manager.group_count()), (3000, 0));
+    assert_eq!(world.manager.take_increments().partly_routed, 0);
+}
+
+#[test]
 fn inhibition_roles_take_room_and_steps() {
     let config = format!("receivers: [{{name: a}}]\nroute: {{receiver: a}}\ninhibit_rules: [{}]", "{source_matchers: [a=b]},".repeat(2000));
     let mut world = World::new(&config);
@@ -331,9 +364,9 @@ fn inhibition_roles_take_room_and_steps() {
     assert!(refusals[0].contains("no room") && world.manager.steps() > 1000 * 2000 * 8, "{refusals:?}");
 
     let mut world = World::new(CONFIG);
-    post(&mut world, Sender::client("a"), numbered(1000));
+    post(&mut world, Sender::client("a"), numbered(1500));
     world.reload(Some(&config));
-    assert!(world.manager.take_increments().partly_routed > 100 && world.manager.alerts().count() == 1000);
+    assert!(world.manager.take_increments().partly_routed > 100 && world.manager.alerts().count() == 1500);
 }
 
 #[test]
