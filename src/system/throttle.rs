@@ -6,7 +6,7 @@
 //!
 //! Turns are reserved in advance and end by the clock, so nothing has to be given back, and a thread that blocks delays nobody for long.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,8 @@ const FIRST_TURN: Duration = Duration::from_millis(8);
 const COMPUTED_MIN: Duration = Duration::from_micros(500);
 /// More than one, so that no core idles when a turn is not used up.
 const THREADS_PER_CORE: usize = 2;
+/// So many calls of [`step`] make one checkpoint, which reads the clock.
+const STEPS_PER_CHECKPOINT: u32 = 256;
 
 static SCHEDULE: LazyLock<Mutex<Schedule>> = LazyLock::new(|| {
     let threads = THREADS_PER_CORE * std::thread::available_parallelism().map_or(2, usize::from);
@@ -31,6 +33,7 @@ static SCHEDULE: LazyLock<Mutex<Schedule>> = LazyLock::new(|| {
 thread_local! {
     /// `None` on threads of normal priority, which must never sleep.
     static CURRENT: RefCell<Option<Turn>> = RefCell::new(priority::is_lowered().then(Turn::first));
+    static STEPS: Cell<u32> = const { Cell::new(0) };
 }
 
 /// The turns of all threads, as in the generic cell rate algorithm (ITU-T I.371).
@@ -77,6 +80,15 @@ pub fn checkpoint(now: Instant) {
         // Not from the time of waking: on a machine that is busy with other work, threads would come faster than they get their CPU time.
         *turn = Turn { end: now + wait + TURN, computed: CpuTimer::start() };
     });
+}
+
+/// A [`checkpoint`] for steps of about a microsecond, such as the comparisons of a sort. Turns end by the clock, so threads that go
+/// without one for milliseconds all run at once.
+#[inline]
+pub fn step() {
+    if STEPS.replace(STEPS.get().wrapping_add(1)).is_multiple_of(STEPS_PER_CHECKPOINT) {
+        checkpoint(Instant::now());
+    }
 }
 
 #[cfg(test)]

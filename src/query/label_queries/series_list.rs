@@ -18,6 +18,7 @@ use super::{LabelLookup, wire_limit};
 use crate::peers::check_label_bytes;
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::cut_short;
+use crate::system::throttle;
 
 /// How many series' labels are read under one index lock, which blocks ingestion.
 const SERIES_AT_ONCE: usize = 10_000;
@@ -67,6 +68,7 @@ impl SeriesList {
         let mut keyed: Vec<(u128, Range<usize>)> = self.series.drain(..).map(|series| (key(&series), series)).collect();
         // A stable sort, because it exploits the sorted run of each shard.
         keyed.sort_by(|(left_key, left), (right_key, right)| {
+            throttle::step();
             left_key.cmp(right_key).then_with(|| places[left.clone()].cmp(&places[right.clone()]))
         });
         keyed.dedup_by(|(next_key, next), (key, kept)| next_key == key && places[next.clone()] == places[kept.clone()]);
@@ -97,7 +99,10 @@ impl SeriesList {
 fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
     let of_table = |(number, table): (usize, &LabelTable)| (0..table.labels.len()).map(move |place| (number, place));
     let mut all: Vec<(usize, usize)> = tables.iter().enumerate().flat_map(of_table).collect();
-    all.sort_by(|(left, left_place), (right, right_place)| tables[*left].labels[*left_place].cmp(&tables[*right].labels[*right_place]));
+    all.sort_by(|(left, left_place), (right, right_place)| {
+        throttle::step();
+        tables[*left].labels[*left_place].cmp(&tables[*right].labels[*right_place])
+    });
     let mut labels: Vec<Label> = Vec::new();
     let mut ranks: Vec<Vec<u32>> = tables.iter().map(|table| vec![0; table.labels.len()]).collect();
     for (table, place) in all {

@@ -23,6 +23,7 @@ use crate::query::shards::histograms;
 use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
 use crate::system::process_stats::memory_limit_bytes;
+use crate::system::throttle;
 
 /// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
@@ -32,7 +33,7 @@ const AHEAD_BYTES_MAX: usize = 4 * AHEAD_BYTES;
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
-const LABELS_AT_ONCE: usize = 4096;
+const LABELS_AT_ONCE: usize = 2048;
 
 /// For the labels of all cursors: those of clients, of other nodes and of remote write. It grows with the machine, as the limit on series
 /// does, because a backup selects all series. A cursor that does not fit fails. If it waited, reads that hold memory on several nodes could
@@ -111,7 +112,10 @@ impl OrderedCursor {
         hold(ids.len() * size_of::<u32>())?;
         let selected = LabelTable::join(ids.chunks(LABELS_AT_ONCE).map(|ids| shard.label_table(ids)), hold)?;
         let mut waiting: Vec<u32> = (0..selected.ids.len() as u32).collect();
-        waiting.sort_unstable_by(|left, right| selected.compare(*left as usize, *right as usize));
+        waiting.sort_unstable_by(|left, right| {
+            throttle::step();
+            selected.compare(*left as usize, *right as usize)
+        });
         Ok(OrderedCursor {
             reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
             start_ms,
@@ -163,6 +167,7 @@ impl OrderedCursor {
                 self.take = next_take(done, bytes);
                 return Ok(());
             }
+            throttle::step();
             let position = self.waiting[at] as usize;
             let (labels, id) = (self.selected.labels_at(position), self.selected.ids[position]);
             batch[at] = match self.read(&labels, id, range) {
