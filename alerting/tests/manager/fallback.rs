@@ -100,7 +100,7 @@ fn silence_goes_down_the_line_after_each_wait() {
 fn after_the_first_is_back_the_fallback_only_hears_the_ends_of_what_it_knows() {
     let events = [(0, Fails("first", 403, 50)), (0, Fires("A", NEVER)), (150, Fires("B", NEVER)), (250, Ends("A"))];
     let (told, bodies) = play(LINE, &events);
-    assert_eq!(told, ["1 second +A", "101 first +A", "201 first +A +B", "301 second -A", "301 first -A +B"]);
+    assert_eq!(told, ["1 second +A", "101 first +A", "201 first +A +B", "301 first -A +B", "301 second -A"]);
     assert_eq!(bodies[3]["commonAnnotations"], json!({}));
 }
 
