@@ -191,7 +191,7 @@ ingest:
   new_series_max: 0
   # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
   # in the same way, until series expire or are deleted. 0: half of the memory of the machine or container. Scrape caches may take
-  # half as much again, or scraping.bytes_in_flight_max if that is more.
+  # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector, one selector per line. Example:
   # - '{team="search"} 200000'
@@ -328,6 +328,7 @@ rules:
   concurrency: 0
   # Memory for the alerts and recorded series of all groups that this node evaluates. One group may use three quarters of it. A rule that
   # does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take as much again.
+  # The alerts that the API shows may take as much a third time.
   memory_bytes: 1GiB
 
 # ---- Alerts ----

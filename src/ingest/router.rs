@@ -98,6 +98,7 @@ impl Router {
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.
         memory.resize(needed(routed.columns()))?;
+        routed.is_reserve_used_up = routed.cache_misses() > 0 && self.limits.is_reserve_used_up(&self.node);
         routed.resolve(&self.cache, |shard, hashes, ids| {
             self.node
                 .replica_for_lookups(shard)

@@ -76,6 +76,12 @@ impl SeriesLimits {
         replicas.map(|local| local.series_bytes()).sum::<usize>().checked_sub(self.settings.series_bytes_max)
     }
 
+    /// Whether this node's series exceed `ingest.series_bytes_max` by more than a quarter, which is the reserve for series that are exempt
+    /// from the limits.
+    pub fn is_reserve_used_up(&self, node: &Node) -> bool {
+        self.excess_bytes(node).is_some_and(|excess| excess > self.settings.series_bytes_max / 4)
+    }
+
     /// Whether there are limits by selector.
     pub fn has_selectors(&self) -> bool {
         !self.settings.by_selector.is_empty()

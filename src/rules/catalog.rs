@@ -21,7 +21,7 @@ pub struct RuleGroup {
     /// The definition as YAML.
     pub text: String,
     pub group: Group,
-    /// See [`Group::memory_bytes`].
+    /// See [`memory_bytes`].
     bytes: usize,
     /// The original request, for a rule of the native API.
     pub native: Option<NativeRule>,
@@ -69,7 +69,8 @@ impl Catalog {
 
     /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.
     pub fn has_room(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
-        let bytes = Group::new(&id.namespace, &self.parse(id, text)?.0, &self.defaults)?.memory_bytes();
+        let (definition, _) = self.parse(id, text)?;
+        let bytes = memory_bytes(&definition, &Group::new(&id.namespace, &definition, &self.defaults)?);
         let groups = self.groups(meta);
         let growth = bytes.saturating_sub(groups.iter().find(|group| group.id == *id).map_or(0, |group| group.bytes));
         Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
@@ -95,7 +96,8 @@ impl Catalog {
         let (definition, native) = self.parse(id, std::str::from_utf8(&entry.value).map_err(|error| error.to_string())?)?;
         let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
         let group = Group::new(&id.namespace, &definition, &self.defaults)?;
-        Ok(RuleGroup { id: id.clone(), version: entry.version, definition, text, bytes: group.memory_bytes(), group, native, error: None })
+        let bytes = memory_bytes(&definition, &group);
+        Ok(RuleGroup { id: id.clone(), version: entry.version, definition, text, bytes, group, native, error: None })
     }
 
     /// Parses the definition that is saved in a group's state.
@@ -103,6 +105,14 @@ impl Catalog {
         let definition = read_group(definition, &self.options()).map_err(join_problems)?;
         Group::new(&id.namespace, &definition, &self.defaults)
     }
+}
+
+/// The memory of a group, roughly. Even one without rules has a task, and its labels in the definition, in the text and in the state.
+fn memory_bytes(definition: &GroupDefinition, group: &Group) -> usize {
+    const TASK_BYTES: usize = 8 << 10;
+    const LABEL_BYTES: usize = 128;
+    let labels: usize = definition.labels.iter().map(|(name, text)| LABEL_BYTES + 3 * (name.len() + text.len())).sum();
+    TASK_BYTES + labels + group.memory_bytes()
 }
 
 /// A placeholder for a group that this node cannot parse. The API shows errors by rule, so it has one, which is never evaluated.
@@ -120,4 +130,16 @@ fn unreadable(id: RuleGroupId, entry: &KvEntry, error: &str) -> Result<RuleGroup
 /// Joins problems into one error message.
 pub fn join_problems(problems: Vec<Problem>) -> String {
     problems.iter().map(Problem::to_string).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_without_rules_costs_its_labels() {
+        let definition = GroupDefinition { labels: Texts::from([("a".to_owned(), "x".repeat(50_000))]), ..GroupDefinition::default() };
+        let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
+        assert!(memory_bytes(&definition, &group) > 50_000);
+    }
 }

@@ -12,11 +12,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
+use super::deleted::{CLEAN_UPS_MAX, clean_up};
 use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
+use super::loading::LastEvalTime;
 use super::metrics::RuleMetrics;
-use super::owner::{self, LastEvalTime};
+use super::owner;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::views::{GroupView, Views};
@@ -106,6 +108,7 @@ impl RuleDriver {
             states: BatchWriter::new(Arc::clone(&node)),
             node,
             permits: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
+            clean_ups: Semaphore::new(CLEAN_UPS_MAX),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
@@ -120,7 +123,7 @@ impl RuleDriver {
             alertmanager,
             catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
             edits: Semaphore::new(EDITS_MAX),
-            views: Arc::default(),
+            views: Arc::new(Mutex::new(Views::new(rules.memory_bytes))),
             metrics,
         })
     }
@@ -232,7 +235,7 @@ impl RuleDriver {
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
             let last_eval = last_evals.remove(path).unwrap_or_default();
-            let work = owner::clean_up_deleted(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_eval));
+            let work = clean_up(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_eval));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: None, handle, last_eval });
         }

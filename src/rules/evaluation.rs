@@ -1,14 +1,11 @@
 //! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
 use std::cell::Cell;
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, Texts, template_samples};
-use model::labels::METRIC_NAME;
-use model::matcher::MatchOp;
-use promql::ast::{Expr, VectorSelector};
+use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
 use raft::Node;
@@ -20,6 +17,7 @@ use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::SharedBarrier;
+use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
@@ -40,8 +38,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Results up to this size are processed on the async thread, larger ones on a blocking thread.
 const INLINE_SAMPLES_MAX: usize = 200;
-/// Buffered samples are flushed at this count, even if no later rule reads them.
-const UNWRITTEN_MAX: usize = 50_000;
 /// The results of all queries in one rendering of a template.
 const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
 
@@ -52,6 +48,8 @@ pub struct Evaluator {
     pub samples: SampleWriter,
     /// Limits concurrent groups.
     pub permits: Semaphore,
+    /// Limits concurrent clean-ups after deleted groups.
+    pub clean_ups: Semaphore,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
@@ -124,7 +122,7 @@ impl Evaluator {
             if unwritten.is_full() || unwritten.may_be_read_by(rule) {
                 self.samples.record_replaced(&written, unwritten.samples());
                 written.add(unwritten.samples());
-                if !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
+                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, since).await {
                     return outcome;
                 }
             }
@@ -143,11 +141,13 @@ impl Evaluator {
             }
         }
         self.samples.record_replaced(&written, unwritten.samples());
-        if !self.write_rules(&mut unwritten, state, &mut outcome, since).await {
+        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, since).await {
             return outcome;
         }
         let ended = state.finish_iteration(&group.group, eval_ms, rules == Rules::All);
-        if !self.write_stale_markers(&group.id.name, ended.clone()).await {
+        if self.write_stale_markers(&group.id.name, ended.clone()).await {
+            memory.release_ended_series();
+        } else {
             state.keep_stale_markers(&ended);
         }
         outcome
@@ -192,6 +192,7 @@ impl Evaluator {
         {
             self.samples.record_discarded(&rule.definition.name, found, error);
         }
+        memory.keep_error(index, &mut step.state.error);
         outcome.samples += step.samples.len();
         unwritten.add(index, rule, std::mem::take(&mut step.samples));
         outcome.has_changes |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
@@ -201,7 +202,13 @@ impl Evaluator {
     }
 
     /// Writes the buffered samples in one request. Returns false if the cluster is unavailable.
-    async fn write_rules(&self, unwritten: &mut Unwritten, state: &mut GroupState, outcome: &mut Outcome, since: &mut Instant) -> bool {
+    async fn write_rules(
+        &self,
+        unwritten: &mut Unwritten,
+        (state, memory): (&mut GroupState, &mut GroupMemory),
+        outcome: &mut Outcome,
+        since: &mut Instant,
+    ) -> bool {
         let Unwritten { rules, .. } = std::mem::take(unwritten);
         if rules.is_empty() {
             return true;
@@ -222,6 +229,7 @@ impl Evaluator {
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
+                memory.keep_error(index, &mut rule.error);
             }
         }
         outcome.is_complete = matches!(fault, EvalError::Rule(_));
@@ -428,99 +436,13 @@ impl RuleQuery<'_> {
     }
 }
 
-/// Buffered samples. Most rules of a group do not read each other's results, and one write is cheaper than many.
-#[derive(Default)]
-struct Unwritten {
-    /// The index, name and samples of each rule.
-    rules: Vec<(usize, String, Vec<Sample>)>,
-    names: HashSet<String>,
-    count: usize,
-}
-
-impl Unwritten {
-    fn add(&mut self, index: usize, rule: &Rule, samples: Vec<Sample>) {
-        if samples.is_empty() {
-            return;
-        }
-        self.count += samples.len();
-        self.rules.push((index, rule.definition.name.clone(), samples));
-        match rule.definition.is_alert() {
-            true => self.names.extend(["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()]),
-            false => self.names.extend([rule.definition.name.clone()]),
-        }
-    }
-
-    fn samples(&self) -> impl Iterator<Item = &Sample> {
-        self.rules.iter().flat_map(|(.., samples)| samples)
-    }
-
-    fn is_full(&self) -> bool {
-        self.count >= UNWRITTEN_MAX
-    }
-
-    fn may_be_read_by(&self, rule: &Rule) -> bool {
-        let may_select = |selector: &VectorSelector| {
-            // Only one name can be looked up. To assume a match for any other selector costs only an earlier write.
-            let of_name = selector.matchers.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
-            of_name.is_none_or(|matcher| self.names.contains(&*matcher.value))
-        };
-        !self.names.is_empty() && (has_in_templates(rule, "query") || rule.expr.selectors().into_iter().any(may_select))
-    }
-}
-
 /// The bit patterns of the values of pending and firing alerts.
 fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
-}
-
-/// Whether a label or annotation of an alerting rule holds this text.
-fn has_in_templates(rule: &Rule, part: &str) -> bool {
-    let definition = &rule.definition;
-    let annotations = match &definition.kind {
-        RuleKind::Alert { annotations, .. } => annotations,
-        RuleKind::Record => return false,
-    };
-    definition.labels.values().chain(annotations.values()).any(|text| text.contains(part))
 }
 
 /// About the memory that a query's result takes in a template.
 fn copied_bytes(value: &Value) -> usize {
     let Value::Vector(samples) = value else { return 0 };
     samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len()).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use model::labels::Labels;
-    use model::sample::SampleValue;
-
-    use super::*;
-    use alerting::rules::RuleDefinition;
-    use promql::parser::ParserOptions;
-
-    fn rule(name: &str, expr: &str) -> Rule {
-        let definition = RuleDefinition {
-            name: name.to_owned(),
-            expr: expr.to_owned(),
-            count_first_value: false,
-            labels: Texts::new(),
-            kind: RuleKind::Record,
-        };
-        Rule::new(definition, ParserOptions::default()).expect("a rule")
-    }
-
-    #[test]
-    fn samples_are_written_before_a_rule_that_may_read_them() {
-        let mut unwritten = Unwritten::default();
-        assert!(!unwritten.may_be_read_by(&rule("b", "a")));
-        unwritten.add(0, &rule("a", "x"), vec![Sample { labels: Labels::empty(), time_ms: 0, value: SampleValue::Float(1.0) }]);
-        for reader in
-            ["a", "sum(rate(a[5m]))", "{__name__=~\"a|b\"}", "{job=\"x\"}", "{__name__!=\"a\",job=\"x\"}", "c or (d + a offset 5m)"]
-        {
-            assert!(unwritten.may_be_read_by(&rule("r", reader)), "{reader}");
-        }
-        for other in ["b", "1", "{__name__=\"b\",job=\"x\"}", "rate(ab[5m])"] {
-            assert!(!unwritten.may_be_read_by(&rule("r", other)), "{other}");
-        }
-    }
 }

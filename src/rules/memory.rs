@@ -5,16 +5,46 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::fairness::{FairBudget, Lease, Share};
+use alerting::rules::{Alert, GroupState};
+use model::labels::{Label, Labels};
+
+use crate::fairness::{FairBudget, Lease, NoRoom, Share};
 
 /// On a busy node, late alerts are better than none.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// An error of this size is not charged: its parsed rule is larger, and those are limited.
+const SHORT_ERROR_BYTES: usize = 256;
+/// How many longer errors a group keeps whole, so that they leave room for alerts.
+const LONG_ERRORS_MAX: usize = 16;
+/// In place of a rule index, for [`GroupState::ended_series`].
+const ENDED_SERIES: usize = usize::MAX;
+/// The memory of a loaded alert, and of each label or annotation beside its text. An evaluation charges more for both, so a state that
+/// fitted on its former owner fits into the same room.
+const ALERT_BYTES: usize = 512;
+const PAIR_BYTES: usize = 128;
 
 /// The memory of one group's state.
 pub struct GroupMemory {
     share: Arc<Share>,
     /// By rule index.
     rules: HashMap<usize, Lease>,
+    /// By rule index too.
+    errors: HashMap<usize, Lease>,
+}
+
+/// A stored state does not fit.
+#[derive(Debug, thiserror::Error)]
+#[error("has no room for the stored alerts of this group, and does not evaluate it until there is: {refusal}")]
+pub struct StateTooLarge {
+    refusal: NoRoom,
+    sizes: Vec<(usize, usize)>,
+}
+
+impl StateTooLarge {
+    /// Whether it still does not fit. This is much cheaper than to decode it again.
+    pub fn persists(&self, budget: &Arc<FairBudget>) -> bool {
+        GroupMemory::of_sizes(budget, &self.sizes).is_err()
+    }
 }
 
 /// The memory and time budget of one evaluation of one rule.
@@ -26,7 +56,44 @@ pub struct EvaluationBudget {
 
 impl GroupMemory {
     pub fn new(budget: &Arc<FairBudget>) -> GroupMemory {
-        GroupMemory { share: budget.share(), rules: HashMap::new() }
+        GroupMemory { share: budget.share(), rules: HashMap::new(), errors: HashMap::new() }
+    }
+
+    /// Charges a state that was read from the store. Each rule's part is held until its next successful evaluation.
+    pub fn of_state(budget: &Arc<FairBudget>, state: &mut GroupState) -> Result<GroupMemory, StateTooLarge> {
+        let sizes = state_sizes(state);
+        let mut memory = GroupMemory::of_sizes(budget, &sizes).map_err(|refusal| StateTooLarge { refusal, sizes })?;
+        for (index, rule) in state.rules.iter_mut().enumerate() {
+            memory.keep_error(index, &mut rule.error);
+        }
+        Ok(memory)
+    }
+
+    fn of_sizes(budget: &Arc<FairBudget>, sizes: &[(usize, usize)]) -> Result<GroupMemory, NoRoom> {
+        let mut memory = GroupMemory::new(budget);
+        for &(rule, bytes) in sizes {
+            let mut lease = memory.share.lease();
+            lease.grow(bytes)?;
+            memory.rules.insert(rule, lease);
+        }
+        Ok(memory)
+    }
+
+    /// Charges a rule's latest error, or truncates it.
+    pub fn keep_error(&mut self, rule: usize, error: &mut Option<String>) {
+        self.errors.remove(&rule);
+        let Some(text) = error.as_mut().filter(|text| text.len() > SHORT_ERROR_BYTES) else { return };
+        let mut lease = self.share.lease();
+        if self.errors.len() < LONG_ERRORS_MAX && lease.grow(text.len()).is_ok() {
+            self.errors.insert(rule, lease);
+        } else {
+            *text = text[..text.floor_char_boundary(SHORT_ERROR_BYTES)].to_owned();
+        }
+    }
+
+    /// Call it when the series of removed rules have their stale markers.
+    pub fn release_ended_series(&mut self) {
+        self.rules.remove(&ENDED_SERIES);
     }
 
     /// Starts the budget of an evaluation. The timeout is at least [`TIMEOUT_MIN`].
@@ -49,5 +116,79 @@ impl EvaluationBudget {
         }
         let grown = self.lease.borrow_mut().grow(bytes);
         grown.map_err(|refusal| format!("{refusal}; let the rules of this group give fewer series, or raise the setting"))
+    }
+}
+
+/// The bytes of alerts and series, by rule index.
+pub fn state_sizes(state: &GroupState) -> Vec<(usize, usize)> {
+    let rules = state
+        .rules
+        .iter()
+        .map(|rule| rule.alerts.iter().map(alert_bytes).sum::<usize>() + rule.series.iter().flatten().map(series_bytes).sum::<usize>());
+    let ended: usize = state.ended_series.iter().map(series_bytes).sum();
+    rules.enumerate().chain([(ENDED_SERIES, ended)]).filter(|(_, bytes)| *bytes > 0).collect()
+}
+
+fn alert_bytes(alert: &Alert) -> usize {
+    let labels = alert.labels.iter().map(|label| label.name.len() + label.value.len());
+    let annotations = alert.annotations.iter().map(|(name, text)| name.len() + text.len());
+    ALERT_BYTES + labels.chain(annotations).map(|bytes| PAIR_BYTES + bytes).sum::<usize>()
+}
+
+/// As a recording rule is charged.
+fn series_bytes(series: &Labels) -> usize {
+    series.iter().map(|label| size_of::<Label>().max(label.name.len() + label.value.len())).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use alerting::rules::{Group, GroupDefaults, Iteration, ReadOptions, RuleState, Texts, read_group};
+    use model::histogram::FloatHistogram;
+    use model::sample::SampleValue;
+    use promql::value::{Sample, Value};
+
+    use super::*;
+
+    /// The state of a rule after one evaluation, and what that was charged.
+    fn evaluated(rule: &str, value: SampleValue) -> (GroupState, usize) {
+        let definition = read_group(&format!("{{name: g, rules: [{rule}]}}"), &ReadOptions::default()).expect("valid");
+        let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
+        let (budget, no_labels) = (FairBudget::new(1 << 20, "setting"), Texts::new());
+        let allowance = GroupMemory::new(&budget).allow(TIMEOUT_MIN);
+        let reserve = |bytes| allowance.reserve(bytes);
+        let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &no_labels, "") };
+        let result = Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value }]);
+        let step = group.rules[0].step(RuleState::default(), Ok(result), &iteration);
+        (GroupState { rules: vec![step.state], ..GroupState::default() }, budget.used())
+    }
+
+    #[test]
+    fn recorded_buckets_are_charged() {
+        let histogram = FloatHistogram { positive_buckets: vec![1.0; 1000], ..FloatHistogram::default() };
+        assert!(evaluated("{record: r, expr: h}", SampleValue::Histogram(Arc::new(histogram))).1 > 8000);
+    }
+
+    #[test]
+    fn a_loaded_state_is_charged_no_more_than_its_evaluation_and_waits_for_room() {
+        let rule = format!("{{alert: A, expr: up, annotations: {{a: {}}}}}", "x".repeat(1000));
+        let (mut state, charged) = evaluated(&rule, SampleValue::Float(1.0));
+        let budget = FairBudget::new(3000, "setting");
+        let memory = GroupMemory::of_state(&budget, &mut state).expect("room");
+        assert!((1000..=charged).contains(&budget.used()));
+        let refused = GroupMemory::of_state(&budget, &mut state).err().expect("no room for two");
+        assert!(refused.persists(&budget));
+        drop(memory);
+        assert!(!refused.persists(&budget));
+    }
+
+    #[test]
+    fn long_errors_are_charged_or_truncated() {
+        let budget = FairBudget::new(1 << 20, "setting");
+        let mut memory = GroupMemory::new(&budget);
+        let mut errors = vec![Some("x".repeat(1000)); LONG_ERRORS_MAX + 1];
+        errors.iter_mut().enumerate().for_each(|(rule, error)| memory.keep_error(rule, error));
+        assert_eq!(errors[LONG_ERRORS_MAX].as_ref().map(String::len), Some(SHORT_ERROR_BYTES));
+        memory.keep_error(0, &mut None);
+        assert_eq!(budget.used(), 1000 * (LONG_ERRORS_MAX - 1));
     }
 }

@@ -11,14 +11,17 @@ pub mod keys;
 pub mod native_rule;
 mod state;
 pub mod catalog;
+mod memory;
 mod views;
 mod files;
 mod metrics;
-mod memory;
 mod samples;
 mod shared_barrier;
+mod unwritten;
 mod evaluation;
+mod loading;
 mod owner;
+mod deleted;
 mod driver;
 mod editing;
 

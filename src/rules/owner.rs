@@ -11,22 +11,19 @@
 //! Without a quorum of the meta group nothing is sent, because a node cannot tell an outage from a partition in which another node has its
 //! groups. The built-in alert manager adds that time to the ends of its alerts. In an external Alertmanager they expire.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::{ALERT_NAME, Alert, AlertState, Due, Group, GroupState, OutgoingAlert, RuleState, Texts};
-use model::labels::{Labels, METRIC_NAME};
-use model::sample::{STALE_MARKER, SampleValue};
-use parking_lot::Mutex;
-use promql::value::Sample;
+use alerting::rules::{Due, GroupState, OutgoingAlert};
 use raft::MetaState;
 use raft::meta::kv::KvChange;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::evaluation::{Evaluator, Outcome, Rules};
-use super::keys::{RuleGroupId, STATES};
+use super::keys::RuleGroupId;
+use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::state::StoredState;
@@ -37,8 +34,6 @@ use crate::coordination::ownership::{self, Epoch};
 use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
-/// How often an unchanged state is committed.
-const WRITE_INTERVAL_MS: i64 = 60_000;
 /// The timeout for sending alerts. After it, they are sent again at the next iteration, from the first one. So it must not end a call that
 /// the alert manager would still finish, or the last alerts of a large group would never arrive.
 const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
@@ -47,10 +42,7 @@ const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
-const SLEEP_MAX: Duration = Duration::from_secs(2);
-
-/// The last iteration that this node has completed for a group, which may be newer than the committed one. The group's next task reads it.
-pub type LastEvalTime = Arc<Mutex<Option<i64>>>;
+pub const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 /// This node no longer owns the group, or another node has written its state.
 struct NotOwner;
@@ -65,7 +57,7 @@ struct Owner {
     epoch: Epoch,
     /// The hashes of the states whose commit got no answer since then.
     unanswered: Vec<u64>,
-    /// When this task began.
+    /// When this task had loaded the state.
     began_ms: i64,
     written_ms: Option<i64>,
     /// A change to an alert is not committed yet.
@@ -87,13 +79,13 @@ pub async fn run_group(
     metrics: Arc<GroupMetrics>,
     last_eval: LastEvalTime,
 ) {
-    let mut memory = GroupMemory::new(&evaluator.memory);
-    let (stored, epoch) = take_over(&evaluator, &catalog, &group, &mut memory, &last_eval).await;
+    let memory = GroupMemory::new(&evaluator.memory);
+    let (committed, epoch) = Committed::read(&evaluator, &group.id, &last_eval);
     let mut owner = Owner {
         evaluator,
         group,
         metrics,
-        stored,
+        stored: StoredState::default(),
         memory,
         epoch,
         unanswered: Vec::new(),
@@ -105,82 +97,59 @@ pub async fn run_group(
         wrote: Instant::now(),
         last_eval,
     };
-    if owner.stored.error.is_some() {
-        return owner.report_error().await;
+    if owner.take_over(committed, &catalog).await.is_err() {
+        return;
     }
     while owner.next_iteration().await.is_ok() {}
 }
 
-/// Loads the committed state. The list of members that made this node the owner is in the same log, so all earlier writes are visible.
-async fn take_over(
-    evaluator: &Evaluator,
-    catalog: &Arc<Catalog>,
-    group: &RuleGroup,
-    memory: &mut GroupMemory,
-    last_eval: &LastEvalTime,
-) -> (StoredState, Epoch) {
-    let (mut stored, epoch) = read(evaluator, &group.id, last_eval).await;
-    stored.node = evaluator.node.id();
-    stored.error = group.error.as_ref().map(|error| format!("node {} {error}", evaluator.node.id()));
-    if stored.error.is_some() {
-        // The alerts are kept for an owner that can parse the group.
-        return (stored, epoch);
-    }
-    if stored.definition.is_empty() || stored.definition == group.text {
-        evaluator.restore_series(&group.group, &mut stored.state, memory).await;
-    } else {
-        match group_of_state(catalog, &group.id, &stored).await {
-            Ok(before) => {
-                evaluator.restore_series(&before, &mut stored.state, &mut GroupMemory::new(&evaluator.memory)).await;
-                stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
-            }
-            Err(error) => {
-                tracing::error!(group = group.id.name, %error, "failed to parse the group's previous rules; alert state is reset");
-                stored.state = GroupState { done_ms: stored.state.done_ms, ..GroupState::default() };
+impl Owner {
+    /// Loads the committed state, once there is room for it. Until then its alerts stay in the store as they are.
+    async fn take_over(&mut self, committed: Committed, catalog: &Arc<Catalog>) -> Result<(), NotOwner> {
+        let (evaluator, group) = (Arc::clone(&self.evaluator), Arc::clone(&self.group));
+        if let Some(error) = &group.error {
+            self.report_error(&committed, error, || true).await?;
+        }
+        loop {
+            match committed.load(&evaluator, catalog, &group).await {
+                Ok((stored, memory)) => {
+                    (self.stored, self.memory) = (stored, memory);
+                    (self.began_ms, self.wrote) = (clock::now_ms(), Instant::now());
+                    return Ok(());
+                }
+                Err(LoadError::TooLarge(error)) => {
+                    tracing::error!(group = group.id.name, %error, "failed to load the state of a rule group; retrying");
+                    let text = error.to_string();
+                    self.report_error(&committed, &text, || error.persists(&evaluator.memory)).await?;
+                }
+                // The task restarts from the store.
+                Err(LoadError::Fault) => return Err(NotOwner),
             }
         }
-        // Changed rules must not replace samples that the previous ones have written since the last commit.
-        let previous_ms = group.group.schedule().at_or_before(clock::now_ms()) - group.group.interval_ms;
-        let uncommitted_ms = if last_eval.lock().is_some() { 0 } else { WRITE_INTERVAL_MS };
-        stored.state.done_ms = stored.state.done_ms.map(|done_ms| previous_ms.clamp(done_ms, done_ms + uncommitted_ms));
     }
-    stored.definition.clone_from(&group.text);
-    (stored, epoch)
-}
 
-async fn group_of_state(catalog: &Arc<Catalog>, id: &RuleGroupId, stored: &StoredState) -> Result<Group, String> {
-    let (catalog, id, definition) = (Arc::clone(catalog), id.clone(), stored.definition.clone());
-    spawn_blocking(move || catalog.group_of_state(&id, &definition)).await.map_err(|error| error.to_string())?
-}
-
-async fn read(evaluator: &Evaluator, id: &RuleGroupId, last_eval: &LastEvalTime) -> (StoredState, Epoch) {
-    let meta = evaluator.node.meta();
-    let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
-    let Some(entry) = meta.kv.get(epoch.key()) else { return (StoredState::default(), epoch) };
-    let value = entry.value.clone();
-    let decoded = spawn_blocking(move || StoredState::decode(&value).map_err(|error| error.to_string())).await;
-    let mut stored = decoded.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|error| {
-        tracing::error!(group = id.name, %error, "failed to decode the state of a rule group; alert state is reset");
-        StoredState::default()
-    });
-    stored.state.done_ms = stored.state.done_ms.max(*last_eval.lock());
-    (stored, epoch)
-}
-
-impl Owner {
-    /// For a group that this node cannot parse: commits the error, so that all nodes show it, and counts a failure at each interval.
-    async fn report_error(&mut self) {
-        let mut is_committed = false;
+    /// For a group that this node cannot evaluate: commits the error, so that all nodes show it, and counts failures while it persists.
+    async fn report_error(&mut self, committed: &Committed, error: &str, persists: impl Fn() -> bool) -> Result<(), NotOwner> {
+        let interval = Duration::from_millis(self.group.group.interval_ms.unsigned_abs());
+        let mut uncommitted = committed.with_error(self.evaluator.node.id(), error).await;
+        let mut counted: Option<Instant> = None;
         loop {
-            self.metrics.evaluations.add(1);
-            self.metrics.failures.add(1);
-            if !is_committed {
-                match self.commit().await {
-                    Err(StoreError::Conflict(_)) => return,
-                    result => is_committed = result.is_ok(),
+            if counted.is_none_or(|counted| counted.elapsed() >= interval) {
+                self.metrics.evaluations.add(1);
+                self.metrics.failures.add(1);
+                counted = Some(Instant::now());
+            }
+            if let Some(value) = uncommitted.take() {
+                match self.commit_value(&value).await {
+                    Ok(()) | Err(StoreError::Refused(_)) => {}
+                    Err(StoreError::Conflict(_)) => return Err(NotOwner),
+                    Err(_) => uncommitted = Some(value),
                 }
             }
-            tokio::time::sleep(Duration::from_millis(self.group.group.interval_ms.unsigned_abs())).await;
+            tokio::time::sleep(SLEEP_MAX).await;
+            if !persists() {
+                return Ok(());
+            }
         }
     }
 
@@ -318,11 +287,15 @@ impl Owner {
         let (value, stored) = work.map_err(|error| StoreError::Conflict(error.to_string()))?;
         self.stored = stored;
         let value = value.map_err(|error| StoreError::Refused(error.to_string()))?;
+        self.commit_value(&value).await
+    }
+
+    async fn commit_value(&mut self, value: &[u8]) -> Result<(), StoreError> {
         loop {
             let meta = self.evaluator.node.meta();
             check_owner(&self.evaluator, &meta, &self.group.id)?;
             let conditions = vec![Members::epoch(&meta).condition(), self.epoch.condition()];
-            match self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value: value.clone() }).await {
+            match self.evaluator.states.write(conditions, KvChange::Put { key: self.epoch.key().to_owned(), value: value.to_vec() }).await {
                 Ok(version) => {
                     self.epoch.set_version(version);
                     self.unanswered.clear();
@@ -332,7 +305,7 @@ impl Owner {
                 // restart from the store would lose this evaluation's alerts.
                 Err(StoreError::Conflict(_)) => confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await?,
                 Err(error) => {
-                    self.unanswered.extend(matches!(error, StoreError::Unavailable(_)).then(|| ownership::hash(&value)));
+                    self.unanswered.extend(matches!(error, StoreError::Unavailable(_)).then(|| ownership::hash(value)));
                     return Err(error);
                 }
             }
@@ -363,7 +336,7 @@ fn check_owner(evaluator: &Evaluator, meta: &MetaState, id: &RuleGroupId) -> Res
 }
 
 /// Checks the conditions of a commit by a linearizable read.
-async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &mut Epoch, unanswered: &[u64]) -> Result<(), StoreError> {
+pub async fn confirm_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &mut Epoch, unanswered: &[u64]) -> Result<(), StoreError> {
     let kv = store::read(&evaluator.node, store::deadline()).await?;
     if !epoch.holds(&kv, unanswered) {
         return Err(StoreError::Conflict(epoch.key().to_owned()));
@@ -390,124 +363,9 @@ fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
     }
 }
 
-/// Cleans up after a deleted group. After two intervals its series get stale markers and its alerts are resolved, unless a rule of the same
-/// name still exists (a renamed group, a moved rule). Its state is deleted only then, so another node can take over.
-pub async fn clean_up_deleted(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_eval: LastEvalTime) {
-    let deleted_ms = clock::now_ms();
-    let (stored, mut epoch) = read(&evaluator, &id, &last_eval).await;
-    match group_of_state(&catalog, &id, &stored).await {
-        Ok(group) => {
-            tokio::time::sleep(Duration::from_millis(2 * group.interval_ms.unsigned_abs())).await;
-            // If this node is cut off, the group may exist again.
-            while let Err(error) = confirm_owner(&evaluator, &id, &mut epoch, &[]).await {
-                if matches!(error, StoreError::Conflict(_)) {
-                    return;
-                }
-                tracing::warn!(group = id.name, %error, "the alerts of a deleted rule group wait for the meta group; retrying");
-                tokio::time::sleep(SLEEP_MAX).await;
-            }
-            let alive = names_of_all(&evaluator, &catalog).await;
-            let resolved = resolved(&stored.state, &alive, &evaluator.own_labels, deleted_ms);
-            if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
-                tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
-            }
-            let end_ms = group.schedule().next(deleted_ms) - group.query_offset_ms;
-            let uncommitted = uncommitted_state(&group, &stored.state, deleted_ms);
-            for mut state in std::iter::once(stored.state).chain(uncommitted) {
-                let mut memory = GroupMemory::new(&evaluator.memory);
-                // An attempt fails only after seconds of retries.
-                while !(evaluator.restore_series(&group, &mut state, &mut memory).await
-                    && end_series(&evaluator, &catalog, (&id, &group), &state, end_ms).await)
-                {
-                    tracing::warn!(group = id.name, "the stale markers of a deleted rule group wait for a shard; retrying");
-                }
-            }
-        }
-        Err(error) => tracing::warn!(group = id.name, error, "failed to parse a deleted rule group; its series get no stale markers"),
-    }
-    if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
-        tracing::debug!(group = id.name, %error, "failed to delete the state of a deleted rule group");
-    }
-}
-
-/// A state at the last iteration that an owner may have completed without a commit before it died. That iteration may have had other
-/// series.
-fn uncommitted_state(group: &Group, committed: &GroupState, deleted_ms: i64) -> Option<GroupState> {
-    let done_ms = committed.done_ms?;
-    let eval_ms = group.schedule().at_or_before(deleted_ms.min(done_ms + WRITE_INTERVAL_MS - 1));
-    let rules = vec![RuleState { evaluated_ms: Some(eval_ms), ..RuleState::default() }; group.rules.len()];
-    (eval_ms > done_ms).then_some(GroupState { done_ms: Some(eval_ms), rules, ..GroupState::default() })
-}
-
-/// Writes stale markers for the series that no current rule has. Returns false if the cluster is unavailable.
-async fn end_series(
-    evaluator: &Evaluator,
-    catalog: &Arc<Catalog>,
-    (id, group): (&RuleGroupId, &Group),
-    state: &GroupState,
-    end_ms: i64,
-) -> bool {
-    let alive = names_of_all(evaluator, catalog).await;
-    let mut ended = state.all_series(group);
-    ended.extend_from_slice(&state.ended_series);
-    ended.retain(|series| !is_alive(series, &alive));
-    let markers = ended.into_iter().map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) }).collect();
-    evaluator.write_stale_markers(&id.name, markers).await
-}
-
-/// The names of all current rules.
-async fn names_of_all(evaluator: &Evaluator, catalog: &Arc<Catalog>) -> BTreeSet<String> {
-    let (meta, catalog) = (evaluator.node.meta(), Arc::clone(catalog));
-    let groups = spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
-    groups.iter().flat_map(|group| &group.definition.rules).map(|rule| rule.name.clone()).collect()
-}
-
-fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
-    names.contains(series.get(METRIC_NAME)) || names.contains(series.get(ALERT_NAME))
-}
-
-/// Resolves the firing alerts of rules that no longer exist. This counts as an evaluation at the time of the deletion.
-fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, deleted_ms: i64) -> Vec<PostedAlert> {
-    let now_ms = clock::now_ms();
-    let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
-    let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
-    let end = |alert: &Alert| {
-        let alert_labels = alert.labels.iter().map(|label| (label.name.to_string(), label.value.to_string()));
-        PostedAlert {
-            labels: external_labels.clone().into_iter().chain(alert_labels).collect(),
-            annotations: alert.annotations.clone(),
-            starts_ms: alert.fired_ms,
-            ends_ms: Some(now_ms),
-            generator_url: String::new(),
-            evaluated_ms: Some(deleted_ms),
-        }
-    };
-    gone.map(end).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_alerts_of_a_deleted_group_are_resolved_by_an_evaluation_at_the_time_of_the_deletion() {
-        let firing = |name: &'static str| Alert {
-            labels: Labels::from_pairs([(ALERT_NAME, name)]),
-            annotations: Texts::new(),
-            value: 1.0,
-            state: AlertState::Firing,
-            active_ms: 1,
-            fired_ms: Some(2),
-            keep_firing_since_ms: None,
-            resolved_ms: None,
-            sent_ms: Some(2),
-        };
-        let rules = vec![RuleState { alerts: vec![firing("Gone"), firing("Moved")], ..RuleState::default() }];
-        let (state, alive) = (GroupState { rules, ..GroupState::default() }, BTreeSet::from(["Moved".to_owned()]));
-        let alerts = resolved(&state, &alive, &Texts::new(), 5_000);
-        let stamps: Vec<_> = alerts.iter().map(|alert| (alert.labels[ALERT_NAME].as_str(), alert.evaluated_ms)).collect();
-        assert_eq!(stamps, [("Gone", Some(5_000))]);
-    }
 
     #[test]
     fn neighbours_begin_together_and_none_before_its_iteration() {

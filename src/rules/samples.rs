@@ -67,7 +67,8 @@ impl Part {
     }
 }
 
-fn staged_bytes(sample: &Sample) -> usize {
+/// The size of a sample in a write.
+pub fn staged_bytes(sample: &Sample) -> usize {
     let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };
     SAMPLE_BYTES + buckets + sample.labels.iter().map(|label| label.name.len() + label.value.len() + 2).sum::<usize>()
 }
@@ -210,7 +211,7 @@ fn stage(sample: &Sample, columns: &mut SampleColumns) -> Result<(), DecodeError
         columns.push_pair(label.name.as_bytes(), label.value.as_bytes());
     }
     columns.begin_series_from_arena(mark)?;
-    // Alerts are exempt from series limits: they must be visible and survive a failover.
+    // Alerts must be visible, so they are exempt from series limits while the node has a reserve of memory.
     if sample.labels.iter().any(|label| &*label.name == METRIC_NAME && matches!(&*label.value, "ALERTS" | "ALERTS_FOR_STATE")) {
         columns.exempt_from_limits();
     }

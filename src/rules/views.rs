@@ -9,7 +9,9 @@ use raft::meta::kv::KvEntry;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::keys::{RuleGroupId, STATES};
+use super::memory::state_sizes;
 use super::state::StoredState;
+use crate::fairness::{FairBudget, Lease};
 
 /// An unused state is cached for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
@@ -18,40 +20,75 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 pub struct GroupView {
     pub group: Arc<RuleGroup>,
     pub stored: Arc<StoredState>,
+    /// Whether there was no room for its alerts. Then each rule has an error that says so.
+    pub lacks_alerts: bool,
+    /// A response can outlive the cache's entry.
+    _memory: Arc<Lease>,
 }
 
 /// A cache of decoded states.
-#[derive(Default)]
-pub struct Views(HashMap<RuleGroupId, Decoded>);
+pub struct Views {
+    decoded: HashMap<RuleGroupId, Decoded>,
+    /// Not the budget of evaluations, so that a request takes no room from alerts.
+    budget: Arc<FairBudget>,
+}
 
 struct Decoded {
     /// The versions of the group and of its state.
     versions: (u64, Option<u64>),
     stored: Arc<StoredState>,
+    memory: Arc<Lease>,
+    /// The size of the whole state, if there was no room for it.
+    refused_bytes: Option<usize>,
     used: Instant,
 }
 
 impl Views {
+    pub fn new(bytes_max: usize) -> Views {
+        Views { decoded: HashMap::new(), budget: FairBudget::new(bytes_max, "rules.memory_bytes") }
+    }
+
     /// Returns the selected groups, sorted by file and name. Call it on a blocking thread.
     pub fn of(&mut self, catalog: &Catalog, meta: &MetaState, is_wanted: fn(&RuleGroup) -> bool) -> Vec<GroupView> {
         let mut groups = catalog.groups(meta);
         groups.retain(|group| is_wanted(group));
         groups.sort_by(|left, right| (&left.group.file, &left.group.name).cmp(&(&right.group.file, &right.group.name)));
-        groups.into_iter().map(|group| GroupView { stored: self.state(catalog, meta, &group), group }).collect()
+        groups.into_iter().map(|group| self.view(catalog, meta, group)).collect()
     }
 
     /// Evicts the states that were not requested recently.
     pub fn forget_unused(&mut self) {
-        self.0.retain(|_, decoded| decoded.used.elapsed() < UNUSED_MAX);
+        self.decoded.retain(|_, decoded| decoded.used.elapsed() < UNUSED_MAX);
     }
 
-    fn state(&mut self, catalog: &Catalog, meta: &MetaState, group: &RuleGroup) -> Arc<StoredState> {
+    fn view(&mut self, catalog: &Catalog, meta: &MetaState, group: Arc<RuleGroup>) -> GroupView {
         let entry = meta.kv.get(&format!("{STATES}{}", group.id.path()));
         let versions = (group.version, entry.map(|entry| entry.version));
-        let known = self.0.remove(&group.id).filter(|known| known.versions == versions);
-        let stored = known.map_or_else(|| Arc::new(decode(catalog, group, entry.map(Arc::as_ref))), |known| known.stored);
-        self.0.insert(group.id.clone(), Decoded { versions, stored: Arc::clone(&stored), used: Instant::now() });
-        stored
+        let known = self.decoded.remove(&group.id).filter(|known| known.versions == versions);
+        let known = known.filter(|known| known.refused_bytes.is_none_or(|bytes| self.budget.share().lease().grow(bytes).is_err()));
+        let mut decoded = known.unwrap_or_else(|| self.charged(versions, decode(catalog, &group, entry.map(Arc::as_ref))));
+        decoded.used = Instant::now();
+        let (stored, memory, lacks_alerts) = (Arc::clone(&decoded.stored), Arc::clone(&decoded.memory), decoded.refused_bytes.is_some());
+        self.decoded.insert(group.id.clone(), decoded);
+        GroupView { group, stored, lacks_alerts, _memory: memory }
+    }
+
+    /// Charges a state, or replaces its alerts with an error.
+    fn charged(&self, versions: (u64, Option<u64>), mut stored: StoredState) -> Decoded {
+        // They are not shown.
+        (stored.definition, stored.state.ended_series) = (String::new(), Vec::new());
+        let errors = stored.state.rules.iter().filter_map(|rule| rule.error.as_ref()).map(String::len);
+        let bytes: usize = state_sizes(&stored.state).into_iter().map(|(_, bytes)| bytes).chain(errors).sum();
+        let mut memory = self.budget.share().lease();
+        let refusal = memory.grow(bytes).err();
+        if let Some(refusal) = refusal {
+            let error = format!("this node cannot show the alerts of this group: {refusal}");
+            for rule in &mut stored.state.rules {
+                (rule.alerts, rule.error) = (Vec::new(), Some(error.clone()));
+            }
+        }
+        let refused_bytes = refusal.map(|_| bytes);
+        Decoded { versions, stored: Arc::new(stored), memory: Arc::new(memory), refused_bytes, used: Instant::now() }
     }
 }
 
@@ -70,4 +107,20 @@ fn decode(catalog: &Catalog, group: &RuleGroup, entry: Option<&KvEntry>) -> Stor
         stored.state.rules.iter_mut().for_each(|rule| rule.error = Some(error.clone()));
     }
     stored
+}
+
+#[cfg(test)]
+mod tests {
+    use alerting::rules::RuleState;
+
+    use super::*;
+
+    #[test]
+    fn a_state_that_does_not_fit_is_shown_as_an_error() {
+        let (views, mut stored) = (Views::new(1500), StoredState::default());
+        stored.state.rules.push(RuleState { error: Some("x".repeat(1000)), ..RuleState::default() });
+        let [first, second] = [stored.clone(), stored].map(|stored| views.charged((1, None), stored));
+        assert_eq!((first.refused_bytes, second.refused_bytes), (None, Some(1000)));
+        assert!(second.stored.state.rules[0].error.as_ref().is_some_and(|error| error.contains("rules.memory_bytes")));
+    }
 }

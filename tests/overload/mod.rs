@@ -5,5 +5,6 @@ mod attention;
 mod balancer;
 mod federation;
 mod reads;
+mod rule_memory;
 mod unread_answers;
 mod writes;

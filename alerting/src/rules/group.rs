@@ -133,10 +133,9 @@ impl Rule {
         texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum()
     }
 
-    /// Whether this rule may take over the other rule's state at a reload.
-    pub(super) fn continues(&self, other: &Rule) -> bool {
-        let (new, old) = (&self.definition, &other.definition);
-        new.is_alert() == old.is_alert() && new.name == old.name && new.labels == old.labels
+    /// At a reload, a rule may take over the state of one with the same identity.
+    pub(super) fn identity(&self) -> (bool, &str, &Texts) {
+        (self.definition.is_alert(), self.definition.name.as_str(), &self.definition.labels)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Recording rules: write the result under a new name, and stale markers for series that have vanished.
 
 use model::labels::{Label, Labels, METRIC_NAME};
+use model::sample::SampleValue;
 use promql::value::Sample;
 
 use super::group::Rule;
@@ -12,7 +13,8 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, iteratio
     let rule_labels = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
     let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(rule_labels).collect();
     let recorded = |sample: Sample| {
-        iteration.take_memory(sample.labels.iter().chain(&given).map(label_bytes).sum())?;
+        let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };
+        iteration.take_memory(buckets + sample.labels.iter().chain(&given).map(label_bytes).sum::<usize>())?;
         Ok(Sample { labels: sample.labels.with_all(given.iter().cloned()), time_ms, value: sample.value })
     };
     let samples = vector.into_iter().map(recorded).collect::<Result<Vec<Sample>, String>>()?;

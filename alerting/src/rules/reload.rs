@@ -1,5 +1,7 @@
 //! What happens to state when the rules change.
 
+use std::collections::{HashMap, VecDeque};
+
 use model::labels::Labels;
 use model::sample::{SampleValue, is_stale};
 use promql::value::Sample;
@@ -14,9 +16,13 @@ impl GroupState {
     pub fn take_over(mut self, old: &Group, new: &Group) -> GroupState {
         let mut left: Vec<Option<RuleState>> = std::mem::take(&mut self.rules).into_iter().map(Some).collect();
         left.resize_with(old.rules.len(), || None);
+        let mut indexes: HashMap<_, VecDeque<usize>> = HashMap::new();
+        for (index, rule) in old.rules.iter().enumerate() {
+            indexes.entry(rule.identity()).or_default().push_back(index);
+        }
         let rules = new.rules.iter().map(|rule| {
-            let from = old.rules.iter().zip(&mut left).find(|(other, state)| state.is_some() && rule.continues(other));
-            from.and_then(|(_, state)| state.take()).unwrap_or_default()
+            let from = indexes.get_mut(&rule.identity()).and_then(VecDeque::pop_front);
+            from.and_then(|index| left[index].take()).unwrap_or_default()
         });
         let rules = rules.collect();
         let gone = old.rules.iter().zip(&left).flat_map(|(rule, state)| state.iter().flat_map(|state| rule.series(state)));

@@ -204,7 +204,9 @@ fn group_limit(text: &str) -> Result<usize, Failure> {
 /// `GET /api/v1/alerts`: those that are pending or firing.
 pub async fn alerts(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let groups = shown::groups(&app).await?;
-    success(read, ResponseAnnotations::default(), active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
+    let warning = "the alerts of some groups are left out: they do not fit into rules.memory_bytes; /api/v1/rules shows which";
+    let warnings = groups.iter().any(|view| view.lacks_alerts).then(|| warning.to_owned()).into_iter().collect();
+    success(read, ResponseAnnotations { warnings, infos: Vec::new() }, active_alerts(&groups).count() * VALUES_A_RULE, move |out| {
         out.write_all(b"{\"alerts\":")?;
         write_alerts(out, active_alerts(&groups))?;
         out.write_all(b"}")

@@ -68,6 +68,8 @@ pub struct Routed {
     pub(super) topology: Topology,
     /// The lookups that no replica has answered yet.
     pub(super) open_lookups: Vec<ShardLookup>,
+    /// Whether even series that are exempt from the limits are rejected if they are new.
+    pub(super) is_reserve_used_up: bool,
     pub refusals: Refusals,
 }
 
@@ -102,6 +104,7 @@ impl Routed {
             exemplars_sent,
             topology,
             open_lookups,
+            is_reserve_used_up: false,
             refusals,
         };
         routed.look_into_cache(cache, secret);
@@ -267,7 +270,7 @@ impl Routed {
             let series = self.resolved.series[at] as usize;
             match series_id {
                 UNKNOWN_SERIES => {}
-                NO_ROOM if self.columns.is_exempt_from_limits(series) => {}
+                NO_ROOM if !self.is_reserve_used_up && self.columns.is_exempt_from_limits(series) => {}
                 NO_ROOM => {
                     let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max";
                     let reason = || format!("new, and the cluster takes no more series now ({limits})");

@@ -1,0 +1,153 @@
+//! Loads the committed state of a group for its owner. A decoded state is far larger than its stored value, so few are decoded at a time,
+//! and none leaves its slot before it is charged to `rules.memory_bytes`.
+
+use std::sync::Arc;
+
+use alerting::rules::{Group, GroupState};
+use parking_lot::Mutex;
+use raft::meta::kv::KvEntry;
+use tokio::sync::Semaphore;
+
+use super::catalog::{Catalog, RuleGroup};
+use super::evaluation::Evaluator;
+use super::keys::{RuleGroupId, STATES};
+use super::memory::{GroupMemory, StateTooLarge};
+use super::state::StoredState;
+use crate::clock;
+use crate::coordination::ownership::Epoch;
+use crate::fairness::Lease;
+use crate::system::blocking::run_in_slot;
+
+/// How often an unchanged state is committed.
+pub const WRITE_INTERVAL_MS: i64 = 60_000;
+
+static DECODING: Semaphore = Semaphore::const_new(2);
+
+/// The last iteration that this node has completed for a group, which may be newer than the committed one. The group's next task reads it.
+pub type LastEvalTime = Arc<Mutex<Option<i64>>>;
+
+/// The state of a group as it was stored when a task began.
+#[derive(Clone)]
+pub struct Committed {
+    id: RuleGroupId,
+    entry: Option<Arc<KvEntry>>,
+    last_eval: LastEvalTime,
+}
+
+/// Why a state is not loaded.
+pub enum LoadError {
+    TooLarge(StateTooLarge),
+    /// The thread has panicked.
+    Fault,
+}
+
+/// The rules that a decoded state belongs to.
+enum StateOf {
+    SameRules,
+    /// With their memory. They are needed to restore the series that they wrote.
+    FormerRules(Group, Lease),
+    /// The new rules have taken it over, and series that the former ones wrote get no stale markers.
+    NewRules,
+}
+
+impl Committed {
+    /// The list of members that made this node the owner is in the same log, so all earlier writes are visible.
+    pub fn read(evaluator: &Evaluator, id: &RuleGroupId, last_eval: &LastEvalTime) -> (Committed, Epoch) {
+        let meta = evaluator.node.meta();
+        let epoch = Epoch::of(&meta.kv, &format!("{STATES}{}", id.path()));
+        let entry = meta.kv.get(epoch.key()).cloned();
+        (Committed { id: id.clone(), entry, last_eval: Arc::clone(last_eval) }, epoch)
+    }
+
+    /// Blocks, and charges nothing.
+    pub fn decode(&self) -> StoredState {
+        let Some(entry) = &self.entry else { return StoredState::default() };
+        let mut stored = StoredState::decode(&entry.value).unwrap_or_else(|error| {
+            tracing::error!(group = self.id.name, %error, "failed to decode the state of a rule group; alert state is reset");
+            StoredState::default()
+        });
+        stored.state.done_ms = stored.state.done_ms.max(*self.last_eval.lock());
+        stored
+    }
+
+    /// The value to store for a group that `node` cannot evaluate. The alerts are kept for an owner that can.
+    pub async fn with_error(&self, node: u64, error: &str) -> Option<Vec<u8>> {
+        let (committed, error) = (self.clone(), Some(format!("node {node} {error}")));
+        run_in_slot(&DECODING, move || StoredState { node, error, ..committed.decode() }.encode()).await.ok()?.ok()
+    }
+
+    /// The state for the current rules of the group.
+    pub async fn load(
+        &self,
+        evaluator: &Arc<Evaluator>,
+        catalog: &Arc<Catalog>,
+        group: &Arc<RuleGroup>,
+    ) -> Result<(StoredState, GroupMemory), LoadError> {
+        let mut restores_series = true;
+        loop {
+            let (committed, parts) = (self.clone(), (Arc::clone(evaluator), Arc::clone(catalog), Arc::clone(group)));
+            let work = run_in_slot(&DECODING, move || committed.charged(&parts.0, &parts.1, &parts.2, restores_series));
+            let (mut stored, mut memory, rules) = work.await.map_err(|_| LoadError::Fault)?.map_err(LoadError::TooLarge)?;
+            match rules {
+                StateOf::NewRules => return Ok((stored, memory)),
+                StateOf::SameRules => {
+                    evaluator.restore_series(&group.group, &mut stored.state, &mut memory).await;
+                    return Ok((stored, memory));
+                }
+                StateOf::FormerRules(before, lease) => {
+                    evaluator.restore_series(&before, &mut stored.state, &mut memory).await;
+                    stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
+                    self.skip_uncommitted(&mut stored.state, &group.group);
+                    // The rules have other indexes now.
+                    drop((memory, lease));
+                    match GroupMemory::of_state(&evaluator.memory, &mut stored.state) {
+                        Ok(memory) => return Ok((stored, memory)),
+                        Err(_) => restores_series = false,
+                    }
+                }
+            }
+        }
+    }
+
+    /// Decodes and charges the state. Blocks.
+    fn charged(
+        &self,
+        evaluator: &Evaluator,
+        catalog: &Catalog,
+        group: &RuleGroup,
+        restores_series: bool,
+    ) -> Result<(StoredState, GroupMemory, StateOf), StateTooLarge> {
+        let mut stored = StoredState { node: evaluator.node.id(), error: None, ..self.decode() };
+        let definition = std::mem::replace(&mut stored.definition, group.text.clone());
+        if definition.is_empty() || definition == group.text {
+            let memory = GroupMemory::of_state(&evaluator.memory, &mut stored.state)?;
+            return Ok((stored, memory, StateOf::SameRules));
+        }
+        match catalog.group_of_state(&group.id, &definition) {
+            Ok(before) => {
+                let mut lease = evaluator.memory.share().lease();
+                if restores_series
+                    && lease.grow(before.memory_bytes()).is_ok()
+                    && let Ok(memory) = GroupMemory::of_state(&evaluator.memory, &mut stored.state)
+                {
+                    return Ok((stored, memory, StateOf::FormerRules(before, lease)));
+                }
+                stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
+            }
+            Err(error) => {
+                tracing::error!(group = group.id.name, %error, "failed to parse the group's previous rules; alert state is reset");
+                stored.state = GroupState { done_ms: stored.state.done_ms, ..GroupState::default() };
+            }
+        }
+        self.skip_uncommitted(&mut stored.state, &group.group);
+        let memory = GroupMemory::of_state(&evaluator.memory, &mut stored.state)?;
+        Ok((stored, memory, StateOf::NewRules))
+    }
+
+    /// Changed rules must not replace samples that the previous ones have written since the last commit.
+    fn skip_uncommitted(&self, state: &mut GroupState, group: &Group) {
+        let previous_ms = group.schedule().at_or_before(clock::now_ms()) - group.interval_ms;
+        let uncommitted_ms = if self.last_eval.lock().is_some() { 0 } else { WRITE_INTERVAL_MS };
+        state.done_ms = state.done_ms.map(|done_ms| previous_ms.clamp(done_ms, done_ms + uncommitted_ms));
+    }
+}

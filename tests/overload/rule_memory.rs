@@ -1,0 +1,71 @@
+//! Rules on a node that is short of memory: alerts are neither lost nor held outside the limits.
+
+use serde_json::Value;
+use tern_jepsen::client::Client;
+use tern_jepsen::cluster::Cluster;
+use tern_jepsen::wait;
+
+use crate::rules::LIMIT;
+use crate::support::*;
+
+const YAML: [(&str, &str); 1] = [("content-type", "application/yaml")];
+
+/// Waits until the only rule is firing, with an error that has this text, or with none.
+async fn firing_rule(client: &Client, error: Option<&str>) -> anyhow::Result<Value> {
+    let found = wait::until("the rule's state and health", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        let rules = rules.data().map_err(|error| error.to_string())?;
+        let rule = &rules["groups"][0]["rules"][0];
+        let is_expected = match error {
+            Some(part) => rule["lastError"].as_str().is_some_and(|error| error.contains(part)),
+            None => rule["health"] == "ok",
+        };
+        if is_expected && rule["state"] == "firing" { Ok(rule.clone()) } else { Err(format!("{:.1000}", rule.to_string())) }
+    });
+    Ok(found.await?)
+}
+
+#[tokio::test]
+async fn an_alert_fires_although_its_series_are_refused_beyond_the_reserve() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-bytes-max", "2MiB"]).await?;
+    let client = cluster.client(1);
+    let lines = (0..500).map(|number| format!("first{{a=\"{number:010000}\"}} 1\n")).collect::<String>();
+    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    let group = "{name: g, interval: 1s, rules: [{alert: Always, expr: vector(1)}]}";
+    expect_status(&client.post("/config/v1/rules/n", &YAML, group).await?, 202);
+    firing_rule(&client, Some("ingest.series_bytes_max")).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn stored_alerts_that_do_not_fit_are_kept_until_there_is_room() -> TestResult {
+    let mut cluster = one_node().await?;
+    let large = r#"{alert: Large, expr: vector(1), annotations: {a: '{{ range 20 }}{{ printf "%10000s" "" }}{{ end }}'}}"#;
+    let group = format!("{{name: g, interval: 1s, rules: [{large}]}}");
+    expect_status(&cluster.client(1).post("/config/v1/rules/n", &YAML, group).await?, 202);
+    let since = firing_rule(&cluster.client(1), None).await?["alerts"][0]["activeAt"].clone();
+
+    restart(&mut cluster, "128KiB").await?;
+    let client = cluster.client(1);
+    wait::until("the group to fail without an evaluation", LIMIT, || async {
+        let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        let counts = |name: &str| page.lines().any(|line| line.starts_with(name) && !line.ends_with(" 0"));
+        let waits = counts("prometheus_rule_evaluation_failures_total{") && !counts("prometheus_rule_group_iterations_total{");
+        if waits { Ok(()) } else { Err("it does not".to_owned()) }
+    })
+    .await?;
+    let rules = client.get("/api/v1/rules", &[]).await?.data()?;
+    assert!(rules["groups"][0]["rules"][0]["lastError"].as_str().is_some_and(|error| error.contains("rules.memory_bytes")));
+
+    restart(&mut cluster, "16MiB").await?;
+    assert_eq!(firing_rule(&cluster.client(1), None).await?["alerts"][0]["activeAt"], since);
+    cluster.finish()
+}
+
+async fn restart(cluster: &mut Cluster, memory_bytes: &str) -> TestResult {
+    cluster.terminate(1).await?;
+    cluster.set_arguments(&["--rules-memory-bytes", memory_bytes]);
+    cluster.start_node(1)?;
+    cluster.wait_ready().await?;
+    Ok(())
+}
