@@ -22,40 +22,45 @@ use super::loading::{Committed, LastEvalTime, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::owner::{SLEEP_MAX, confirm_owner};
 use crate::clock;
+use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
 use crate::system::blocking::{run_in_slot, spawn_blocking};
 
-/// The limit for concurrent clean-ups.
-pub const CLEAN_UPS_MAX: usize = 2;
 /// The longest wait, whatever the group's interval.
 const WAIT_MS_MAX: i64 = 300_000;
 
 /// Not the slots of living groups, whose alerts must not wait for deleted ones.
 static DECODING: Semaphore = Semaphore::const_new(1);
+/// Separate slots, because stale markers wait for every shard, and alerts only for the meta group.
+static RESOLVING: Semaphore = Semaphore::const_new(2);
+static ENDING_SERIES: Semaphore = Semaphore::const_new(2);
 
 /// Runs until the group's state is deleted, or another node has written it.
 pub async fn clean_up(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_eval: LastEvalTime) {
     let deleted_ms = clock::now_ms();
     let (committed, mut epoch) = Committed::read(&evaluator, &id, &last_eval);
-    let wait_ms = read(&committed, &catalog, &id, |group, _| wait_ms(group.interval_ms)).await.unwrap_or(0);
+    let summary = read(&committed, &catalog, &id, |group, state| (wait_ms(group.interval_ms), has_firing(&state))).await;
+    let (wait_ms, is_firing) = summary.unwrap_or_default();
     tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
-    let Ok(_permit) = evaluator.clean_ups.acquire().await else { return };
-    let decoded = read(&committed, &catalog, &id, |group, state| (group, state)).await;
-    // If this node is cut off, the group may exist again.
-    while let Err(error) = confirm_owner(&evaluator, &id, &mut epoch, &[]).await {
-        if matches!(error, StoreError::Conflict(_)) {
+    if is_firing {
+        let _slot = RESOLVING.acquire().await.ok();
+        let state = read(&committed, &catalog, &id, |_, state| state).await.unwrap_or_default();
+        if !is_still_owner(&evaluator, &id, &mut epoch).await {
             return;
         }
-        tracing::warn!(group = id.name, %error, "the alerts of a deleted rule group wait for the meta group; retrying");
-        tokio::time::sleep(SLEEP_MAX).await;
+        let alive = names_of_all(&evaluator, &catalog).await;
+        let resolved = resolved(&state, &alive, &evaluator.own_labels, deleted_ms);
+        if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
+            tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
+        }
+    }
+    let _slot = ENDING_SERIES.acquire().await.ok();
+    let decoded = read(&committed, &catalog, &id, |group, state| (group, state)).await;
+    if !is_still_owner(&evaluator, &id, &mut epoch).await {
+        return;
     }
     match decoded {
         Ok((group, state)) => {
-            let alive = names_of_all(&evaluator, &catalog).await;
-            let resolved = resolved(&state, &alive, &evaluator.own_labels, deleted_ms);
-            if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
-                tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
-            }
             let end_ms = group.schedule().next(deleted_ms).min(deleted_ms + wait_ms) - group.query_offset_ms;
             let uncommitted = uncommitted_state(&group, &state, deleted_ms);
             for mut state in std::iter::once(state).chain(uncommitted) {
@@ -73,6 +78,22 @@ pub async fn clean_up(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: Rule
     if let Err(error) = epoch.write(&evaluator.node, vec![KvChange::Delete { key: epoch.key().to_owned() }]).await {
         tracing::debug!(group = id.name, %error, "failed to delete the state of a deleted rule group");
     }
+}
+
+/// Waits for a quorum of the meta group: if this node is cut off, the group may exist again.
+async fn is_still_owner(evaluator: &Evaluator, id: &RuleGroupId, epoch: &mut Epoch) -> bool {
+    while let Err(error) = confirm_owner(evaluator, id, epoch, &[]).await {
+        if matches!(error, StoreError::Conflict(_)) {
+            return false;
+        }
+        tracing::warn!(group = id.name, %error, "the alerts of a deleted rule group wait for the meta group; retrying");
+        tokio::time::sleep(SLEEP_MAX).await;
+    }
+    true
+}
+
+fn has_firing(state: &GroupState) -> bool {
+    state.rules.iter().any(|rule| rule.alert_state() == AlertState::Firing)
 }
 
 fn wait_ms(interval_ms: i64) -> i64 {

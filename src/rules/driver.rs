@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
-use super::deleted::{CLEAN_UPS_MAX, clean_up};
+use super::deleted::clean_up;
 use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
@@ -108,7 +108,6 @@ impl RuleDriver {
             states: BatchWriter::new(Arc::clone(&node)),
             node,
             permits: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
-            clean_ups: Semaphore::new(CLEAN_UPS_MAX),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,

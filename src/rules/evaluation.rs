@@ -48,8 +48,6 @@ pub struct Evaluator {
     pub samples: SampleWriter,
     /// Limits concurrent groups.
     pub permits: Semaphore,
-    /// Limits concurrent clean-ups after deleted groups.
-    pub clean_ups: Semaphore,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
