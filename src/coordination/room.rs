@@ -13,6 +13,8 @@ pub const RULE_STATES: &str = "tern/eval/";
 /// Keys with these prefixes are never refused here: their owners limit them.
 const RESERVED: [&str; 4] = [ALERTMANAGER, MEMBERS, REMOTE_WRITE, SHORT_RETENTION];
 
+/// What a key takes in memory besides its text and its value.
+const ENTRY_BYTES: usize = 200;
 /// For all other keys together.
 const SHARED_BYTES: usize = 96 << 20;
 /// The states of rules may exceed that by this much.
@@ -29,15 +31,17 @@ pub fn check(kv: &Kv, changes: &[KvChange]) -> Result<(), String> {
 }
 
 fn check_within(kv: &Kv, changes: &[KvChange], bytes_max: usize) -> Result<(), String> {
+    let size = |key: &str, value: &[u8]| ENTRY_BYTES + key.len() + value.len();
     let growth = |change: &KvChange| match change {
         KvChange::Put { key, value } if !RESERVED.iter().any(|prefix| key.starts_with(prefix)) => {
-            (key.len() + value.len()).saturating_sub(kv.get(key).map_or(0, |entry| key.len() + entry.value.len()))
+            size(key, value).saturating_sub(kv.get(key).map_or(0, |entry| size(key, &entry.value)))
         }
         _ => 0,
     };
     let growth: usize = changes.iter().map(growth).sum();
-    let reserved = || RESERVED.iter().flat_map(|prefix| kv.list(prefix)).map(|(key, entry)| key.len() + entry.value.len()).sum::<usize>();
-    if growth == 0 || kv.bytes() + growth <= bytes_max || kv.bytes() + growth <= bytes_max + reserved() {
+    let reserved = || RESERVED.iter().flat_map(|prefix| kv.list(prefix)).map(|(key, entry)| size(key, &entry.value)).sum::<usize>();
+    let bytes = kv.bytes() + ENTRY_BYTES * kv.len() + growth;
+    if growth == 0 || bytes <= bytes_max || bytes <= bytes_max + reserved() {
         return Ok(());
     }
     Err(format!("rules, pushes and documents would exceed {bytes_max} bytes in the cluster's store; delete some"))
@@ -57,7 +61,8 @@ mod tests {
         state.apply(MetaCommand::Bootstrap { cluster_id: "c".to_owned(), hash_key: [0; 16], members, shards: 1, replication_factor: 3 });
         let changes = vec![put("tern/alertmanager/state/a", 5000), put("tern/saved/a", 900)];
         state.apply(MetaCommand::Write { conditions: Vec::new(), changes });
-        let fits = |change: KvChange| check_within(&state.kv, &[change], 1000).is_ok();
+        let fits = |change: KvChange| check_within(&state.kv, &[change], 1400).is_ok();
+        assert!(check_within(&state.kv, &[put("a", 0), put("b", 0)], 1400).is_err(), "tiny keys take room too");
         assert!(fits(put("tern/saved/b", 50)) && fits(put("tern/saved/a", 950)));
         assert!(!fits(put("tern/saved/b", 100)) && !fits(put("mine", 100)));
         assert!(fits(put("tern/alertmanager/state/b", 5000)) && fits(put("tern/members", 5000)));
