@@ -8,26 +8,28 @@ use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
-use alerting::manager::receivers::step;
+use alerting::manager::receivers::{small_step, step};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::mail_client;
 use super::receiver_clients::ReceiverClients;
 use super::secret_files::SecretFiles;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
-use crate::fairness::FairSemaphore;
+use crate::fairness::{FairSemaphore, Permit};
 use crate::system::blocking::spawn_blocking;
 use crate::web_client::destinations::Destinations;
 
 /// The limit for cached access tokens (WeChat).
 const TOKENS_MAX: usize = 64;
 
-/// Memory for the notifications that are being sent, in KiB.
+/// Memory for the large notifications that are being sent, in KiB.
 const MEMORY_KIB_MAX: u32 = 256 << 10;
-/// Notifications up to this size, in KiB, are limited only by their number and do not wait for large ones.
-const SMALL_KIB: u32 = 512;
+/// Notifications whose alerts and requests are up to this size are limited only by their number and do not wait for large ones.
+const SMALL_BYTES: usize = 512 << 10;
+/// The client has its own copy of a request.
+const SENT_COPIES: usize = 2;
 
 /// Sends notifications with bounded concurrency and memory.
 pub struct Sender {
@@ -39,7 +41,7 @@ pub struct Sender {
     memory_kib: Semaphore,
     /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
     large_slots: Semaphore,
-    /// Large notifications are rendered one at a time, so that they do not starve the HTTP threads.
+    /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
 }
@@ -68,16 +70,21 @@ impl Sender {
     /// Sends a notification. `may_send` is checked before every request; if it is false, the result is `None`.
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
-        let kib = u32::try_from(notification.rendering_bytes() >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
-        let large = match kib > SMALL_KIB {
-            true => Some((self.large_slots.acquire().await.ok()?, self.memory_kib.acquire_many(kib).await.ok()?)),
-            false => None,
-        };
-        let _slot = self.slots.acquire(notification.receiver.clone()).await.ok()?;
+        let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
+        let mut slots = self.take_slots(&notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if large.is_some() { self.large_rendering.acquire().await.ok() } else { None };
-            let next = next_step(notification, &answers, &files).await;
+            let turn = if is_large { self.large_rendering.acquire().await.ok() } else { None };
+            let Some(next) = next_step(notification, &answers, &files, is_large).await else {
+                // It must not keep a slot from small ones while it waits among the large ones.
+                drop(slots);
+                is_large = true;
+                slots = self.take_slots(&notification.receiver, is_large).await?;
+                continue;
+            };
+            // Taken within the turn, so that only one message at a time is not counted. Those that hold memory do not wait for a turn.
+            let kib = u32::try_from((SENT_COPIES * next.bytes()) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
+            let _memory = if is_large { self.memory_kib.acquire_many(kib).await.ok() } else { None };
             drop(turn);
             if let Step::End(outcome) = next {
                 return Some(outcome);
@@ -100,6 +107,11 @@ impl Sender {
             };
             answers.push(answer);
         }
+    }
+
+    async fn take_slots(&self, receiver: &str, is_large: bool) -> Option<(Option<SemaphorePermit<'_>>, Permit<String>)> {
+        let large_slot = if is_large { self.large_slots.acquire().await.ok() } else { None };
+        Some((large_slot, self.slots.acquire(receiver.to_owned()).await.ok()?))
     }
 
     async fn request(
@@ -144,12 +156,15 @@ impl Sender {
     }
 }
 
-/// Runs on a blocking thread, because it renders templates and reads secrets.
-async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles) -> Step {
+/// Runs on a blocking thread, because it renders templates and reads secrets. `None` if it turns out to be large.
+async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles, is_large: bool) -> Option<Step> {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
-    let rendered = spawn_blocking(move || step(&notification, &answers, &|file| files.read_text(file)));
+    let rendered = spawn_blocking(move || match is_large {
+        true => Some(step(&notification, &answers, &|file| files.read_text(file))),
+        false => small_step(&notification, &answers, &|file| files.read_text(file)).filter(|next| next.bytes() <= SMALL_BYTES),
+    });
     // A template that panics would panic again, so it is not retried.
-    rendered.await.unwrap_or_else(|error| Step::End(Outcome::Refused { cause: error.to_string() }))
+    rendered.await.unwrap_or_else(|error| Some(Step::End(Outcome::Refused { cause: error.to_string() })))
 }
 
 #[cfg(test)]

@@ -115,7 +115,7 @@ impl Notification {
         Notification { alerts, left_out, ..self.clone() }
     }
 
-    /// The approximate memory needed to render and send its requests. Reserve it before calling [`super::receivers::step`].
+    /// The approximate memory for the copies of its alerts in a rendering. For its texts, see [`super::receivers::small_step`].
     pub fn rendering_bytes(&self) -> usize {
         COPIES * self.alerts.iter().map(|alert| alert.bytes).sum::<usize>()
     }

@@ -55,6 +55,11 @@ impl Location {
 }
 
 impl TimeInterval {
+    /// How many ranges [`Self::holds`] may check. One without any counts as one.
+    pub(super) fn ranges(&self) -> usize {
+        (self.times.len() + self.weekdays.len() + self.days_of_month.len() + self.months.len() + self.years.len()).max(1)
+    }
+
     /// Whether the interval contains a Unix time in milliseconds.
     pub fn holds(&self, now_ms: i64) -> bool {
         let zone = self.location.as_ref().map_or(TimeZone::UTC, |location| location.zone.clone());

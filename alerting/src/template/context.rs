@@ -86,7 +86,21 @@ impl Default for Limits {
 /// What the renderings for one message, or for one response, may take together. Without it, their number would multiply [`Limits`].
 pub struct SharedBudget {
     steps_left: Cell<usize>,
+    /// For the texts, and for what is made of them.
+    bytes_left: Cell<usize>,
+    /// A small budget refuses everything once it is exceeded, because the message is then made again.
+    is_small: bool,
+    is_exceeded: Cell<bool>,
 }
+
+/// The memory for making a message. Many small ones are made at once, large ones one at a time.
+const SMALL_MESSAGE_BYTES: usize = 4 << 20;
+const LARGE_MESSAGE_BYTES: usize = 256 << 20;
+/// A text takes its place in the message, and is held as it is, as a copy, and escaped.
+const TEXT_BYTES: usize = 512;
+const TEXT_COPIES: usize = 8;
+/// What a byte of a template may take once it is parsed.
+const PARSED_BYTES_PER_BYTE: usize = 128;
 
 /// Five renderings at their limit. A message has two or three texts that list all of its alerts.
 const SHARED_STEPS: usize = 10_000_000;
@@ -98,7 +112,52 @@ const OWN_STEPS_PER_BYTE: usize = 10;
 impl SharedBudget {
     /// The budget for the templates of so many alert groups.
     pub fn for_groups(groups: usize) -> SharedBudget {
-        SharedBudget { steps_left: Cell::new(SHARED_STEPS + GROUP_STEPS * groups) }
+        let steps_left = Cell::new(SHARED_STEPS + GROUP_STEPS * groups);
+        SharedBudget { steps_left, bytes_left: Cell::new(usize::MAX), is_small: false, is_exceeded: Cell::new(false) }
+    }
+
+    /// The most that a message may take.
+    pub fn for_large_message() -> SharedBudget {
+        SharedBudget { bytes_left: Cell::new(LARGE_MESSAGE_BYTES), ..SharedBudget::for_groups(1) }
+    }
+
+    /// Unless it [is exceeded](Self::is_exceeded), the results are the same as with [`Self::for_large_message`].
+    pub fn for_small_message() -> SharedBudget {
+        SharedBudget { bytes_left: Cell::new(SMALL_MESSAGE_BYTES), is_small: true, ..SharedBudget::for_groups(1) }
+    }
+
+    /// Whether a small budget has refused anything.
+    pub fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
+    }
+
+    /// Charges memory that is held until the message is made.
+    pub fn hold(&self, bytes: usize) -> Result<(), String> {
+        self.check_room(bytes)?;
+        self.bytes_left.set(self.bytes_left.get() - bytes);
+        Ok(())
+    }
+
+    /// Charges a text of the message.
+    pub fn hold_text(&self, text: &str) -> Result<(), String> {
+        self.hold(TEXT_BYTES + TEXT_COPIES * text.len())
+    }
+
+    /// Fails if there is no room to parse a template. Nothing is charged, because the tree is dropped after the rendering.
+    pub(super) fn check_template(&self, text: &str) -> Result<(), String> {
+        self.check_room(PARSED_BYTES_PER_BYTE * text.len())
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<(), String> {
+        if bytes <= self.bytes_left.get() && !self.is_exceeded() {
+            return Ok(());
+        }
+        self.note_too_large();
+        Err(format!("{TEXT_TOO_LONG} the memory for one message allows; shorten the templates or what they list"))
+    }
+
+    pub(super) fn note_too_large(&self) {
+        self.is_exceeded.set(self.is_small);
     }
 
     /// Runs the rendering of a template of `bytes` within what is left, and charges for it. The outer error is that of the budget.
@@ -109,7 +168,13 @@ impl SharedBudget {
         render: impl FnOnce(&Work) -> Result<String, E>,
     ) -> Result<Result<String, E>, String> {
         let allowed = self.steps_left.get() + OWN_STEPS_PER_BYTE * bytes;
-        let work = Work::new(Limits { steps_max: limits.steps_max.min(allowed), ..limits });
+        let mut limits = Limits { steps_max: limits.steps_max.min(allowed), ..limits };
+        if self.is_small {
+            // Steps bound the values that a template makes on its way.
+            limits.steps_max = limits.steps_max.min(SMALL_MESSAGE_BYTES / COPIED_BYTES_PER_STEP);
+            limits.output_bytes_max = limits.output_bytes_max.min(SMALL_MESSAGE_BYTES / TEXT_COPIES);
+        }
+        let work = Work::new(limits);
         let rendered = render(&work);
         // Work that was refused was not done. The output counts, because the caller keeps all of it in memory.
         let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::context::{Context, Escaping, SharedBudget, Work};
+use super::context::{Context, Escaping, SharedBudget, Work, is_too_large};
 use super::error::TemplateError;
 use super::evaluator::Evaluator;
 use super::templates::{Template, Templates};
@@ -42,8 +42,16 @@ impl Templates {
         data: &Value,
         context: &Context<'_>,
     ) -> Result<String, TemplateError> {
+        let failure = |message: String| TemplateError { template: name.to_owned(), line: 1, column: 1, message };
+        budget.check_template(text).map_err(failure)?;
         let template = self.parse(name, text)?;
         let rendered = budget.run(text.len(), context.limits, |work| self.render_with(&template, data, context, work));
-        rendered.map_err(|message| TemplateError { template: name.to_owned(), line: 1, column: 1, message })?
+        let rendered = rendered.unwrap_or_else(|message| Err(failure(message)));
+        match &rendered {
+            Ok(output) => budget.hold_text(output).map_err(failure)?,
+            Err(error) if is_too_large(&error.message) => budget.note_too_large(),
+            Err(_) => {}
+        }
+        rendered
     }
 }

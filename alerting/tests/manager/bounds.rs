@@ -2,13 +2,17 @@
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{Parameters, Server, Write, read};
+use alerting::manager::config::Config;
 use alerting::manager::labels::LabelSet;
 use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
+use alerting::manager::receivers::exchange::Step;
+use alerting::manager::receivers::{small_step, step};
 use alerting::manager::{Batch, Sender};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::allocator::peak_of;
+use crate::receivers::notification;
 use crate::world::{START_MS, World};
 
 const CONFIG: &str = "
@@ -402,4 +406,45 @@ fn a_list_holds_the_route_labels_of_one_group_at_a_time() {
     let (snapshot, parameters) = (world.manager.snapshot(), Parameters::parse(""));
     // The reply has 2 MiB, and the copies would have 12 and more.
     assert!(peak_of(|| read(&snapshot, &Server::default(), "/alerts/groups", &parameters, START_MS)) < 10 << 20);
+}
+
+#[test]
+fn a_message_is_small_only_if_what_its_templates_make_is() {
+    let read = |_: &str| -> Result<String, String> { Err(String::new()) };
+    let slack = |text: &str| format!("{{api_url: 'http://a.test/', text: &t '{text}', pretext: *t, footer: *t}}");
+    let opsgenie = "{api_key: k, responders: [{type: teams, name: '{{ range COUNT }}a,{{ end }}'}]}";
+    let webhook = r#"{url: 'http://a.test/', payload: {a: '[{{ range COUNT }}{"a":1},{{ end }}1]'}}"#;
+    for count in [2, 4000] {
+        for (list, settings) in [
+            ("opsgenie_configs", opsgenie.to_owned()),
+            ("webhook_configs", webhook.to_owned()),
+            ("slack_configs", slack(&format!("{{{{ range COUNT }}}}{}{{{{ end }}}}", "x".repeat(60)))),
+            ("slack_configs", slack(&format!("{{{{ if false }}}}{}{{{{ end }}}}", "{{ .Status }}".repeat(count)))),
+            ("slack_configs", slack("{{ range COUNT }}{{ range 50 }}{{ end }}{{ end }}")),
+        ] {
+            let notification = notification(list, &settings.replace("COUNT", &count.to_string()), false);
+            let large = step(&notification, &[], &read);
+            assert!(matches!(large, Step::Request(_)), "{large:?} for {settings:.80}");
+            assert_eq!(small_step(&notification, &[], &read), (count == 2).then_some(large), "{settings:.80}");
+        }
+    }
+}
+
+#[test]
+fn a_large_message_is_bounded_too() {
+    let notification = notification("opsgenie_configs", "{api_key: k, tags: '{{ range 200000 }},{{ end }}'}", false);
+    let next = step(&notification, &[], &|_| Err(String::new()));
+    assert!(matches!(&next, Step::DefaultText(fault) if fault.contains("memory for one message")), "{next:?}");
+}
+
+#[test]
+fn the_time_intervals_of_a_route_are_bounded() {
+    let config = |count: usize| {
+        let (names, years) = (vec!["t"; count].join(","), vec!["'2030'"; count].join(","));
+        let intervals = format!("time_intervals: [{{name: t, time_intervals: [{{years: [{years}]}}]}}]");
+        let route = format!("route: {{receiver: a, routes: [{{mute_time_intervals: [{names}]}}]}}");
+        Config::parse("test", &format!("receivers: [{{name: a}}]\n{route}\n{intervals}"))
+    };
+    assert!(config(50).is_ok());
+    assert!(config(100).unwrap_err().to_string().contains("ranges together"));
 }

@@ -49,6 +49,8 @@ const NAME_BYTES_MAX: usize = 1 << 10;
 const INTEGRATIONS_MAX: usize = 100;
 /// Limit on the address of a direct receiver.
 const ADDRESS_BYTES_MAX: usize = 4 << 10;
+/// Limit on the time intervals that a route names, with their ranges. All are checked for each of its groups.
+const ROUTE_RANGES_MAX: usize = 5000;
 /// Limit on the warnings about templates. Each has a copy of its receiver's name.
 const TEMPLATE_ERRORS_MAX: usize = 100;
 /// Fields that affect routing, timing or security. In a section that does not have them, they are indentation errors and never ignored.
@@ -336,13 +338,19 @@ fn check_routes(root: &Route, receivers: &HashSet<&str>, intervals: &BTreeMap<St
     if let Some((_, message)) = root_refusals.iter().find(|(wrong, _)| *wrong) {
         return refuse(root, (*message).to_owned());
     }
+    // A name is compared and copied, so a long one counts as several.
+    let ranges: BTreeMap<&String, usize> =
+        intervals.iter().map(|(name, list)| (name, 1 + name.len() / 64 + list.iter().map(TimeInterval::ranges).sum::<usize>())).collect();
     for route in root.walk() {
         if !route.receiver.is_empty() && !receivers.contains(route.receiver.as_str()) {
             return refuse(route, format!("undefined receiver {:?} used in route; add it to `receivers`", route.receiver));
         }
         let used = route.active_time_intervals.iter().chain(&route.mute_time_intervals);
-        if let Some(name) = used.into_iter().find(|name| !intervals.contains_key(*name)) {
+        if let Some(name) = used.clone().find(|name| !intervals.contains_key(*name)) {
             return refuse(route, format!("undefined time interval {name:?} used in route; add it to `time_intervals`"));
+        }
+        if used.filter_map(|name| ranges.get(&name)).sum::<usize>() > ROUTE_RANGES_MAX {
+            return refuse(route, format!("the time intervals of the route have more than {ROUTE_RANGES_MAX} ranges together; use fewer"));
         }
     }
     Ok(())

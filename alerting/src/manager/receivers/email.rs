@@ -25,6 +25,7 @@ pub fn step(email: &Email, texts: &Texts, answers: &[ReceiverResponse]) -> Resul
 fn mail(email: &Email, texts: &Texts) -> Result<Mail, Outcome> {
     let list = |name: &str, template: &str| {
         let text = texts.text(template)?;
+        texts.hold_list(&text)?;
         addresses(&text).map_err(|cause| refused(format!("parse '{name}' addresses: {cause}")))
     };
     let from = match &list("from", &email.from)?[..] {

@@ -29,6 +29,21 @@ pub enum Step {
     End(Outcome),
 }
 
+impl Step {
+    /// The size of what is to be sent.
+    pub fn bytes(&self) -> usize {
+        let text_bytes = |text: &String| size_of::<String>() + text.len();
+        match self {
+            Step::Request(request) => {
+                let headers: usize = request.headers.iter().map(|(name, value)| text_bytes(name) + text_bytes(value)).sum();
+                request.url.len() + headers + request.body.len()
+            }
+            Step::Mail(mail) => mail.from.len() + mail.to.iter().map(text_bytes).sum::<usize>() + mail.message.len(),
+            Step::DefaultText(_) | Step::End(_) => 0,
+        }
+    }
+}
+
 /// An HTTP request. Its URL and headers contain secrets: do not log them.
 #[derive(Clone, PartialEq)]
 pub struct Request {

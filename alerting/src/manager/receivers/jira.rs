@@ -103,7 +103,7 @@ fn fields(jira: &Jira, url: &Url, texts: &Texts, is_update: bool) -> Result<Valu
         let text = cut_characters(texts.text(&jira.description.template)?.trim(), DESCRIPTION_CHARACTERS_MAX);
         // Version 3 requires a document in Atlassian's format instead of a string.
         let is_v3 = url.path().trim_end_matches('/').ends_with("/3");
-        let description = if is_v3 { document(&text) } else { Value::from(text.as_str()) };
+        let description = if is_v3 { document(&text, texts.json(&text)?) } else { Value::from(text.as_str()) };
         if !text.is_empty() {
             fields.insert("description".to_owned(), description);
         }
@@ -123,9 +123,8 @@ fn fields(jira: &Jira, url: &Url, texts: &Texts, is_update: bool) -> Result<Valu
 }
 
 /// `text` itself if it is a JSON object, otherwise a document with `text` as its only paragraph.
-fn document(text: &str) -> Value {
-    let parsed = serde_json::from_str::<Value>(text).ok().filter(Value::is_object);
-    parsed.unwrap_or_else(|| {
+fn document(text: &str, parsed: Option<Value>) -> Value {
+    parsed.filter(Value::is_object).unwrap_or_else(|| {
         let paragraph = json!({"type": "paragraph", "content": [{"type": "text", "text": text}]});
         json!({"type": "doc", "version": 1, "content": [paragraph]})
     })

@@ -22,13 +22,15 @@ mod sns;
 mod jira;
 mod default_text;
 
+use std::rc::Rc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::config::integration::Settings;
 use super::flush::Outcome;
 use super::notification::Notification;
-use crate::template;
+use crate::template::{self, SharedBudget};
 
 use self::exchange::{IDEMPOTENCY_HEADER, ReceiverResponse, Step, cut_bytes};
 use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
@@ -37,14 +39,28 @@ use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 const OUTCOME_BYTES_MAX: usize = 2 << 10;
 const ID_BYTES_MAX: usize = 128;
 
+/// Gives the budget for one try at a message.
+type NewBudget<'a> = &'a dyn Fn() -> Rc<SharedBudget>;
+
 /// The next step of a notification, given the responses to the previous steps.
 ///
 /// A message about thousands of alerts may be too large. It is then rendered for half of them, or a quarter, and reports how many are
 /// omitted. [`Step::DefaultText`] is returned at most once: never for a notification that already uses the default text.
 pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
+    step_within(notification, answers, read_file, &|| Rc::new(SharedBudget::for_large_message()))
+}
+
+/// The same as [`step`], or `None` if its texts take more than a few MiB to make.
+pub fn small_step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Option<Step> {
+    let budget = Rc::new(SharedBudget::for_small_message());
+    let next_step = step_within(notification, answers, read_file, &|| Rc::clone(&budget));
+    (!budget.is_exceeded()).then_some(next_step)
+}
+
+fn step_within(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile, budget: NewBudget) -> Step {
     // Outcomes are logged and stored, and they quote the service.
     let cut = |cause: String| cut_bytes(&cause, OUTCOME_BYTES_MAX);
-    match step_with_any_text(notification, answers, read_file) {
+    match step_with_any_text(notification, answers, read_file, budget) {
         Step::End(Outcome::Done { mut memory }) => {
             memory.retain(|_, id| id.len() <= ID_BYTES_MAX);
             Step::End(Outcome::Done { memory })
@@ -56,23 +72,23 @@ pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file
     }
 }
 
-fn step_with_any_text(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
+fn step_with_any_text(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile, budget: NewBudget) -> Step {
     let Some(fault) = &notification.text_fault else {
-        return match step_that_fits(notification, answers, read_file) {
+        return match step_that_fits(notification, answers, read_file, budget) {
             Step::End(Outcome::Refused { cause }) if cause.starts_with(TEMPLATE_FAILED) => Step::DefaultText(cause),
             step => step,
         };
     };
-    let settings = default_text::settings(&Texts::new(notification, read_file), fault);
-    step_that_fits(&Notification { settings, ..notification.clone() }, answers, read_file)
+    let settings = default_text::settings(&Texts::new(notification, read_file, budget()), fault);
+    step_that_fits(&Notification { settings, ..notification.clone() }, answers, read_file, budget)
 }
 
-fn step_that_fits(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Step {
+fn step_that_fits(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile, budget: NewBudget) -> Step {
     let mut alerts = notification.alerts.len();
-    let mut next_step = next(&Texts::new(notification, read_file), answers);
+    let mut next_step = next(&Texts::new(notification, read_file, budget()), answers);
     while alerts > 1 && matches!(&next_step, Err(Outcome::Refused { cause }) if template::is_too_large(cause)) {
         alerts /= 2;
-        next_step = next(&Texts::new(&notification.with_first_alerts(alerts), read_file), answers);
+        next_step = next(&Texts::new(&notification.with_first_alerts(alerts), read_file, budget()), answers);
     }
     next_step.unwrap_or_else(Step::End)
 }

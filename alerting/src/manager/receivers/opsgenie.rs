@@ -42,11 +42,11 @@ fn creation(opsgenie: &OpsGenie, texts: &Texts, alias: &str, message: &str) -> R
         "details": details,
         "source": texts.text(&opsgenie.source)?,
         "responders": responders(opsgenie, texts)?,
-        "tags": words(&texts.text(&opsgenie.tags)?),
+        "tags": words(texts, &texts.text(&opsgenie.tags)?)?,
         "note": texts.text(&opsgenie.note)?,
         "priority": texts.text(&opsgenie.priority)?,
         "entity": texts.text(&opsgenie.entity)?,
-        "actions": words(&texts.text(&opsgenie.actions)?),
+        "actions": words(texts, &texts.text(&opsgenie.actions)?)?,
     })))
 }
 
@@ -60,7 +60,7 @@ fn responders(opsgenie: &OpsGenie, texts: &Texts) -> Result<Vec<Value>, Outcome>
             continue;
         }
         if kind == "teams" {
-            found.extend(words(&name).into_iter().map(|team| json!({"name": team, "type": "team"})));
+            found.extend(words(texts, &name)?.into_iter().map(|team| json!({"name": team, "type": "team"})));
         } else {
             found.push(without_empty(json!({"id": id, "name": name, "username": username, "type": kind})));
         }
@@ -69,6 +69,7 @@ fn responders(opsgenie: &OpsGenie, texts: &Texts) -> Result<Vec<Value>, Outcome>
 }
 
 /// The parts of a list separated by commas.
-fn words(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+fn words(texts: &Texts, text: &str) -> Result<Vec<String>, Outcome> {
+    texts.hold_list(text)?;
+    Ok(text.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect())
 }

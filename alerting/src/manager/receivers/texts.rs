@@ -18,6 +18,11 @@ use super::exchange::refused;
 /// The prefix of the error when a template fails.
 pub const TEMPLATE_FAILED: &str = "template: ";
 
+/// What the parts of a JSON tree take, with the copy that is made when it is put into a body.
+const OBJECT_BYTES: usize = 1280;
+const ARRAY_BYTES: usize = 256;
+const VALUE_BYTES: usize = 96;
+
 /// Reads a secret file. This module trims the content.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<String, String>;
 
@@ -33,8 +38,7 @@ pub struct Texts<'a> {
 }
 
 impl<'a> Texts<'a> {
-    pub fn new(notification: &'a Notification, read_file: ReadFile<'a>) -> Self {
-        let budget = Rc::new(SharedBudget::for_groups(1));
+    pub fn new(notification: &'a Notification, read_file: ReadFile<'a>, budget: Rc<SharedBudget>) -> Self {
         let route_labels = notification.rendered_route_labels(&budget);
         Texts { notification, route_labels, data: OnceCell::new(), budget, read_file }
     }
@@ -62,12 +66,30 @@ impl<'a> Texts<'a> {
 
     fn expand(&self, template: &str, escaping: Escaping) -> Result<String, Outcome> {
         if !template.contains("{{") {
+            self.budget.hold_text(template).map_err(template_failed)?;
             return Ok(template.to_owned());
         }
         let (world, data) = (&self.notification.world, self.data.get_or_init(|| self.notification.data(&self.route_labels)));
-        world
-            .expand(&self.budget, self.notification.settings.kind(), template, data, escaping)
-            .map_err(|error| refused(format!("{TEMPLATE_FAILED}{error}")))
+        world.expand(&self.budget, self.notification.settings.kind(), template, data, escaping).map_err(template_failed)
+    }
+
+    /// Charges for splitting a text at its commas. Each part may become an object.
+    pub fn hold_list(&self, text: &str) -> Result<(), Outcome> {
+        self.budget.hold(text.matches(',').count() * (OBJECT_BYTES + 2 * VALUE_BYTES)).map_err(template_failed)
+    }
+
+    /// Parses a text, if it is JSON. The tree may be a hundred times as large, and is charged first.
+    pub fn json(&self, text: &str) -> Result<Option<Json>, Outcome> {
+        if text.trim_start().starts_with(['{', '[']) {
+            let part_bytes = |byte: u8| match byte {
+                b'{' => OBJECT_BYTES,
+                b'[' => ARRAY_BYTES,
+                b',' | b':' => VALUE_BYTES,
+                _ => 0,
+            };
+            self.budget.hold(text.bytes().map(part_bytes).sum()).map_err(template_failed)?;
+        }
+        Ok(serde_json::from_str(text).ok())
     }
 
     pub fn texts(&self, templates: &[String]) -> Result<Vec<String>, Outcome> {
@@ -83,10 +105,11 @@ impl<'a> Texts<'a> {
         Ok(match value {
             Json::String(template) => {
                 let text = self.text(template)?;
-                serde_json::from_str(&text).ok().filter(|value: &Json| !value.is_string()).unwrap_or(Json::String(text))
+                self.json(&text)?.filter(|value: &Json| !value.is_string()).unwrap_or(Json::String(text))
             }
             Json::Array(elements) => Json::Array(elements.iter().map(|element| self.value(element)).collect::<Result<_, _>>()?),
             Json::Object(members) => {
+                self.budget.hold(OBJECT_BYTES).map_err(template_failed)?;
                 let member = |(name, value): (&String, &Json)| Ok((self.text(name)?, self.value(value)?));
                 Json::Object(members.iter().map(member).collect::<Result<_, Outcome>>()?)
             }
@@ -125,4 +148,8 @@ impl<'a> Texts<'a> {
         }
         Ok(headers)
     }
+}
+
+fn template_failed(error: String) -> Outcome {
+    refused(format!("{TEMPLATE_FAILED}{error}"))
 }
