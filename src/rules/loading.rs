@@ -42,12 +42,12 @@ pub enum LoadError {
 }
 
 /// The rules that a decoded state belongs to.
-enum StateOf {
-    SameRules,
+enum StoredRules {
+    Same,
     /// With their memory. They are needed to restore the series that they wrote.
-    FormerRules(Group, Lease),
+    Former(Group, Lease),
     /// The new rules have taken it over, and series that the former ones wrote get no stale markers.
-    NewRules,
+    New,
 }
 
 impl Committed {
@@ -89,12 +89,12 @@ impl Committed {
             let work = run_in_slot(&DECODING, move || committed.charged(&parts.0, &parts.1, &parts.2, restores_series));
             let (mut stored, mut memory, rules) = work.await.map_err(|_| LoadError::Fault)?.map_err(LoadError::TooLarge)?;
             match rules {
-                StateOf::NewRules => return Ok((stored, memory)),
-                StateOf::SameRules => {
+                StoredRules::New => return Ok((stored, memory)),
+                StoredRules::Same => {
                     evaluator.restore_series(&group.group, &mut stored.state, &mut memory).await;
                     return Ok((stored, memory));
                 }
-                StateOf::FormerRules(before, lease) => {
+                StoredRules::Former(before, lease) => {
                     evaluator.restore_series(&before, &mut stored.state, &mut memory).await;
                     stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
                     self.skip_uncommitted(&mut stored.state, &group.group);
@@ -116,12 +116,12 @@ impl Committed {
         catalog: &Catalog,
         group: &RuleGroup,
         restores_series: bool,
-    ) -> Result<(StoredState, GroupMemory, StateOf), StateTooLarge> {
+    ) -> Result<(StoredState, GroupMemory, StoredRules), StateTooLarge> {
         let mut stored = StoredState { node: evaluator.node.id(), error: None, ..self.decode() };
         let definition = std::mem::replace(&mut stored.definition, group.text.clone());
         if definition.is_empty() || definition == group.text {
             let memory = GroupMemory::of_state(&evaluator.memory, &mut stored.state)?;
-            return Ok((stored, memory, StateOf::SameRules));
+            return Ok((stored, memory, StoredRules::Same));
         }
         match catalog.group_of_state(&group.id, &definition) {
             Ok(before) => {
@@ -130,7 +130,7 @@ impl Committed {
                     && lease.grow(before.memory_bytes()).is_ok()
                     && let Ok(memory) = GroupMemory::of_state(&evaluator.memory, &mut stored.state)
                 {
-                    return Ok((stored, memory, StateOf::FormerRules(before, lease)));
+                    return Ok((stored, memory, StoredRules::Former(before, lease)));
                 }
                 stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
             }
@@ -141,7 +141,7 @@ impl Committed {
         }
         self.skip_uncommitted(&mut stored.state, &group.group);
         let memory = GroupMemory::of_state(&evaluator.memory, &mut stored.state)?;
-        Ok((stored, memory, StateOf::NewRules))
+        Ok((stored, memory, StoredRules::New))
     }
 
     /// Changed rules must not replace samples that the previous ones have written since the last commit.
