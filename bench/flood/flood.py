@@ -3,7 +3,7 @@
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
-As root it also counts stalls of the machine itself. They explain slow answers, but do not excuse them.
+It also times the disk, and as root counts stalls of the machine itself. They explain slow answers, but do not excuse them.
 """
 import argparse
 import asyncio
@@ -108,6 +108,16 @@ def watch_core(core, stop, stalls):
         if time.monotonic() - began > 0.06:
             with stalls.get_lock():
                 stalls.value += 1
+
+
+def watch_disk(folder, stop, slowest):
+    """In a process of its own: the longest time that the node's disk took to sync a few bytes of another file."""
+    with open(folder / "synced", "ab", buffering=0) as file:
+        while not stop.wait(0.03):
+            began = time.monotonic()
+            file.write(b"x")
+            os.fdatasync(file.fileno())
+            slowest.value = max(slowest.value, time.monotonic() - began)
 
 
 def watch(node, address, stop, results):
@@ -244,11 +254,12 @@ def flood(node, arguments):
     bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
     memory_max, failures = node.memory_mib() + GROWTH_MAX_MIB, []
     print(f"{len(operations)} operations; {node.memory_mib()} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
-    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'stalls':>6}  statuses that were read")
+    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'disk':>6} {'stalls':>6}  statuses that were read")
     for way, role in itertools.product(arguments.ways, arguments.roles):
         stop, results = multiprocessing.Event(), multiprocessing.Queue()
         multiprocessing.Process(target=watch, args=(node, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
-        stalls = multiprocessing.Value("i")
+        stalls, disk = multiprocessing.Value("i"), multiprocessing.Value("d")
+        multiprocessing.Process(target=watch_disk, args=(node.log.parent, stop, disk), daemon=True).start()
         for core in os.sched_getaffinity(0):
             multiprocessing.Process(target=watch_core, args=(core, stop, stalls), daemon=True).start()
         attack = Attack(node, role, bodies)
@@ -258,7 +269,7 @@ def flood(node, arguments):
             return [f"{way}, {role}: the node has ended: {node.log.read_text()[-2000:]}"]
         slowest, refused, peak = results.get(timeout=120)
         read = " ".join(f"{status}:{count}" for status, count in sorted(attack.statuses.items()) if status != "-")
-        times = " ".join(f"{time * 1000:6.0f}" for time in slowest.values())
+        times = " ".join(f"{time * 1000:6.0f}" for time in [*slowest.values(), disk.value])
         print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5}  {times} {stalls.value:6}  {read}", flush=True)
         found = refused + sorted(set(attack.failures)) + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
         failures += [f"{way}, {role}: {failure}" for failure in found + [f"{peak} MiB"] * (peak > memory_max)]
