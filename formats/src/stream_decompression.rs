@@ -14,6 +14,8 @@ const STEP_BYTES: usize = 1024;
 const ZSTD_STEP_BYTES: usize = 256 << 10;
 /// As for whole bodies.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+/// The longest header of a frame (RFC 8878, 3.1.1).
+const ZSTD_HEADER_BYTES_MAX: usize = 18;
 
 pub struct StreamDecompressor {
     encoding: Encoding,
@@ -24,7 +26,11 @@ enum State {
     Identity,
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
     Deflate(Box<ZlibDecoder<Vec<u8>>>),
-    Zstd { decoder: Box<Decoder<'static>>, is_between_frames: bool },
+    /// `frame_bytes` of the current frame were read; 0 between frames.
+    Zstd {
+        decoder: Box<Decoder<'static>>,
+        frame_bytes: usize,
+    },
 }
 
 impl StreamDecompressor {
@@ -36,7 +42,7 @@ impl StreamDecompressor {
             Encoding::Zstd => {
                 let mut decoder = Decoder::new().map_err(|error| damaged(encoding, error))?;
                 decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map_err(|error| damaged(encoding, error))?;
-                State::Zstd { decoder: Box::new(decoder), is_between_frames: true }
+                State::Zstd { decoder: Box::new(decoder), frame_bytes: 0 }
             }
             // The block format has to be whole before it can be read.
             Encoding::Snappy | Encoding::SnappyFramed => return Err(DecodeError::UnknownEncoding(encoding.name().to_string())),
@@ -65,9 +71,9 @@ impl StreamDecompressor {
                 plain.append(decoder.get_mut());
                 Ok(taken)
             }
-            State::Zstd { decoder, is_between_frames } => {
+            State::Zstd { decoder, frame_bytes } => {
                 let before = plain.len();
-                let taken = zstd_step(decoder, is_between_frames, packed, plain).map_err(failed)?;
+                let taken = zstd_step(decoder, frame_bytes, packed, plain).map_err(failed)?;
                 if taken == 0 && plain.len() == before {
                     return Err(damaged(encoding, "no progress"));
                 }
@@ -83,12 +89,12 @@ impl StreamDecompressor {
             State::Identity => {}
             State::Gzip(decoder) => plain.append(&mut decoder.finish().map_err(failed)?),
             State::Deflate(decoder) => plain.append(&mut decoder.finish().map_err(failed)?),
-            State::Zstd { mut decoder, mut is_between_frames } => {
+            State::Zstd { mut decoder, mut frame_bytes } => {
                 // At most one block is left inside.
-                while !is_between_frames {
+                while frame_bytes > 0 {
                     let before = plain.len();
-                    zstd_step(&mut decoder, &mut is_between_frames, &[], plain).map_err(failed)?;
-                    if plain.len() == before && !is_between_frames {
+                    zstd_step(&mut decoder, &mut frame_bytes, &[], plain).map_err(failed)?;
+                    if plain.len() == before && frame_bytes > 0 {
                         return Err(damaged(self.encoding, "the body ends inside a frame"));
                     }
                 }
@@ -98,13 +104,21 @@ impl StreamDecompressor {
     }
 }
 
-fn zstd_step(decoder: &mut Decoder, is_between_frames: &mut bool, packed: &[u8], plain: &mut Vec<u8>) -> std::io::Result<usize> {
-    let start = plain.len();
+/// Headers are passed byte by byte, so that only frames of RFC 8878 are read: the library, which RocksDB builds with the formats from
+/// before zstd 0.8, knows those by a whole magic number, and needs more memory for them than we count.
+fn zstd_step(decoder: &mut Decoder, frame_bytes: &mut usize, packed: &[u8], plain: &mut Vec<u8>) -> std::io::Result<usize> {
+    let (start, mut read) = (plain.len(), 0);
     plain.resize(start + ZSTD_STEP_BYTES, 0);
-    let status = decoder.run_on_buffers(packed, &mut plain[start..])?;
-    plain.truncate(start + status.bytes_written);
-    *is_between_frames = status.remaining == 0;
-    Ok(status.bytes_read)
+    loop {
+        let end = if *frame_bytes < ZSTD_HEADER_BYTES_MAX { packed.len().min(read + 1) } else { packed.len() };
+        let status = decoder.run_on_buffers(&packed[read..end], &mut plain[start..])?;
+        read += status.bytes_read;
+        *frame_bytes = if status.remaining == 0 { 0 } else { *frame_bytes + status.bytes_read };
+        if end == packed.len() || *frame_bytes == 0 || status.bytes_read == 0 || status.bytes_written > 0 {
+            plain.truncate(start + status.bytes_written);
+            return Ok(read);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -171,6 +185,15 @@ mod tests {
             let both = [packed(encoding, b"one "), packed(encoding, b"two")].concat();
             assert_eq!(unpacked(encoding, &both, 5).expect("sound").0, b"one two");
         }
+    }
+
+    #[test]
+    fn frames_from_before_the_standard_are_refused() {
+        // The letter `a` in the format of zstd 0.7.
+        let old = b"\x27\xb5\x2f\xfd\x00\x00\x40\x00\x01a\xc0\x00\x00";
+        let first = packed(Encoding::Zstd, b"one");
+        assert!(unpacked(Encoding::Zstd, old, 100).is_err());
+        assert!(unpacked(Encoding::Zstd, &[&first[..], old].concat(), first.len()).is_err());
     }
 
     #[test]
