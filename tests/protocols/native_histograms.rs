@@ -115,6 +115,23 @@ async fn refusals(writer: &Client, start_s: i64) -> TestResult {
     Ok(())
 }
 
+/// Prometheus 3.5 leaves out the bounds of custom buckets in remote write 1.
+#[tokio::test]
+async fn a_histogram_without_bounds_is_named_and_costs_no_other_sample() -> TestResult {
+    let (at, cluster) = (recent_second(), one_node().await?);
+    let client = cluster.client(1);
+    let series =
+        |name: &str, histogram| TimeSeries { labels: labels(&[("__name__", name)]), histograms: vec![histogram], ..TimeSeries::default() };
+    let wrong = Histogram { custom_values: Vec::new(), ..custom(0, at) };
+    let timeseries = vec![series("before", custom(0, at)), series("unbounded", wrong), series("after", exponential(0, at))];
+    let answer = client.remote_write(RemoteWriteVersion::V1, compressed(&WriteRequest { timeseries, metadata: Vec::new() })).await?;
+    assert!(answer.status == 400 && answer.text().contains("unbounded"), "{} {}", answer.status, answer.text());
+    assert_eq!(client.number("count({__name__=~\"before|unbounded|after\"})", at as f64).await?, Some(2.0));
+    let refused = client.get("/api/v1/status/refused_samples", &[]).await?.data()?;
+    assert_eq!((refused["refusals"].as_array().map(Vec::len), &refused["refusals"][0]["samples"]), (Some(1), &json!(1)), "{refused}");
+    cluster.finish()
+}
+
 fn check(answers: &[Value], start_s: i64) {
     let end_s = start_s + (SCRAPES - 1) * STEP_S;
     let seen = SCRAPES;
