@@ -1,10 +1,10 @@
 //! What a function needs to know of the floats in a window, so that storage can leave out the rest (ARCHITECTURE.md, decision 13).
 //!
-//! Samples are omitted, never computed: the function runs as always over those that are left, and gives the same bits. That is why there
-//! is nothing here for sums. Prometheus adds a window's samples one after the other, and partial sums would round differently.
+//! Samples are omitted, never computed: the function runs as always over those that are left, and gives the same bits. That is why
+//! nothing is omitted for sums. Prometheus adds a window's samples one after the other, and partial sums would round differently.
 
 use crate::rollup::RollupBucket;
-use crate::{simd, vectorized};
+use crate::simd;
 
 /// So many samples are checked together for one that has to stay.
 const BLOCK: usize = 64;
@@ -20,16 +20,23 @@ pub enum Needs {
     Resets,
     /// The least and the greatest value.
     Extremes,
+    /// Every sample, and the sum of a rollup bucket.
+    Sums,
     /// Every sample, and every aggregate of a rollup bucket.
     #[default]
     All,
 }
 
 impl Needs {
+    /// Whether no sample may be omitted, and no buckets merged.
+    pub fn every_sample(self) -> bool {
+        matches!(self, Needs::Sums | Needs::All)
+    }
+
     /// Removes the samples that are not needed from a part of one window, and returns how many those were. A NaN stays with its
     /// neighbours, because it may be a staleness marker, and hides a reset if it is not. If thousands are needed, all stay.
     pub fn omit_samples(self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> u64 {
-        if self == Needs::All || values.is_empty() {
+        if self.every_sample() || values.is_empty() {
             return 0;
         }
         let kept = match self {
@@ -57,7 +64,7 @@ impl Needs {
     pub fn merge_buckets(self, buckets: &mut Vec<RollupBucket>) {
         buckets.dedup_by(|later, merged| {
             let has_reset = merged.resets > 0 || later.resets > 0 || later.first < merged.last;
-            if self == Needs::All || self == Needs::Resets && has_reset {
+            if self.every_sample() || self == Needs::Resets && has_reset {
                 return false;
             }
             // Of equal extremes the first counts, as among samples: 0 and -0 are equal.
@@ -74,8 +81,7 @@ fn pairs_where(values: &[f64], holds: impl Fn(f64, f64) -> bool) -> Option<Vec<u
     let mut positions = Vec::new();
     for from in (1..values.len()).step_by(BLOCK) {
         let to = (from + BLOCK).min(values.len());
-        let pairs = values[from - 1..to - 1].iter().zip(&values[from..to]);
-        if vectorized!(pairs.fold(0, |found, (before, after)| found + u64::from(holds(*before, *after)))) > 0 {
+        if simd::any_pair(&values[from - 1..], &values[from..to], &holds) {
             positions.extend((from..to).filter(|at| holds(values[at - 1], values[*at])).flat_map(|at| [at - 1, at]));
         }
         if positions.len() > KEPT_MAX {

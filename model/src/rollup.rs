@@ -78,18 +78,111 @@ impl RollupBucket {
         bucket.increase = if bucket.resets == 0 { bucket.last - first } else { total(increase, finite_ends) };
         Some(bucket)
     }
+}
 
-    /// Appends a later bucket of the same series.
-    pub fn merge(&mut self, later: &Self) {
-        let from = |sum| KahanSum { sum, compensation: 0.0 };
-        self.count += later.count;
-        self.sum = total(from(self.sum), [later.sum]);
-        self.min = self.min.min(later.min);
-        self.max = self.max.max(later.max);
-        let reset = later.first < self.last;
-        self.resets += later.resets + u64::from(reset);
-        self.increase = total(from(self.increase), [later.increase, later.first, if reset { 0.0 } else { -self.last }]);
-        (self.last_ms, self.last) = (later.last_ms, later.last);
+/// The buckets of one series in time order, column by column: a year has tens of thousands, and a function reads few of their aggregates.
+/// The columns are the fields of [`RollupBucket`].
+///
+/// The first five columns have an entry for each bucket. The others may end early, where an aggregate is not needed or there are no resets.
+#[derive(Debug, Clone, Default)]
+pub struct RollupBuckets {
+    pub first_ms: Vec<i64>,
+    pub last_ms: Vec<i64>,
+    pub count: Vec<i64>,
+    pub first: Vec<f64>,
+    pub last: Vec<f64>,
+    pub sum: Vec<f64>,
+    pub min: Vec<f64>,
+    pub max: Vec<f64>,
+    /// As long as `resets`.
+    pub increase: Vec<f64>,
+    pub resets: Vec<i64>,
+}
+
+impl RollupBuckets {
+    /// The number of buckets.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.first_ms.len()
+    }
+
+    /// Whether there are none.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.first_ms.is_empty()
+    }
+
+    /// The bucket at a position below [`Self::len`]. Beyond the end of its column an aggregate is 0, and `increase` is `last - first`.
+    #[inline]
+    pub fn get(&self, at: usize) -> RollupBucket {
+        let (first, last) = (self.first[at], self.last[at]);
+        let or_zero = |column: &[f64]| column.get(at).copied().unwrap_or(0.0);
+        RollupBucket {
+            first_ms: self.first_ms[at],
+            last_ms: self.last_ms[at],
+            count: self.count[at] as u64,
+            sum: or_zero(&self.sum),
+            min: or_zero(&self.min),
+            max: or_zero(&self.max),
+            first,
+            last,
+            increase: self.increase.get(at).copied().unwrap_or(last - first),
+            resets: self.resets.get(at).map_or(0, |resets| *resets as u64),
+        }
+    }
+
+    /// All buckets, as [`Self::get`] returns them.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = RollupBucket> {
+        (0..self.len()).map(|at| self.get(at))
+    }
+
+    /// Fills up `increase` and `resets` for the first `count` buckets, so that those of the next can be appended.
+    pub fn fill_up_resets(&mut self, count: usize) {
+        self.increase.extend((self.increase.len()..count).map(|at| self.last[at] - self.first[at]));
+        self.resets.resize(count, 0);
+    }
+
+    /// Keeps the first `count` buckets, and the memory of all.
+    pub fn truncate(&mut self, count: usize) {
+        let (integers, floats) = self.columns();
+        integers.into_iter().for_each(|column| column.truncate(count));
+        floats.into_iter().for_each(|column| column.truncate(count));
+    }
+
+    /// Removes all buckets, and keeps their memory.
+    pub fn clear(&mut self) {
+        self.truncate(0);
+    }
+
+    /// Of the buckets from position `from` on, keeps those that `stays` accepts by the times of their first and last sample.
+    pub fn retain_from(&mut self, from: usize, mut stays: impl FnMut(i64, i64) -> bool) {
+        fn keep<T: Copy>(column: &mut Vec<T>, from: usize, kept: &[usize]) {
+            let kept = &kept[..kept.partition_point(|at| *at < column.len())];
+            (from..).zip(kept).for_each(|(to, at)| column[to] = column[*at]);
+            column.truncate(from + kept.len());
+        }
+        let kept = Vec::from_iter((from..self.len()).filter(|at| stays(self.first_ms[*at], self.last_ms[*at])));
+        let (integers, floats) = self.columns();
+        integers.into_iter().for_each(|column| keep(column, from, &kept));
+        floats.into_iter().for_each(|column| keep(column, from, &kept));
+    }
+
+    fn columns(&mut self) -> ([&mut Vec<i64>; 4], [&mut Vec<f64>; 6]) {
+        let Self { first_ms, last_ms, count, first, last, sum, min, max, increase, resets } = self;
+        ([first_ms, last_ms, count, resets], [first, last, sum, min, max, increase])
+    }
+}
+
+impl Extend<RollupBucket> for RollupBuckets {
+    fn extend<I: IntoIterator<Item = RollupBucket>>(&mut self, buckets: I) {
+        let known = self.len();
+        self.fill_up_resets(known);
+        [&mut self.sum, &mut self.min, &mut self.max].into_iter().for_each(|column| column.resize(known, 0.0));
+        let (mut integers, mut floats) = self.columns();
+        for RollupBucket { first_ms, last_ms, count, sum, min, max, first, last, increase, resets } in buckets {
+            integers.iter_mut().zip([first_ms, last_ms, count as i64, resets as i64]).for_each(|(column, value)| column.push(value));
+            floats.iter_mut().zip([first, last, sum, min, max, increase]).for_each(|(column, value)| column.push(value));
+        }
     }
 }
 
@@ -128,14 +221,16 @@ mod tests {
     }
 
     #[test]
-    fn parts_merge_to_the_whole() {
-        let values = [5.0, 7.5, 2.0, 2.0, 9.0, 1.0, 4.0];
-        let whole = bucket_from(0, &values).unwrap();
-        for cut in 1..values.len() {
-            let mut merged = bucket_from(0, &values[..cut]).unwrap();
-            merged.merge(&bucket_from(cut as i64, &values[cut..]).unwrap());
-            assert_eq!(merged, whole, "cut at {cut}");
-        }
+    fn columns_that_end_early_stay_with_their_buckets() {
+        let buckets = [&[5.0, 2.0][..], &[3.0, 4.0], &[6.0, 9.0], &[8.0, 1.0]];
+        let buckets = Vec::from_iter((0..).zip(buckets).map(|(at, values)| bucket_from(at * 10, values).unwrap()));
+        let mut columns = RollupBuckets::default();
+        columns.extend(buckets[..3].iter().copied());
+        columns.resets.truncate(1);
+        columns.increase.truncate(1);
+        columns.retain_from(0, |first_ms, _| first_ms != 10);
+        columns.extend([buckets[3]]);
+        assert_eq!(Vec::from_iter(columns.iter()), [buckets[0], buckets[2], buckets[3]]);
     }
 
     #[test]

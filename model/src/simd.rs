@@ -43,6 +43,15 @@ pub fn any(values: &[f64], is_it: impl Fn(f64) -> bool) -> bool {
     ) > 0
 }
 
+/// As [`any`], for the values at the same position in two lists, up to the end of the shorter one.
+#[inline(always)]
+pub fn any_pair(left: &[f64], right: &[f64], is_it: impl Fn(f64, f64) -> bool) -> bool {
+    dispatch(
+        #[inline(always)]
+        || left.iter().zip(right).fold(0u64, |found, (left, right)| found + u64::from(is_it(*left, *right))),
+    ) > 0
+}
+
 /// Starts to load the cache line of a value that will be needed soon.
 #[inline(always)]
 pub fn prefetch<T>(value: &T) {

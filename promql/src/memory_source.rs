@@ -155,7 +155,7 @@ impl SeriesCursor for MemoryCursor<'_> {
             buffer.start_timestamps.extend_from_slice(&series.start_timestamps[from..to]);
         }
         let buckets = series.buckets.iter().filter(|bucket| bucket.last_ms >= self.start_ms && bucket.first_ms <= self.end_ms);
-        buffer.buckets.extend(buckets);
+        buffer.buckets.extend(buckets.copied());
         if series.histograms.is_empty() && series.start_timestamps.is_empty() && series.buckets.is_empty() {
             buffer.omitted = self.needs.omit_samples(&mut buffer.timestamps, &mut buffer.values);
         }

@@ -13,7 +13,7 @@ use model::histogram::FloatHistogram;
 use model::labels::Labels;
 use model::matcher::Matcher;
 use model::needs::Needs;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{RollupBuckets, Thinned};
 
 use crate::subplan::Subplan;
 
@@ -140,7 +140,7 @@ pub struct SeriesBuffer {
     /// When the counter of each sample started, 0 for unknown: as long as `timestamps`, or empty.
     pub start_timestamps: Vec<i64>,
     /// The aggregates of older, downsampled samples, in time order.
-    pub buckets: Vec<RollupBucket>,
+    pub buckets: RollupBuckets,
     /// The ranges in which histograms were downsampled, in time order.
     pub thinned: Vec<Thinned>,
     /// Set by the reader: the source should fail with [`SourceError::TooLarge`] before a series takes more memory.

@@ -292,7 +292,7 @@ fn sample_frames(
                 storage::histogram::chunk::encode(&mut encoder, start_ms, &samples, &mut histograms);
             }
             let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
-            let rollups = encode_rollups(&mut encoder, start_ms, cursor.buckets());
+            let rollups = encode_rollups(&mut encoder, start_ms, &cursor.buckets());
             frame_bytes += labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
             frame.series.push(wire::SeriesSamples { labels, chunks, histograms: histograms.into(), rollups });
             if frame.thinned.is_empty() {
@@ -441,7 +441,7 @@ mod tests {
             let mut frames = sample_frames(selected, &request, Arc::default()).unwrap();
             let (frame, mut buckets) = (frames().unwrap().0, Vec::new());
             for record in &frame.series[0].rollups {
-                storage::rollup::decode(record, start_ms, &mut buckets).unwrap();
+                buckets.extend(storage::rollup::decode(record, start_ms).unwrap());
             }
             buckets.len()
         };

@@ -208,5 +208,5 @@ fn a_long_window_of_a_counter_is_read_as_a_few_samples_and_buckets() {
     assert!(replica.source.select(&request).unwrap()[0].next(&mut buffer).unwrap());
     // The ends of the sealed days, and the newest two hours.
     assert_eq!((buffer.buckets.len(), buffer.timestamps.len()), (1, 2 + 6));
-    assert_eq!(buffer.buckets[0].count + buffer.omitted + 8, (DAYS * DAY_MS / STEP_MS) as u64);
+    assert_eq!(buffer.buckets.get(0).count + buffer.omitted + 8, (DAYS * DAY_MS / STEP_MS) as u64);
 }

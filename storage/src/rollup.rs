@@ -2,8 +2,8 @@
 //!
 //! A rollup bucket is the aggregate of one interval. With width `w` it holds the samples in `(k*w, (k+1)*w]`. Range selectors are left-open
 //! too, so a window whose ends lie on bucket borders is exactly a union of buckets, and:
-//! `count`, `sum`, `min`, `max`, `avg` and `last_over_time` over it are exact; `increase` is exact before extrapolation
-//! ([`RollupBucket::merge`] closes the gaps between buckets), and the times of the first and last sample are kept for that.
+//! `count`, `sum`, `min`, `max`, `avg` and `last_over_time` over it are exact; `increase` is exact before extrapolation,
+//! and the times of the first and last sample are kept for that.
 //!
 //! A record holds up to [`BUCKETS_MAX`] consecutive buckets of one series, column by column, lossless:
 //!
@@ -21,7 +21,8 @@
 //! Sums and increases of decimals are decimals except for rounding: their *steps* are the error in units of the last place.
 
 use model::needs::Needs;
-use model::rollup::RollupBucket;
+use model::rollup::{RollupBucket, RollupBuckets};
+use model::{simd, vectorized};
 
 use crate::chunk::{Encoder, Hint, skip_integers, take_integers, take_times, take_values};
 use crate::encoding::decimal;
@@ -75,15 +76,6 @@ pub fn fold(timestamps: &[i64], values: &[f64], width_ms: i64, buckets: &mut Vec
         let range = start..start + length;
         buckets.extend(RollupBucket::of(&timestamps[range.clone()], &values[range]));
         start += length;
-    }
-}
-
-/// Merges consecutive buckets into ones of `width_ms`, a multiple of their own width, and appends these.
-pub fn widen(narrow: &[RollupBucket], width_ms: i64, wide: &mut Vec<RollupBucket>) {
-    for group in narrow.chunk_by(|left, right| bucket_of(left.last_ms, width_ms) == bucket_of(right.last_ms, width_ms)) {
-        let mut merged = group[0];
-        group[1..].iter().for_each(|bucket| merged.merge(bucket));
-        wide.push(merged);
     }
 }
 
@@ -211,25 +203,27 @@ fn to_columns(buckets: &[RollupBucket], decimals: &[Decimals]) -> [Vec<i64>; COL
     columns
 }
 
-/// Appends the buckets of a record to `buckets`. Never panics, whatever the bytes; on an error what was
-/// appended is unspecified.
-pub fn decode(bytes: &[u8], base_ms: i64, buckets: &mut Vec<RollupBucket>) -> Result<()> {
-    Decoder::default().decode(bytes, base_ms, Needs::All, buckets)
+/// The buckets of a record. Never panics, whatever the bytes.
+pub fn decode(bytes: &[u8], base_ms: i64) -> Result<Vec<RollupBucket>> {
+    let mut buckets = RollupBuckets::default();
+    Decoder::default().decode(bytes, base_ms, Needs::All, &mut buckets)?;
+    Ok(buckets.iter().collect())
 }
 
 /// Decodes records. Holds only buffers, which it keeps between them.
 #[derive(Default)]
 pub(crate) struct Decoder {
-    /// The times of the first samples, the spans and the counts.
-    times: [Vec<i64>; 3],
     decimals: [Vec<i64>; COLUMNS],
-    plain: [Vec<f64>; 6],
-    resets: Vec<i64>,
 }
 
 impl Decoder {
-    /// As [`decode`]. Aggregates that are not needed may be left at 0.
-    pub fn decode(&mut self, bytes: &[u8], base_ms: i64, needs: Needs, buckets: &mut Vec<RollupBucket>) -> Result<()> {
+    /// Appends the buckets of a record, or nothing on an error. Aggregates that are not needed may be left out.
+    pub fn decode(&mut self, bytes: &[u8], base_ms: i64, needs: Needs, buckets: &mut RollupBuckets) -> Result<()> {
+        let from = buckets.len();
+        self.append(bytes, base_ms, needs, buckets).inspect_err(|_| buckets.truncate(from))
+    }
+
+    fn append(&mut self, bytes: &[u8], base_ms: i64, needs: Needs, buckets: &mut RollupBuckets) -> Result<()> {
         let corrupt = |detail| Error::Corrupt { what: FORMAT, detail };
         let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(corrupt("ends too early"))?;
         if (crc32c::crc32c(body) as u16).to_le_bytes() != *checksum {
@@ -244,91 +238,94 @@ impl Decoder {
         if count == 0 {
             return Err(corrupt("no buckets"));
         }
-        self.times.iter_mut().for_each(Vec::clear);
-        let [first_times, spans, counts] = &mut self.times;
-        take_times(&mut cursor, base_ms, count, first_times)?;
-        take_integers(&mut cursor, count, spans)?;
-        take_integers(&mut cursor, count, counts)?;
         let from = buckets.len();
-        buckets.extend(first_times.iter().zip(&*spans).zip(&*counts).map(|((&first_ms, &span_ms), &count)| RollupBucket {
-            first_ms,
-            last_ms: first_ms.wrapping_add(span_ms),
-            count: count as u64,
-            ..RollupBucket::default()
-        }));
-        let (buckets, layout) = (&mut buckets[from..], cursor.byte()?);
-        let listed = layout & LAYOUT_LISTED != 0;
+        take_times(&mut cursor, base_ms, count, &mut buckets.first_ms)?;
+        take_integers(&mut cursor, count, &mut buckets.last_ms)?;
+        let spans = buckets.last_ms[from..].iter_mut().zip(&buckets.first_ms[from..]);
+        vectorized!(spans.for_each(|(span_ms, first_ms)| *span_ms = first_ms.wrapping_add(*span_ms)));
+        take_integers(&mut cursor, count, &mut buckets.count)?;
+        let layout = cursor.byte()?;
+        let (exponent, listed) = (layout & !LAYOUT_LISTED, layout & LAYOUT_LISTED != 0);
         // Only in the plain layout can an end be NaN. To interpolate within such a bucket, every function needs its extremes and resets.
-        let needs = if layout & !LAYOUT_LISTED == LAYOUT_PLAIN { Needs::All } else { needs };
-        match layout & !LAYOUT_LISTED {
-            LAYOUT_PLAIN => self.take_plain(&mut cursor, buckets, listed)?,
-            exponent if exponent <= decimal::EXPONENT_MAX => self.take_decimals(&mut cursor, exponent, buckets, listed, needs)?,
+        let needs = if exponent == LAYOUT_PLAIN { Needs::All } else { needs };
+        let has_resets = listed && matches!(needs, Needs::Resets | Needs::All);
+        if has_resets {
+            buckets.fill_up_resets(from);
+        }
+        match exponent {
+            LAYOUT_PLAIN => {
+                let RollupBuckets { sum, min, max, first, last, increase, .. } = buckets;
+                for column in [sum, min, max, first, last].into_iter().chain(listed.then_some(increase)) {
+                    column.resize(from, 0.0);
+                    take_values(&mut cursor, count, column)?;
+                }
+            }
+            0..=decimal::EXPONENT_MAX => {
+                let (has_extremes, has_sums) = (matches!(needs, Needs::Extremes | Needs::All), needs.every_sample());
+                let wanted = [true, true, has_extremes, has_extremes, has_sums, has_sums, has_resets, has_resets];
+                for (column, is_wanted) in self.decimals.iter_mut().zip(wanted).take(if listed { COLUMNS } else { VALUE_COLUMNS }) {
+                    column.clear();
+                    take_if(is_wanted, &mut cursor, count, column)?;
+                }
+                vectorized!(self.append_decimals(decimal::power(exponent), has_resets, buckets));
+            }
             _ => return Err(cursor.corrupt("unknown layout")),
         }
         if listed {
-            take_if(matches!(needs, Needs::Resets | Needs::All), &mut cursor, count, &mut self.resets)?;
-            buckets.iter_mut().zip(&self.resets).for_each(|(bucket, resets)| bucket.resets = *resets as u64);
+            take_if(has_resets, &mut cursor, count, &mut buckets.resets)?;
         }
         if cursor.is_empty() { Ok(()) } else { Err(corrupt("bytes left over")) }
     }
 
-    fn take_plain(&mut self, cursor: &mut Cursor<'_>, buckets: &mut [RollupBucket], listed: bool) -> Result<()> {
-        for column in &mut self.plain[..if listed { 6 } else { 5 }] {
-            column.clear();
-            take_values(cursor, buckets.len(), column)?;
-        }
-        for (index, bucket) in buckets.iter_mut().enumerate() {
-            let [sum, min, max, first, last] = std::array::from_fn(|column| self.plain[column][index]);
-            let increase = if listed { self.plain[5][index] } else { last - first };
-            *bucket = RollupBucket { sum, min, max, first, last, increase, ..*bucket };
-        }
-        Ok(())
-    }
-
-    /// The inverse of [`to_columns`].
-    fn take_decimals(
-        &mut self,
-        cursor: &mut Cursor<'_>,
-        exponent: u8,
-        buckets: &mut [RollupBucket],
-        listed: bool,
-        needs: Needs,
-    ) -> Result<()> {
-        let (has_extremes, has_sums) = (matches!(needs, Needs::Extremes | Needs::All), needs == Needs::All);
-        let has_growth = listed && matches!(needs, Needs::Resets | Needs::All);
-        let wanted = [true, true, has_extremes, has_extremes, has_sums, has_sums, has_growth, has_growth];
-        for (column, is_wanted) in self.decimals.iter_mut().zip(wanted).take(if listed { COLUMNS } else { VALUE_COLUMNS }) {
-            take_if(is_wanted, cursor, buckets.len(), column)?;
-        }
+    /// The inverse of [`to_columns`], for the columns that were read.
+    #[inline(always)]
+    fn append_decimals(&mut self, power: f64, has_resets: bool, buckets: &mut RollupBuckets) {
         let [lasts, firsts, below, above, sums, sum_steps, increases, increase_steps] = &mut self.decimals;
-        let (power, mut last_before) = (decimal::power(exponent), lasts[0]);
-        let exact = |mantissa: i64| decimal::small_to_double(mantissa) / power;
-        for ((bucket, first), &last) in buckets.iter_mut().zip(&mut *firsts).zip(&*lasts) {
-            *first = first.wrapping_add(std::mem::replace(&mut last_before, last));
-            (bucket.first, bucket.last) = (exact(*first), exact(last));
-            bucket.increase = bucket.last - bucket.first;
-        }
-        // A column that was not wanted is empty.
+        let from = buckets.first.len();
+        firsts[0] = firsts[0].wrapping_add(lasts[0]);
+        firsts[1..].iter_mut().zip(&*lasts).for_each(|(first, last_before)| *first = first.wrapping_add(*last_before));
+        append_exact(&mut buckets.first, from, firsts, power);
+        append_exact(&mut buckets.last, from, lasts, power);
         let ends = || firsts.iter().copied().zip(lasts.iter().copied());
-        for ((bucket, (first, last)), (&below, &above)) in buckets.iter_mut().zip(ends()).zip(below.iter().zip(&*above)) {
-            (bucket.min, bucket.max) = (exact(first.min(last).wrapping_sub(below)), exact(first.max(last).wrapping_add(above)));
+        if !below.is_empty() {
+            below.iter_mut().zip(ends()).for_each(|(below, (first, last))| *below = first.min(last).wrapping_sub(*below));
+            above.iter_mut().zip(ends()).for_each(|(above, (first, last))| *above = first.max(last).wrapping_add(*above));
+            append_exact(&mut buckets.min, from, below, power);
+            append_exact(&mut buckets.max, from, above, power);
         }
-        for ((bucket, (first, last)), (&sum, &steps)) in buckets.iter_mut().zip(ends()).zip(sums.iter().zip(&*sum_steps)) {
-            bucket.sum = decimal::from_nearest(sum.wrapping_add(expected_sum(bucket.count, first, last)), power, steps);
-        }
-        if has_growth {
-            for ((bucket, (first, last)), (&increase, &steps)) in buckets.iter_mut().zip(ends()).zip(increases.iter().zip(&*increase_steps))
-            {
-                bucket.increase = decimal::from_nearest(increase.wrapping_add(last.wrapping_sub(first)), power, steps);
+        let append_nearest = |column: &mut Vec<f64>, mantissas: &[i64], steps: &[i64]| {
+            column.resize(from, 0.0);
+            column.extend(mantissas.iter().zip(steps).map(|(mantissa, steps)| decimal::from_nearest(*mantissa, power, *steps)));
+        };
+        if !sums.is_empty() {
+            for ((sum, (first, last)), count) in sums.iter_mut().zip(ends()).zip(&buckets.count[from..]) {
+                *sum = sum.wrapping_add(expected_sum(*count as u64, first, last));
             }
+            append_nearest(&mut buckets.sum, sums, sum_steps);
         }
-        Ok(())
+        if has_resets {
+            increases.iter_mut().zip(ends()).for_each(|(growth, (first, last))| *growth = growth.wrapping_add(last.wrapping_sub(first)));
+            append_nearest(&mut buckets.increase, increases, increase_steps);
+        }
     }
 }
 
-/// Replaces `column` by the next one if that is wanted. Otherwise steps over it, and empties `column`.
+/// Puts decimals into a column from position `from` on.
+#[inline(always)]
+fn append_exact(column: &mut Vec<f64>, from: usize, mantissas: &[i64], power: f64) {
+    column.resize(from + mantissas.len(), 0.0);
+    let (pairs, inverse) = (column[from..].iter_mut().zip(mantissas), 1.0 / power);
+    if simd::has_fma() {
+        for (value, mantissa) in pairs {
+            *value = decimal::divide_by_fma(decimal::small_to_double(*mantissa), power, inverse);
+        }
+    } else {
+        pairs.for_each(|(value, mantissa)| *value = decimal::small_to_double(*mantissa) / power);
+    }
+}
+
+/// Appends the next column if it is wanted, and otherwise steps over it.
 fn take_if(is_wanted: bool, cursor: &mut Cursor<'_>, count: usize, column: &mut Vec<i64>) -> Result<()> {
-    column.clear();
     if is_wanted { take_integers(cursor, count, column) } else { skip_integers(cursor, count) }
 }
 

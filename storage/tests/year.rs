@@ -129,7 +129,8 @@ impl World {
         let mut total = 0.0;
         for series in self.shard.select(&matcher, from_ms, to_ms).unwrap() {
             reader.read(series, from_ms, to_ms, &mut times, &mut values).unwrap();
-            let (first, last) = (reader.buckets().first(), reader.buckets().last());
+            let buckets = reader.buckets();
+            let (first, last) = (buckets.first(), buckets.last());
             let first = first.map(|bucket| bucket.first).or(values.first().copied());
             let last = values.last().copied().or(last.map(|bucket| bucket.last));
             total += last.zip(first).map_or(0.0, |(last, first)| last - first);

@@ -7,7 +7,6 @@ use model::rollup::Thinned;
 use model::sample::{SampleValue, is_stale};
 
 use super::column::Column;
-use super::functions::downsampled::holding;
 use super::functions::window::{Bounds, EvenSearch, SplitSeries, Subject};
 use super::functions::{Monotonicity, interpolate, interpolate_histograms, monotonicity_of};
 use super::grid::Grid;
@@ -75,7 +74,8 @@ fn floats_at_steps(selector: &Selector, buffer: &SeriesBuffer, grid: Grid, lookb
     }
 }
 
-/// For each step without a selected sample, the value from the buckets: (step, timestamp, value).
+/// For each step without a selected sample, the value from the last bucket that has begun: (step, timestamp, value). A bucket's first
+/// sample applies until its last one, which then applies for the usual lookback.
 pub fn for_each_holding_bucket(
     selector: &Selector,
     buffer: &SeriesBuffer,
@@ -83,15 +83,20 @@ pub fn for_each_holding_bucket(
     lookback_ms: i64,
     mut found: impl FnMut(usize, i64, f64),
 ) {
-    let Some(last) = buffer.buckets.last() else { return };
-    let (mut begun, mut search) = (0, EvenSearch::default());
+    let buckets = &buffer.buckets;
+    let Some(&end_ms) = buckets.last_ms.last() else { return };
+    let (mut begun, mut search) = (EvenSearch::default(), EvenSearch::default());
     for step in 0..grid.steps {
         let reference_ms = selector.reference_ms(grid.time_ms(step));
-        if reference_ms - lookback_ms >= last.last_ms {
+        if reference_ms - lookback_ms >= end_ms {
             break;
         }
-        begun += buffer.buckets[begun..].iter().take_while(|bucket| bucket.first_ms <= reference_ms).count();
-        let Some((time_ms, value)) = buffer.buckets[..begun].last().and_then(|it| holding(it, reference_ms, lookback_ms)) else { continue };
+        let Some(at) = begun.first_after(&buckets.first_ms, reference_ms).checked_sub(1) else { continue };
+        let (time_ms, value) = match buckets.last_ms[at] {
+            last_ms if reference_ms < last_ms => (buckets.first_ms[at], buckets.first[at]),
+            last_ms if reference_ms - lookback_ms < last_ms => (last_ms, buckets.last[at]),
+            _ => continue,
+        };
         let samples = search.first_after(&buffer.timestamps, reference_ms);
         if samples == 0 || buffer.timestamps[samples - 1] < time_ms {
             found(step, time_ms, value);

@@ -106,7 +106,5 @@ impl Notes {
 }
 
 fn add(own: &mut [u64], more: &[u64]) {
-    for (own, more) in own.iter_mut().zip(more) {
-        *own += more;
-    }
+    vectorized!(own.iter_mut().zip(more).for_each(|(own, more)| *own += more));
 }

@@ -119,7 +119,7 @@ impl LocalCursor {
     }
 
     /// The rollup buckets of the last series read.
-    pub fn buckets(&self) -> &[RollupBucket] {
+    pub fn buckets(&self) -> Vec<RollupBucket> {
         self.reader.buckets()
     }
 

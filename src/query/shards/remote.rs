@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
-use model::rollup::Thinned;
+use model::rollup::{RollupBucket, Thinned};
 use promql::source::{PartFrame, SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use proto::query as wire;
 use storage::StorageError;
@@ -118,7 +118,7 @@ impl RemoteCursor {
         let bytes_max = buffer.bytes_max.unwrap_or(usize::MAX).min(self.bytes_max);
         let too_large = || SourceError::TooLarge(format!("shard {}: {}", self.shard, StorageError::SeriesTooLarge(bytes_max)));
         let room = |buffer: &SeriesBuffer| {
-            let taken = buffer.timestamps.len() * size_of::<(i64, f64)>() + size_of_val(&buffer.buckets[..]);
+            let taken = buffer.timestamps.len() * size_of::<(i64, f64)>() + buffer.buckets.len() * size_of::<RollupBucket>();
             bytes_max.checked_sub(taken).ok_or_else(too_large)
         };
         buffer.labels = labels_from_canonical(&series.labels);
@@ -129,7 +129,8 @@ impl RemoteCursor {
             room(buffer)?;
         }
         for record in &series.rollups {
-            storage::rollup::decode(record, self.base_ms, &mut buffer.buckets)
+            storage::rollup::decode(record, self.base_ms)
+                .map(|buckets| buffer.buckets.extend(buckets))
                 .map_err(|error| SourceError::Failed(format!("shard {}: decode a peer's rollups: {error}", self.shard)))?;
             room(buffer)?;
         }

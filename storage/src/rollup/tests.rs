@@ -11,12 +11,6 @@ fn record(base_ms: i64, buckets: &[RollupBucket]) -> Vec<u8> {
     out
 }
 
-fn read(bytes: &[u8], base_ms: i64) -> Result<Vec<RollupBucket>> {
-    let mut buckets = vec![];
-    decode(bytes, base_ms, &mut buckets)?;
-    Ok(buckets)
-}
-
 /// Equal to the last bit, NaN included.
 fn same(left: &[RollupBucket], right: &[RollupBucket]) -> bool {
     let bits = |bucket: &RollupBucket| {
@@ -49,9 +43,9 @@ fn values() -> impl Strategy<Value = Vec<f64>> {
 #[test]
 fn a_bucket_with_a_nan_at_its_end_is_decoded_whole_whatever_is_needed() {
     let bucket = RollupBucket::of(&[1, 2, 3, 4], &[f64::NAN, 50.0, 40.0, 30.0]).unwrap();
-    let mut found = Vec::new();
+    let mut found = RollupBuckets::default();
     Decoder::default().decode(&record(0, &[bucket]), 0, Needs::Ends, &mut found).unwrap();
-    assert!(same(&found, &[bucket]), "{found:?}");
+    assert!(same(&Vec::from_iter(found.iter()), &[bucket]), "{found:?}");
 }
 
 proptest! {
@@ -61,7 +55,7 @@ proptest! {
         let mut buckets = vec![];
         fold(&timestamps, &values, 300_000, &mut buckets);
         if !buckets.is_empty() {
-            prop_assert!(same(&read(&record(base_ms, &buckets), base_ms).unwrap(), &buckets));
+            prop_assert!(same(&decode(&record(base_ms, &buckets), base_ms).unwrap(), &buckets));
         }
     }
 
@@ -72,18 +66,35 @@ proptest! {
             RollupBucket { first_ms: times[0], last_ms: times[1], count, sum, min, max, first, last, increase, resets }
         };
         let buckets: Vec<RollupBucket> = numbers.into_iter().map(bucket).collect();
-        prop_assert!(same(&read(&record(7, &buckets), 7).unwrap(), &buckets));
+        prop_assert!(same(&decode(&record(7, &buckets), 7).unwrap(), &buckets));
     }
 
     #[test]
-    fn hours_of_minutes_are_hours(steps in prop::collection::vec(-20i64..30, 1..900), start in 0i64..1 << 41) {
-        let timestamps: Vec<i64> = (0..steps.len() as i64).map(|index| start + index * 15_000).collect();
-        let values: Vec<f64> = steps.iter().scan(0, |level, step| { *level += step; Some(*level as f64) }).collect();
-        let (mut narrow, mut wide, mut direct) = (vec![], vec![], vec![]);
-        fold(&timestamps, &values, 300_000, &mut narrow);
-        widen(&narrow, 3_600_000, &mut wide);
-        fold(&timestamps, &values, 3_600_000, &mut direct);
-        prop_assert_eq!(wide, direct);
+    fn records_of_any_layouts_append_what_is_needed(days in prop::collection::vec(values(), 1..5)) {
+        let days = Vec::from_iter((0..).zip(days).map(|(day, values): (i64, _)| {
+            let (timestamps, mut buckets) = (Vec::from_iter((0..values.len() as i64).map(|index| day * 86_400_000 + index * 60_000)), vec![]);
+            fold(&timestamps, &values, 300_000, &mut buckets);
+            buckets
+        }));
+        for needs in [Needs::Ends, Needs::Resets, Needs::Extremes, Needs::Sums, Needs::All] {
+            let needed = |bucket: RollupBucket| {
+                let RollupBucket { first_ms, last_ms, count, first, last, .. } = bucket;
+                let ends = RollupBucket { first_ms, last_ms, count, first, last, ..RollupBucket::default() };
+                match needs {
+                    Needs::Ends => ends,
+                    Needs::Resets => RollupBucket { increase: bucket.increase, resets: bucket.resets, ..ends },
+                    Needs::Extremes => RollupBucket { min: bucket.min, max: bucket.max, ..ends },
+                    Needs::Sums => RollupBucket { sum: bucket.sum, ..ends },
+                    Needs::All => bucket,
+                }
+            };
+            let (mut decoder, mut found) = (Decoder::default(), RollupBuckets::default());
+            for day in days.iter().filter(|day| !day.is_empty()) {
+                decoder.decode(&record(0, day), 0, needs, &mut found).unwrap();
+            }
+            let expected = Vec::from_iter(days.concat().into_iter().map(needed));
+            prop_assert!(same(&Vec::from_iter(found.iter().map(needed)), &expected), "{:?}", needs);
+        }
     }
 
     #[test]
@@ -101,14 +112,14 @@ proptest! {
         body.truncate(1 + cut.index(body.len()));
         let checksum = (crc32c::crc32c(&body) as u16).to_le_bytes();
         body.extend_from_slice(&checksum);
-        if let Ok(buckets) = read(&body, 0) {
+        if let Ok(buckets) = decode(&body, 0) {
             prop_assert!(buckets.len() <= BUCKETS_MAX);
         }
     }
 
     #[test]
     fn any_bytes_end_well(bytes: Vec<u8>) {
-        prop_assert!(read(&bytes, 0).is_err() || bytes.len() > 4);
+        prop_assert!(decode(&bytes, 0).is_err() || bytes.len() > 4);
     }
 }
 

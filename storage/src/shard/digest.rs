@@ -143,7 +143,7 @@ impl ShardState {
                     rolled.read(self, &view.tables, *id, (part.start_ms, i64::MAX), &view.tables.tombstones.of_series(*id))?;
                     let is_kept =
                         |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
-                    part.add(*seed, rolled.buckets().iter().map(|bucket| (bucket.first_ms, hash_bucket(bucket))).filter(is_kept));
+                    part.add(*seed, rolled.buckets.iter().map(|bucket| (bucket.first_ms, hash_bucket(&bucket))).filter(is_kept));
                     let markers = rolled.histograms.iter().map(|sample| sample.map(|(time_ms, it)| (time_ms, it.marker().to_bits())));
                     part.add(*seed, markers.collect::<Result<Vec<_>, _>>()?.into_iter().filter(is_kept));
                 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use model::histogram::Histogram;
 use model::needs::Needs;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{RollupBucket, RollupBuckets, Thinned};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
@@ -197,14 +197,14 @@ impl Reader {
     }
 
     /// Puts [`Self::buckets`] into `buckets` without a copy, and keeps their memory for the next `read`.
-    pub fn swap_buckets(&mut self, buckets: &mut Vec<RollupBucket>) {
+    pub fn swap_buckets(&mut self, buckets: &mut RollupBuckets) {
         buckets.clear();
-        self.rolled.iter_mut().for_each(|rolled| rolled.swap_buckets(buckets));
+        self.rolled.iter_mut().for_each(|rolled| std::mem::swap(&mut rolled.buckets, buckets));
     }
 
     /// The rollup buckets that overlap the range of the last `read`, in time order.
-    pub fn buckets(&self) -> &[RollupBucket] {
-        self.rolled.as_ref().map_or(&[], RolledSamples::buckets)
+    pub fn buckets(&self) -> Vec<RollupBucket> {
+        self.rolled.iter().flat_map(|rolled| rolled.buckets.iter()).collect()
     }
 
     /// The parts of the last range, and next to it, in which only some histograms are left.

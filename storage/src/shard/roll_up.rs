@@ -273,8 +273,7 @@ impl ShardState {
                 }
                 match month.kind {
                     RollupKind::Buckets => {
-                        let mut buckets = Vec::new();
-                        rollup::decode(record, base_of(place.day), &mut buckets)?;
+                        let mut buckets = rollup::decode(record, base_of(place.day))?;
                         buckets.retain(|bucket| !touches(bucket.first_ms, bucket.last_ms));
                         writer.replace_buckets(key, place.day, &buckets);
                     }

@@ -1,9 +1,7 @@
 //! Reads the rollups of old samples.
 
-use std::ops::Range;
-
 use model::needs::Needs;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{RollupBuckets, Thinned};
 
 use crate::fault::Result;
 use crate::histogram::EncodedSamples;
@@ -37,17 +35,17 @@ pub(super) struct RolledSamples {
     decoder: rollup::Decoder,
     /// The same ranges in milliseconds.
     thinned: Vec<Thinned>,
-    /// The buckets that overlap the range, and those next to samples in it.
-    buckets: Vec<RollupBucket>,
-    /// Which of the buckets touch the range.
-    touching: Range<usize>,
+    /// The buckets of the last series that overlap the range.
+    pub buckets: RollupBuckets,
+    /// The first times of buckets that do not, but whose intervals do.
+    beside_ms: Vec<i64>,
     /// The histograms of the last series, including those next to the range.
     pub histograms: EncodedSamples,
 }
 
 impl RolledSamples {
     pub fn new(wanted: Resolution) -> Self {
-        let (needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, touching, histograms) = Default::default();
+        let (needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, beside_ms, histograms) = Default::default();
         Self {
             wanted,
             needs,
@@ -59,27 +57,14 @@ impl RolledSamples {
             decoder,
             thinned,
             buckets,
-            touching,
+            beside_ms,
             histograms,
         }
     }
 
-    /// Exchanges the buckets of the last series for an empty list.
-    pub fn swap_buckets(&mut self, empty: &mut Vec<RollupBucket>) {
-        let touching = std::mem::take(&mut self.touching);
-        self.buckets.truncate(touching.end);
-        self.buckets.drain(..touching.start);
-        std::mem::swap(&mut self.buckets, empty);
-    }
-
-    /// The buckets of the last series, in time order.
-    pub fn buckets(&self) -> &[RollupBucket] {
-        &self.buckets[self.touching.clone()]
-    }
-
-    /// The time of the last sample in the buckets that were read, even outside the range.
+    /// The first time of the last bucket that was read, even outside the range.
     pub fn last_ms(&self) -> Option<i64> {
-        self.buckets.last().map(|bucket| bucket.last_ms)
+        self.buckets.first_ms.last().max(self.beside_ms.last()).copied()
     }
 
     /// Whether a raw sample falls into a bucket that was read. Such a bucket is closed; see [`crate::state_db::rollups`].
@@ -87,11 +72,9 @@ impl RolledSamples {
         let day = time_ms.div_euclid(DAY_MS);
         let Some((resolution, ..)) = self.stretches.iter().find(|(_, first, last)| (*first..=*last).contains(&day)) else { return false };
         let interval_of = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
-        let next = self.buckets.partition_point(|bucket| bucket.first_ms <= time_ms);
-        let neighbours = self.buckets[next.saturating_sub(1)..].iter().take(2);
-        neighbours
-            .into_iter()
-            .any(|bucket| bucket.first_ms.div_euclid(DAY_MS) == day && interval_of(bucket.first_ms) == interval_of(time_ms))
+        let next = self.buckets.first_ms.partition_point(|first_ms| *first_ms <= time_ms);
+        let mut neighbours = self.buckets.first_ms[next.saturating_sub(1)..].iter().take(2).chain(&self.beside_ms);
+        neighbours.any(|first_ms| first_ms.div_euclid(DAY_MS) == day && interval_of(*first_ms) == interval_of(time_ms))
     }
 
     /// The ranges in which only some histograms are left. They depend neither on the series nor on the queried range, so a range query and
@@ -100,7 +83,7 @@ impl RolledSamples {
         &self.thinned
     }
 
-    /// Reads one series. The rolled-up days of `tables` may grow from one call to the next.
+    /// Reads one series. The rolled-up days of `tables` may grow from one call to the next. What was read before an error is kept.
     pub fn read(
         &mut self,
         state: &ShardState,
@@ -111,7 +94,7 @@ impl RolledSamples {
     ) -> Result<()> {
         let (start_ms, end_ms) = range;
         self.buckets.clear();
-        self.touching = 0..0;
+        self.beside_ms.clear();
         self.histograms.clear();
         if self.made_for != Some((range, tables.rolled_id)) {
             self.made_for = Some((range, tables.rolled_id));
@@ -120,25 +103,9 @@ impl RolledSamples {
             self.windows = self.stretches.iter().map(|_| Default::default()).collect();
             self.thinned = self.stretches.iter().map(thinned_of).collect();
         }
-        let read = self.read_stretches(state, tables, series, range, deleted);
-        // Buckets that were read before an error are kept.
-        let from = self.buckets.partition_point(|bucket| bucket.last_ms < start_ms);
-        self.touching = from..self.buckets.partition_point(|bucket| bucket.first_ms <= end_ms).max(from);
-        read
-    }
-
-    fn read_stretches(
-        &mut self,
-        state: &ShardState,
-        tables: &TableList,
-        series: SeriesId,
-        range: (i64, i64),
-        deleted: &DeletedIntervals,
-    ) -> Result<()> {
         if self.stretches.is_empty() {
             return Ok(());
         }
-        let (start_ms, end_ms) = range;
         let metric = state.series.metric(series);
         let disk = (&state.db.rocks, self.is_cached.then_some(&state.db.chunk_cache));
         let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
@@ -160,8 +127,11 @@ impl RolledSamples {
                 let near = interval_of(start_ms.max(i64::MIN + 1))..=interval_of(end_ms);
                 let (after_ms, until_ms) =
                     (near.start().saturating_mul(resolution.width_ms()), (near.end() + 1).saturating_mul(resolution.width_ms()));
-                retain_from(&mut self.buckets, from, |bucket| {
-                    after_ms < bucket.first_ms && bucket.first_ms <= until_ms && !deleted.touches(cleaned, bucket.first_ms, bucket.last_ms)
+                self.buckets.retain_from(from, |first_ms, last_ms| {
+                    let is_near = after_ms < first_ms && first_ms <= until_ms && !deleted.touches(cleaned, first_ms, last_ms);
+                    let overlaps = start_ms <= last_ms && first_ms <= end_ms;
+                    self.beside_ms.extend((is_near && !overlaps).then_some(first_ms));
+                    is_near && overlaps
                 });
                 Ok(())
             })?;
@@ -172,7 +142,7 @@ impl RolledSamples {
                 // Include the neighbours of the range: a reader may interpolate between the few that are left.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(self.reach_ms), end_ms.saturating_add(self.reach_ms));
                 self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
-                retain_from(&mut self.histograms.rows, from, |row| !deleted.touches(cleaned, row.time_ms, row.time_ms));
+                self.histograms.rows.extract_if(from.., |row| deleted.touches(cleaned, row.time_ms, row.time_ms)).for_each(drop);
                 Ok(())
             })?;
         }
@@ -195,8 +165,4 @@ fn stretches(days: &RolledDays, wanted: Resolution, start_ms: i64, end_ms: i64) 
         }
     }
     stretches
-}
-
-fn retain_from<T>(list: &mut Vec<T>, from: usize, mut stays: impl FnMut(&T) -> bool) {
-    list.extract_if(from.., |item| !stays(item)).for_each(drop);
 }

@@ -10,7 +10,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use model::needs::{KEPT_MAX, Needs};
-use model::rollup::RollupBucket;
+use model::rollup::RollupBuckets;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::fault::{Result, StorageError};
@@ -53,7 +53,7 @@ struct Part {
 impl SummaryReader {
     /// See [`crate::Shard::summary_reader`].
     pub(super) fn new(state: Arc<ShardState>, range: (i64, i64), needs: Needs, resolution: Resolution, bytes_max: usize) -> Option<Self> {
-        if needs == Needs::All || range.1.saturating_sub(range.0) < SUMMARIZED_MS_MIN {
+        if needs.every_sample() || range.1.saturating_sub(range.0) < SUMMARIZED_MS_MIN {
             return None;
         }
         let part = |(range, is_summarized): ((i64, i64), bool)| {
@@ -85,7 +85,7 @@ impl SummaryReader {
         series: SeriesId,
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
-        buckets: &mut Vec<RollupBucket>,
+        buckets: &mut RollupBuckets,
     ) -> Result<Option<u64>> {
         match self.read_parts(series, timestamps, values, buckets) {
             Err(StorageError::SeriesTooLarge(_)) => Ok(None),
@@ -99,7 +99,7 @@ impl SummaryReader {
         series: SeriesId,
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
-        buckets: &mut Vec<RollupBucket>,
+        buckets: &mut RollupBuckets,
     ) -> Result<Option<u64>> {
         timestamps.clear();
         values.clear();
@@ -112,7 +112,7 @@ impl SummaryReader {
                 let Some(Some(summary)) = cached.as_deref() else { return Ok(None) };
                 timestamps.extend(summary.samples.iter().map(|sample| sample.0));
                 values.extend(summary.samples.iter().map(|sample| sample.1));
-                buckets.extend_from_slice(&summary.buckets);
+                buckets.extend(summary.buckets.iter().copied());
                 omitted += summary.omitted;
                 continue;
             }
@@ -122,7 +122,7 @@ impl SummaryReader {
             }
             timestamps.extend_from_slice(&self.timestamps);
             values.extend_from_slice(&self.values);
-            buckets.extend_from_slice(reader.buckets());
+            buckets.extend(reader.buckets());
         }
         Ok(Some(omitted))
     }
@@ -139,19 +139,16 @@ impl SummaryReader {
         let (key, _) = key.insert(known.unwrap_or_else(|| (key_of(tables, *range, (*needs, *resolution)), Arc::clone(tables))));
         let make = || {
             reader.read_beside_head(series, *range, timestamps, values)?;
-            let is_mixed = reader.buckets().last().zip(timestamps.first()).is_some_and(|(bucket, first_ms)| *first_ms <= bucket.last_ms);
+            let mut buckets = reader.buckets();
+            let is_mixed = buckets.last().zip(timestamps.first()).is_some_and(|(bucket, first_ms)| *first_ms <= bucket.last_ms);
             if is_mixed || !reader.histograms().is_empty() {
                 return Ok(None);
             }
-            let (omitted, mut buckets) = (needs.omit_samples(timestamps, values), Vec::new());
-            reader.swap_buckets(&mut buckets);
+            let omitted = needs.omit_samples(timestamps, values);
             needs.merge_buckets(&mut buckets);
             let samples = timestamps.iter().copied().zip(values.iter().copied());
             let is_small = timestamps.len() + buckets.len() <= KEPT_MAX;
-            let summary = is_small.then(|| Summary { samples: samples.collect(), omitted, buckets: buckets.as_slice().into() });
-            // The reader keeps the memory.
-            reader.swap_buckets(&mut buckets);
-            Ok(summary)
+            Ok(is_small.then(|| Summary { samples: samples.collect(), omitted, buckets: buckets.as_slice().into() }))
         };
         state.db.summary_cache.get_or_make((*key, series), make).map(Some)
     }

@@ -271,8 +271,7 @@ impl<'a> RollupWriter<'a> {
         if self.merges
             && let Some(known) = self.rocks.get(FAMILY_ROLLUPS, &key)?
         {
-            let mut all = Vec::new();
-            rollup::decode(&known, base_of(self.day), &mut all)?;
+            let mut all = rollup::decode(&known, base_of(self.day))?;
             let interval_of = |bucket: &RollupBucket| rollup::bucket_of(bucket.first_ms, resolution.width_ms());
             let closed: BTreeSet<i64> = all.iter().map(interval_of).collect();
             all.extend(buckets.drain(..).filter(|bucket| !closed.contains(&interval_of(bucket))));

@@ -67,13 +67,13 @@ fn a_query_under_way_keeps_the_day_that_is_rolled_up() {
     let (mut times, mut values) = (Vec::new(), Vec::new());
     let (start, end) = (FIRST_DAY * DAY_MS, (FIRST_DAY + 2) * DAY_MS - 1);
     reader.read(0, start, end, &mut times, &mut values).unwrap();
-    assert_eq!((times.len(), count(reader.buckets())), (1440, 1440), "the first series");
+    assert_eq!((times.len(), count(&reader.buckets())), (1440, 1440), "the first series");
     assert_eq!(world.maintain(FIRST_DAY + 4), 1);
     // An ordinary seal.
     world.write([(1, (FIRST_DAY + 4) * DAY_MS, 1.0)].into_iter());
     world.seal();
     reader.read(1, start, end, &mut times, &mut values).unwrap();
-    assert_eq!(times.len() as u64 + count(reader.buckets()), 2880, "the second series of the same query");
+    assert_eq!(times.len() as u64 + count(&reader.buckets()), 2880, "the second series of the same query");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_query_under_way_counts_late_samples_once() {
     world.maintain(FIRST_DAY + 4);
     let (mut times, mut values) = (Vec::new(), Vec::new());
     reader.read(1, FIRST_DAY * DAY_MS, (FIRST_DAY + 1) * DAY_MS - 1, &mut times, &mut values).unwrap();
-    assert_eq!(times.len() as u64 + count(reader.buckets()), 1440, "its hour is closed");
+    assert_eq!(times.len() as u64 + count(&reader.buckets()), 1440, "its hour is closed");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_query_under_way_still_reads_fine_rollups_that_expire() {
     world.maintain(day + 11);
     let (mut times, mut values) = (Vec::new(), Vec::new());
     reader.read(0, day * DAY_MS, (day + 1) * DAY_MS - 1, &mut times, &mut values).unwrap();
-    assert_eq!(count(reader.buckets()), 1440);
+    assert_eq!(count(&reader.buckets()), 1440);
 }
 
 /// A crash between a seal's files and its marker, on a node that comes back when the day is older than the retention.

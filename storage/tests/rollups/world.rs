@@ -61,7 +61,7 @@ pub fn read(shard: &Shard, series: u32, days: std::ops::Range<i64>, resolution: 
     let mut reader = shard.reader().with_rollups(resolution);
     let (mut times, mut values) = (Vec::new(), Vec::new());
     reader.read(series, days.start * DAY_MS, days.end * DAY_MS - 1, &mut times, &mut values).unwrap();
-    (reader.buckets().to_vec(), times.len())
+    (reader.buckets(), times.len())
 }
 
 impl World {

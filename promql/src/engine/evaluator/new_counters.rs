@@ -102,7 +102,7 @@ impl Scrapes<'_> {
         for position in (0..series.timestamps.len()).rev() {
             let time_ms = series.timestamps[position];
             let sample_before = position.checked_sub(1).map(|before| series.timestamps[before]);
-            let before_ms = sample_before.or(series.buckets.last().map(|bucket| bucket.last_ms));
+            let before_ms = sample_before.or(series.buckets.last_ms.last().copied());
             if before_ms.is_some_and(|before_ms| before_ms >= time_ms - ABSENT_MS) {
                 continue;
             }

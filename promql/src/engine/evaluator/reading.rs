@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::frame::Frame;
+use super::super::functions::downsampled::BucketWindows;
 use super::super::functions::window::SplitSeries;
 use super::super::functions::windows::Windows;
 use super::super::grid::Grid;
@@ -24,7 +25,7 @@ const SERIES_BYTES_MIN: usize = 16 << 20;
 pub struct Scratch {
     pub buffer: SeriesBuffer,
     pub split: SplitSeries,
-    pub windows: Windows,
+    pub windows: (Windows, BucketWindows),
     pub column: Column,
 }
 

@@ -12,7 +12,6 @@ use super::super::functions::downsampled::add_ends;
 use super::super::functions::elementwise;
 use super::super::functions::range_call::{RangeFunction, keeps_metric_name, start_times_of};
 use super::super::functions::window::{StartTimes, Subject};
-use super::super::functions::windows::Windows;
 use super::super::grid::Grid;
 use super::super::instant::{for_each_holding, for_each_holding_bucket, smoothed_values, values_at_steps};
 use super::super::notes::Notes;
@@ -254,7 +253,7 @@ impl Evaluator<'_> {
                 notes,
             ),
             RangeSource::Subquery(subquery) => {
-                let (mut state, mut windows) = ((sink.parts.new)(), Windows::default());
+                let (mut state, mut windows) = ((sink.parts.new)(), Default::default());
                 self.for_each_subquery_series(subquery, grid, notes, |buffer, split, input_drops_name, notes| {
                     let mut column = Column::empty(buffer.labels.clone(), grid.steps);
                     split.fill(buffer, start_times);

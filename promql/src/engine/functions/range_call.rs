@@ -13,7 +13,7 @@ use super::super::grid::Grid;
 use super::super::notes::Notes;
 use super::super::plan::RangeCall;
 use super::changes::{Event, count_events};
-use super::downsampled::{self, SlidingBuckets};
+use super::downsampled::{self, BucketWindows};
 use super::extended::{extended_rate_of_floats, extended_rate_of_histograms};
 use super::extrapolation::RateKind;
 use super::histogram_over_time;
@@ -45,45 +45,62 @@ impl<'a> RangeFunction<'a> {
         RangeFunction { call, grid, lookback_ms, scalars, budget }
     }
 
-    /// Evaluates the function for `series` at all steps into the empty `column`. `windows` belongs to this function alone, and must be new
+    /// Evaluates the function for `series` at all steps into the empty `column`. `windows` belong to this function alone, and must be new
     /// for its first series.
     pub fn evaluate(
         &self,
         series: &SplitSeries,
-        windows: &mut Windows,
+        windows: &mut (Windows, BucketWindows),
         column: &mut Column,
         subject: Subject,
         notes: &mut Notes,
     ) -> Result<(), QueryError> {
-        self.evaluate_samples(series, windows, column, subject, notes)?;
-        if series.buckets.is_empty() { Ok(()) } else { self.evaluate_buckets(series, column, subject, notes) }
+        self.evaluate_samples(series, &mut windows.0, column, subject, notes)?;
+        if series.buckets.is_empty() { Ok(()) } else { self.evaluate_buckets(series, &mut windows.1, column, subject, notes) }
     }
 
-    /// Replaces the values of the windows that touch buckets.
-    fn evaluate_buckets(&self, series: &SplitSeries, column: &mut Column, subject: Subject, notes: &mut Notes) -> Result<(), QueryError> {
+    /// Replaces the values of the windows that touch buckets, unless they are histograms.
+    fn evaluate_buckets(
+        &self,
+        series: &SplitSeries,
+        windows: &mut BucketWindows,
+        column: &mut Column,
+        subject: Subject,
+        notes: &mut Notes,
+    ) -> Result<(), QueryError> {
+        // The last two samples are unknown, so `irate` is approximated by `rate`.
+        let function = if self.call.function == Function::Irate { Function::Rate } else { self.call.function };
+        windows.find(series, rate_kind_of(function).is_some(), self.ranges());
         let mut ticker = self.budget.ticker();
-        let (mut sliding, mut ends, mut with_ends) = (SlidingBuckets::new(series, self.call.function), Bounds::default(), None);
-        for step in 0..self.grid.steps {
-            let mut window = self.window(self.grid.time_ms(step));
-            let Some(old) = sliding.advance(window.start_ms, window.end_ms, column.floats[step]) else { break };
-            if old.buckets.is_empty() || column.histogram(step).is_some() {
+        if let Some(kind) = rate_kind_of(function) {
+            return windows.rates(series, kind, self.call.source.range_ms(), |old, rate| {
+                if column.histogram(old.step).is_none() {
+                    column.floats[old.step] = rate;
+                    notes.count(old.step, old.buckets.len());
+                }
+                ticker.tick(old.buckets.len())
+            });
+        }
+        let (mut ends, mut with_ends) = (Bounds::default(), None);
+        for old in windows.windows() {
+            let (step, time_ms) = (old.step, self.grid.time_ms(old.step));
+            if column.histogram(step).is_some() {
                 continue;
             }
             ticker.tick(old.buckets.len())?;
             notes.count(step, old.buckets.len());
-            let value = match old.evaluate(self.call.function) {
-                Some(value) => value.map(SampleValue::Float),
-                None => {
-                    let with_ends = with_ends.get_or_insert_with(|| downsampled::add_ends(series));
-                    let (after_ms, until_ms) = self.reach(&window);
-                    ends.advance(&with_ends.floats.times, after_ms, until_ms);
-                    window.floats = with_ends.floats_view(ends);
-                    ticker.tick(ends.len())?;
-                    let value = if window.floats.is_empty() { None } else { self.evaluate_window(&window, step, subject, notes)? };
-                    value.or_else(|| old.between_ends(self.call.function).map(SampleValue::Float))
-                }
-            };
-            column.set(step, value);
+            if let Some(value) = old.evaluate(function, series, self.call.source.end_ms(time_ms), column.floats[step]) {
+                column.floats[step] = value;
+                continue;
+            }
+            let (mut window, with_ends) = (self.window(time_ms), with_ends.get_or_insert_with(|| downsampled::add_ends(series)));
+            let (after_ms, until_ms) = self.reach(&window);
+            ends.advance(&with_ends.floats.times, after_ms, until_ms);
+            window.floats = with_ends.floats_view(ends);
+            ticker.tick(ends.len())?;
+            let value = if window.floats.is_empty() { None } else { self.evaluate_window(&window, step, subject, notes)? };
+            column
+                .set(step, value.or_else(|| old.between_ends(function, series, (window.start_ms, window.end_ms)).map(SampleValue::Float)));
         }
         Ok(())
     }

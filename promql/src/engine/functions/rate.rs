@@ -1,6 +1,6 @@
 //! `rate`, `increase` and `delta` of floats.
 
-use model::vectorized;
+use model::{simd, vectorized};
 
 use super::super::column::{ABSENT, Column};
 use super::super::notes::Notes;
@@ -60,29 +60,29 @@ pub fn note_overlap(subject: Subject, notes: &mut Notes) {
 /// window is its last value minus its first, plus the values before the resets in it, which are found once. `windows` provides the
 /// extrapolation.
 pub fn rate_over_windows(values: &[f64], kind: RateKind, windows: &mut Windows, range_ms: i64, column: &mut Column) {
-    let floats = column.floats.as_mut_slice();
     let mut firsts = std::mem::take(&mut windows.room);
+    let (floats, bounds) = (&mut column.floats[windows.filled()], &windows.bounds()[windows.filled()]);
     firsts.resize(floats.len(), 0.0);
     let mut has_gaps = false;
-    for ((increase, first), window) in floats.iter_mut().zip(&mut firsts).zip(windows.bounds()) {
+    for ((increase, first), window) in floats.iter_mut().zip(&mut firsts).zip(bounds) {
         match values[window.from..window.to] {
             [from, .., to] => (*first, *increase) = (from, to - from),
             _ => has_gaps = true,
         }
     }
     if kind.is_counter() {
-        add_lost_in_resets(values, windows.bounds(), floats);
+        add_lost_in_resets(values, bounds, floats);
     }
     vectorized!(windows.extrapolate(floats, kind.is_counter().then_some(&firsts), kind.divisor(range_ms)));
     if has_gaps {
-        floats.iter_mut().zip(windows.bounds()).filter(|(_, window)| window.len() < 2).for_each(|(value, _)| *value = ABSENT);
+        floats.iter_mut().zip(bounds).filter(|(_, window)| window.len() < 2).for_each(|(value, _)| *value = ABSENT);
     }
     windows.room = firsts;
 }
 
 /// Adds to the increase in each window the values before the resets in it.
 fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64]) {
-    let resets = vectorized!(resets_of(values));
+    let resets = resets_of(values);
     if resets.is_empty() {
         return;
     }
@@ -99,16 +99,12 @@ fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64])
 
 /// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without a branch per
 /// sample.
-#[inline(always)]
 pub fn resets_of(values: &[f64]) -> Vec<usize> {
-    const BLOCK: usize = 256;
+    const BLOCK: usize = 1024;
     let mut resets = Vec::new();
     for from in (1..values.len()).step_by(BLOCK) {
         let to = (from + BLOCK).min(values.len());
-        let (before, after) = (&values[from - 1..to - 1], &values[from..to]);
-        // As wide as a float, so that the comparisons' masks need no packing.
-        let found = before.iter().zip(after).fold(0, |found, (before, after)| found + u64::from(after < before));
-        if found != 0 {
+        if simd::any_pair(&values[from - 1..], &values[from..to], |before, after| after < before) {
             resets.extend((from..to).filter(|position| values[*position] < values[*position - 1]));
         }
     }

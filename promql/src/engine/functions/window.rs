@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::histogram::FloatHistogram;
 use model::labels::Labels;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{RollupBucket, RollupBuckets, Thinned};
 use model::sample::is_stale;
 use model::simd;
 
@@ -26,7 +26,7 @@ pub struct SplitSeries {
     /// For each position in `histograms`, the size in samples of all before it.
     sizes: Vec<usize>,
     /// The aggregates of older, downsampled floats.
-    pub buckets: Vec<RollupBucket>,
+    pub buckets: RollupBuckets,
     /// The ranges in which histograms were downsampled.
     pub thinned: Vec<Thinned>,
 }
@@ -105,18 +105,21 @@ impl SplitSeries {
 
     /// Converts floats that are older than some bucket to buckets, so that all buckets come first. Such floats are rare.
     fn put_old_floats_into_buckets(&mut self) {
-        let Some(last_ms) = self.buckets.last().map(|bucket| bucket.last_ms) else { return };
+        let Some(last_ms) = self.buckets.last_ms.last().copied() else { return };
         let old = self.floats.times.partition_point(|time_ms| *time_ms <= last_ms);
         if old == 0 {
             return;
         }
         self.floats.starts.clear();
+        let mut buckets = Vec::from_iter(self.buckets.iter());
         for (time_ms, value) in self.floats.times.drain(..old).zip(self.floats.values.drain(..old)) {
             let (first_ms, last_ms, count) = (time_ms, time_ms, 1);
             let (sum, min, max, first, last) = (value, value, value, value, value);
-            self.buckets.push(RollupBucket { first_ms, last_ms, count, sum, min, max, first, last, increase: 0.0, resets: 0 });
+            buckets.push(RollupBucket { first_ms, last_ms, count, sum, min, max, first, last, increase: 0.0, resets: 0 });
         }
-        self.buckets.sort_by_key(|bucket| bucket.first_ms);
+        buckets.sort_by_key(|bucket| bucket.first_ms);
+        self.buckets.clear();
+        self.buckets.extend(buckets);
     }
 
     pub fn is_empty(&self) -> bool {

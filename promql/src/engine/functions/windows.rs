@@ -3,6 +3,8 @@
 //! All series of a target have the same timestamps. So whatever depends only on timestamps (the samples in each window, the extrapolation)
 //! is reused from series to series, and recomputed only when the timestamps differ.
 
+use std::ops::Range;
+
 use super::extrapolation::Reach;
 use super::window::{Bounds, EvenSearch};
 
@@ -25,6 +27,7 @@ pub struct Windows {
     count: Option<usize>,
     omitted: u64,
     bounds: Vec<Bounds>,
+    filled: Range<usize>,
     samples: Vec<u64>,
     read: Vec<u64>,
     reaches: Reaches,
@@ -32,7 +35,7 @@ pub struct Windows {
     pub room: Vec<f64>,
 }
 
-/// One entry a window in each list; see [`Reach`]. Windows of less than two samples have no meaningful entry.
+/// One entry in each list for each of [`Windows::filled`]; see [`Reach`]. Windows of less than two samples have no meaningful entry.
 #[derive(Debug, Default)]
 pub struct Reaches {
     sampled: Vec<f64>,
@@ -58,6 +61,9 @@ impl Windows {
             let to = to.first_after(times, until_ms);
             Bounds { from: from.first_after(times, after_ms).min(to), to }
         }));
+        let has_samples = |window: &Bounds| window.len() > 0;
+        self.filled =
+            self.bounds.iter().position(has_samples).unwrap_or(0)..self.bounds.iter().rposition(has_samples).map_or(0, |last| last + 1);
         match self.compares_all(times) {
             true => self.times.extend_from_slice(times),
             false => self.times.extend(self.bounds.iter().flat_map(|window| at_edges(times, window))),
@@ -86,6 +92,11 @@ impl Windows {
         &self.bounds
     }
 
+    /// The steps from the first to the last window that has samples.
+    pub fn filled(&self) -> Range<usize> {
+        self.filled.clone()
+    }
+
     /// How many samples each window holds.
     pub fn samples(&self) -> &[u64] {
         &self.samples
@@ -103,7 +114,7 @@ impl Windows {
         }
         self.reaches.to_start.clear();
         self.reaches.to_end.clear();
-        for (window, range) in self.bounds.iter().zip(ranges) {
+        for (window, range) in self.bounds[..self.filled.end].iter().zip(ranges).skip(self.filled.start) {
             let reach = match window.len() {
                 0 | 1 => Reach { sampled: 0.0, to_start: 0.0, to_end: 0.0 },
                 samples => Reach::new((times[window.from], times[window.to - 1]), samples + self.omitted as usize, range),
@@ -114,7 +125,7 @@ impl Windows {
         }
     }
 
-    /// Extrapolates `increases`, one per window, to the whole range and divides them. `firsts` has each window's first value, which limits
+    /// Extrapolates `increases`, one per filled window, to the whole range and divides them. `firsts` has each window's first value, which limits
     /// a counter's extrapolation; `None` for gauges.
     #[inline(always)]
     pub fn extrapolate(&self, increases: &mut [f64], firsts: Option<&[f64]>, divisor: f64) {

@@ -30,6 +30,7 @@ fn needs_of(function: Function) -> Needs {
         Delta | CountOverTime | PresentOverTime | AbsentOverTime | FirstOverTime | LastOverTime => Needs::Ends,
         Rate | Increase | Resets => Needs::Resets,
         MinOverTime | MaxOverTime => Needs::Extremes,
+        SumOverTime | AvgOverTime => Needs::Sums,
         _ => Needs::All,
     }
 }
