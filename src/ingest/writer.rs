@@ -1,7 +1,8 @@
 //! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
 //! [`Writer::write`] admits a request; `write_admitted` decodes, routes and commits it. Decoding and routing run as one job on a blocking
-//! thread, encoding as another (inline for small requests). At most one job runs per core, so that parsing cannot starve other work.
+//! thread, encoding as another (inline for small requests). Large and medium requests each get a job per core at most, so
+//! that parsing cannot starve other work.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,10 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
+/// Requests up to this size, uncompressed, do not wait for larger ones, which may hold a parser for many seconds.
+const MEDIUM_BYTES_MAX: usize = 4 << 20;
+/// The same for a compressed body that declares no size. The limit on the ratio keeps it below 13 MiB.
+const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
@@ -74,6 +79,13 @@ impl RawBody {
     pub fn staged(bytes: usize) -> RawBody {
         RawBody { claimed_bytes: Some(bytes), ..RawBody::default() }
     }
+
+    fn is_at_most_medium(&self) -> bool {
+        match self.claimed_bytes {
+            Some(bytes) => bytes <= MEDIUM_BYTES_MAX,
+            None => self.encoding.is_some() && self.bytes.len() <= MEDIUM_COMPRESSED_BYTES_MAX,
+        }
+    }
 }
 
 fn too_many_writes() -> WriteFailure {
@@ -92,8 +104,10 @@ pub struct Writer {
     budget: Arc<ByteBudget>,
     /// The write slots. A client's small and large requests queue separately.
     slots: Arc<FairSemaphore<(Client, Stage)>>,
-    /// Limits concurrent parse jobs.
-    parsers: Arc<FairSemaphore<Client>>,
+    /// Limits concurrent parse jobs of large requests.
+    large_parsers: Arc<FairSemaphore<Client>>,
+    /// The same for medium requests.
+    medium_parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests, during a `pause`.
     small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
@@ -119,7 +133,8 @@ impl Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
             // Only requests that have a slot wait here.
-            parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
+            large_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
+            medium_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
             committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), settings.timeout),
             parser_runtime,
@@ -214,6 +229,7 @@ impl Writer {
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
+        let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
@@ -236,7 +252,7 @@ impl Writer {
             self.pause.record(begun, Instant::now());
             routed?
         } else {
-            self.aside(if is_small { &self.small_parsers } else { &self.parsers }, client, job).await??
+            self.aside(if is_small { &self.small_parsers } else { parsers }, client, job).await??
         };
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
@@ -244,7 +260,7 @@ impl Writer {
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
         let encode = move || (writer.router.encode(&mut routed, conflicts), routed, memory);
-        let (batches, mut routed, _memory) = if is_large { self.aside(&self.parsers, client, encode).await? } else { encode() };
+        let (batches, mut routed, _memory) = if is_large { self.aside(parsers, client, encode).await? } else { encode() };
 
         // Commit.
         let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
@@ -331,5 +347,18 @@ impl Writer {
             }
         }));
         outcomes.await.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_cannot_be_large_gets_a_medium_parser() {
+        assert!(RawBody::staged(100 << 10).is_at_most_medium() && !RawBody::staged(120 << 20).is_at_most_medium());
+        let gzip = |bytes: usize| RawBody { bytes: vec![0u8; bytes].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
+        assert!(gzip(20 << 10).is_at_most_medium() && !gzip(600 << 10).is_at_most_medium());
+        assert!(!RawBody::default().is_at_most_medium(), "its size does not bound its work");
     }
 }
