@@ -3,7 +3,7 @@
 //!
 //! An uncompressed body is passed through.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::ptr::NonNull;
 use std::sync::Mutex;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use libdeflate_sys::{
     libdeflate_alloc_decompressor, libdeflate_free_decompressor, libdeflate_gzip_decompress_ex, libdeflate_result_LIBDEFLATE_SUCCESS,
 };
+use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 use crate::decode_error::DecodeError;
 
@@ -40,6 +41,9 @@ const RATIO_FROM_BYTES: usize = 4 << 20;
 
 /// zstd frames that need a larger window than 8 MiB are rejected, as RFC 8878 recommends.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+
+/// The longest header of a frame (RFC 8878, 3.1.1).
+const ZSTD_HEADER_BYTES_MAX: usize = 18;
 
 /// A snappy element of three bytes yields at most 64.
 const SNAPPY_RATIO_MAX: usize = 64;
@@ -152,13 +156,66 @@ fn open<'a>(encoding: Encoding, raw: &'a mut &[u8]) -> Result<Box<dyn Read + 'a>
         Encoding::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(raw)),
         Encoding::Deflate if is_zlib(raw) => Box::new(flate2::bufread::ZlibDecoder::new(raw)),
         Encoding::Deflate => Box::new(flate2::bufread::DeflateDecoder::new(raw)),
-        Encoding::Zstd => {
-            let failed = |error: std::io::Error| damaged(encoding, error);
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(raw).map_err(failed)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(failed)?;
-            Box::new(decoder)
-        }
+        Encoding::Zstd => Box::new(ZstdBody { frames: ZstdFrames::new().map_err(|error| damaged(encoding, error))?, raw }),
     })
+}
+
+/// The decoder of zstd for all bodies, whole or streamed.
+pub(crate) struct ZstdFrames {
+    decoder: Decoder<'static>,
+    /// How much of the current frame was read; 0 between frames.
+    frame_bytes: usize,
+}
+
+impl ZstdFrames {
+    pub fn new() -> io::Result<ZstdFrames> {
+        let mut decoder = Decoder::new()?;
+        decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX))?;
+        Ok(ZstdFrames { decoder, frame_bytes: 0 })
+    }
+
+    pub fn is_inside_frame(&self) -> bool {
+        self.frame_bytes > 0
+    }
+
+    /// Returns the bytes read and written, and fails if it is stuck inside a frame.
+    ///
+    /// Headers are passed byte by byte, so that only frames of RFC 8878 are read: the library, which RocksDB builds with the formats from
+    /// before zstd 0.8, knows those by a whole magic number, and needs more memory for them than we count.
+    pub fn step(&mut self, packed: &[u8], plain: &mut [u8]) -> io::Result<(usize, usize)> {
+        let mut read = 0;
+        loop {
+            let end = if self.frame_bytes < ZSTD_HEADER_BYTES_MAX { packed.len().min(read + 1) } else { packed.len() };
+            let status = self.decoder.run_on_buffers(&packed[read..end], plain)?;
+            read += status.bytes_read;
+            self.frame_bytes = if status.remaining == 0 { 0 } else { self.frame_bytes + status.bytes_read };
+            if read == 0 && status.bytes_written == 0 && status.remaining > 0 {
+                return Err(io::Error::other("the body ends inside a frame"));
+            }
+            if end == packed.len() || self.frame_bytes == 0 || status.bytes_read == 0 || status.bytes_written > 0 {
+                return Ok((read, status.bytes_written));
+            }
+        }
+    }
+}
+
+struct ZstdBody<'a, 'b> {
+    frames: ZstdFrames,
+    raw: &'a mut &'b [u8],
+}
+
+impl Read for ZstdBody<'_, '_> {
+    fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {
+        while !self.raw.is_empty() || self.frames.is_inside_frame() {
+            let packed = *self.raw;
+            let (read, written) = self.frames.step(packed, plain)?;
+            *self.raw = &packed[read..];
+            if written > 0 {
+                return Ok(written);
+            }
+        }
+        Ok(0)
+    }
 }
 
 pub(crate) fn damaged(encoding: Encoding, error: impl std::fmt::Display) -> DecodeError {

@@ -3,19 +3,14 @@
 use std::io::Write;
 
 use flate2::write::{MultiGzDecoder, ZlibDecoder};
-use zstd::stream::raw::{DParameter, Decoder, Operation};
 
-use crate::compression::{Encoding, damaged};
+use crate::compression::{Encoding, ZstdFrames, damaged};
 use crate::decode_error::DecodeError;
 
 /// gzip expands at most about a thousand times, so a step of this size produces at most a megabyte.
 const STEP_BYTES: usize = 1024;
 /// The maximum output of one zstd step.
 const ZSTD_STEP_BYTES: usize = 256 << 10;
-/// As for whole bodies.
-const ZSTD_WINDOW_LOG_MAX: u32 = 23;
-/// The longest header of a frame (RFC 8878, 3.1.1).
-const ZSTD_HEADER_BYTES_MAX: usize = 18;
 
 pub struct StreamDecompressor {
     encoding: Encoding,
@@ -26,11 +21,7 @@ enum State {
     Identity,
     Gzip(Box<MultiGzDecoder<Vec<u8>>>),
     Deflate(Box<ZlibDecoder<Vec<u8>>>),
-    /// `frame_bytes` of the current frame were read; 0 between frames.
-    Zstd {
-        decoder: Box<Decoder<'static>>,
-        frame_bytes: usize,
-    },
+    Zstd(Box<ZstdFrames>),
 }
 
 impl StreamDecompressor {
@@ -39,11 +30,7 @@ impl StreamDecompressor {
             Encoding::Identity => State::Identity,
             Encoding::Gzip => State::Gzip(Box::new(MultiGzDecoder::new(Vec::new()))),
             Encoding::Deflate => State::Deflate(Box::new(ZlibDecoder::new(Vec::new()))),
-            Encoding::Zstd => {
-                let mut decoder = Decoder::new().map_err(|error| damaged(encoding, error))?;
-                decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map_err(|error| damaged(encoding, error))?;
-                State::Zstd { decoder: Box::new(decoder), frame_bytes: 0 }
-            }
+            Encoding::Zstd => State::Zstd(Box::new(ZstdFrames::new().map_err(|error| damaged(encoding, error))?)),
             // The block format has to be whole before it can be read.
             Encoding::Snappy | Encoding::SnappyFramed => return Err(DecodeError::UnknownEncoding(encoding.name().to_string())),
         };
@@ -71,14 +58,7 @@ impl StreamDecompressor {
                 plain.append(decoder.get_mut());
                 Ok(taken)
             }
-            State::Zstd { decoder, frame_bytes } => {
-                let before = plain.len();
-                let taken = zstd_step(decoder, frame_bytes, packed, plain).map_err(failed)?;
-                if taken == 0 && plain.len() == before {
-                    return Err(damaged(encoding, "no progress"));
-                }
-                Ok(taken)
-            }
+            State::Zstd(frames) => zstd_step(frames, packed, plain).map_err(failed),
         }
     }
 
@@ -89,14 +69,10 @@ impl StreamDecompressor {
             State::Identity => {}
             State::Gzip(decoder) => plain.append(&mut decoder.finish().map_err(failed)?),
             State::Deflate(decoder) => plain.append(&mut decoder.finish().map_err(failed)?),
-            State::Zstd { mut decoder, mut frame_bytes } => {
+            State::Zstd(mut frames) => {
                 // At most one block is left inside.
-                while frame_bytes > 0 {
-                    let before = plain.len();
-                    zstd_step(&mut decoder, &mut frame_bytes, &[], plain).map_err(failed)?;
-                    if plain.len() == before && frame_bytes > 0 {
-                        return Err(damaged(self.encoding, "the body ends inside a frame"));
-                    }
+                while frames.is_inside_frame() {
+                    zstd_step(&mut frames, &[], plain).map_err(failed)?;
                 }
             }
         }
@@ -104,21 +80,12 @@ impl StreamDecompressor {
     }
 }
 
-/// Headers are passed byte by byte, so that only frames of RFC 8878 are read: the library, which RocksDB builds with the formats from
-/// before zstd 0.8, knows those by a whole magic number, and needs more memory for them than we count.
-fn zstd_step(decoder: &mut Decoder, frame_bytes: &mut usize, packed: &[u8], plain: &mut Vec<u8>) -> std::io::Result<usize> {
-    let (start, mut read) = (plain.len(), 0);
+fn zstd_step(frames: &mut ZstdFrames, packed: &[u8], plain: &mut Vec<u8>) -> std::io::Result<usize> {
+    let start = plain.len();
     plain.resize(start + ZSTD_STEP_BYTES, 0);
-    loop {
-        let end = if *frame_bytes < ZSTD_HEADER_BYTES_MAX { packed.len().min(read + 1) } else { packed.len() };
-        let status = decoder.run_on_buffers(&packed[read..end], &mut plain[start..])?;
-        read += status.bytes_read;
-        *frame_bytes = if status.remaining == 0 { 0 } else { *frame_bytes + status.bytes_read };
-        if end == packed.len() || *frame_bytes == 0 || status.bytes_read == 0 || status.bytes_written > 0 {
-            plain.truncate(start + status.bytes_written);
-            return Ok(read);
-        }
-    }
+    let (read, written) = frames.step(packed, &mut plain[start..])?;
+    plain.truncate(start + written);
+    Ok(read)
 }
 
 #[cfg(test)]
@@ -194,6 +161,9 @@ mod tests {
         let first = packed(Encoding::Zstd, b"one");
         assert!(unpacked(Encoding::Zstd, old, 100).is_err());
         assert!(unpacked(Encoding::Zstd, &[&first[..], old].concat(), first.len()).is_err());
+        let whole = |body: Vec<u8>| crate::compression::decompress("zstd", body.into(), 100);
+        assert!(whole(old.to_vec()).is_err() && whole([&first[..], old].concat()).is_err());
+        assert_eq!(&whole(first.repeat(2)).expect("sound")[..], b"oneone");
     }
 
     #[test]
