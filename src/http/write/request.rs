@@ -21,11 +21,6 @@ pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWr
 /// A different value for an existing timestamp is rejected.
 pub const FIRST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, has_pairs: true };
 
-/// A compressed body up to this size is decompressed inline if the result is small too: switching threads would cost more, and it would
-/// queue behind large bodies.
-const SMALL_BYTES: usize = 4 << 10;
-const SMALL_DECOMPRESSED_BYTES: usize = 64 << 10;
-
 /// Writes one request. `decode` fills the columns and returns the bytes that they point into. Every series gets the labels of
 /// `extra_label`, with which a proxy keeps tenants apart.
 pub async fn write<D>(app: &App, encoding: &str, mut upload: Upload, rules: WriteRules, decode: D) -> Result<WriteReport, Failure>
@@ -38,26 +33,15 @@ where
     let reading = crate::clock::Unconfirmed::now();
     let body = upload.read(settings.body_bytes).await?;
     app.writer.confirm_time(reading).await?;
-    let (encoding, body) = decompress_small(encoding, body);
-    let claimed_bytes = compression::claimed_bytes(&encoding, &body);
+    let claimed_bytes = compression::claimed_bytes(encoding, &body);
     let parse = move |body: Bytes, columns: &mut SampleColumns| {
         let body = decode(body, columns)?;
         columns.set_labels(&body, &labels)?;
         Ok(body)
     };
     let origins = (&upload.origin).into();
-    let body = RawBody { bytes: body, encoding: Some(encoding), claimed_bytes, reservation: Some(upload.into_reservation()) };
+    let body = RawBody { bytes: body, encoding: Some(encoding.to_owned()), claimed_bytes, reservation: Some(upload.into_reservation()) };
     Ok(app.writer.write(origins, body, rules, parse).await?)
-}
-
-/// Returns the body and its remaining encoding, which is none if it was decompressed here.
-fn decompress_small(encoding: &str, body: Bytes) -> (String, Bytes) {
-    if body.len() <= SMALL_BYTES
-        && let Ok(plain) = compression::decompress(encoding, body.clone(), SMALL_DECOMPRESSED_BYTES)
-    {
-        return (String::new(), plain);
-    }
-    (encoding.to_string(), body)
 }
 
 /// The header `Content-Encoding`; empty without one.
