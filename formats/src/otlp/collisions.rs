@@ -96,13 +96,13 @@ struct First<'a> {
 }
 
 impl<'a> StagedPoints<'a> {
-    /// Its memory, at most. A table has up to 3.5 slots for each entry while it grows.
+    /// Its memory, at most. While they grow, a table has up to 3.5 slots for each entry, and a list exists twice.
     pub fn bytes(&self) -> usize {
         let entry_bytes = self.positions.len() * size_of::<((u64, i64), usize)>()
             + self.added.len() * size_of::<(u64, i64, u64)>()
             + self.collections.len() * size_of::<(u64, (u64, u64, i64))>()
             + self.stems.len() * size_of::<(u64, bool)>();
-        size_of_val(&self.first[..]) + entry_bytes * 7 / 2
+        2 * size_of_val(&self.first[..]) + entry_bytes * 7 / 2
     }
 
     /// `series` is the hash of name and labels.
@@ -164,5 +164,21 @@ impl<'a> StagedPoints<'a> {
     pub fn shares_suffix(&mut self, resource: u64, name: &str, has_suffixes: bool) -> bool {
         let stem = if has_suffixes { Some(name) } else { ["_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix)) };
         stem.is_some_and(|stem| *self.stems.entry(resource ^ xxh3_64(stem.as_bytes())).or_insert(has_suffixes) != has_suffixes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_growing_list_is_counted_beforehand() {
+        let point = Cursor::new(&[]);
+        let origin = Origin { resource: 0, scope: 0, metric: 0, name: 0, point, attributes: 0, layout: None, first_sample: 0 };
+        let mut staged = StagedPoints::default();
+        for timestamp_ms in 0..1024 {
+            staged.admit(0, timestamp_ms, origin).expect("a point");
+        }
+        assert!(staged.bytes() >= 2 * 1024 * size_of::<First>(), "{}", staged.bytes());
     }
 }
