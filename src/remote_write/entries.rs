@@ -18,8 +18,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::checkpoint::{Position, Round};
 use super::endpoint::{OutgoingSample, RequestSize};
 
-/// The size of the label cache. It is cleared when it is full.
-const KNOWN_MAX: usize = 1 << 20;
+/// The size of the label cache. It is cleared when it is full. Strings of the index count too: the cache may outlive their series.
+const KNOWN_BYTES_MAX: usize = 256 << 20;
+/// An entry of the cache without its labels, with the table's empty slots.
+const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.
 const QUEUED_MAX: usize = 1 << 17;
 
@@ -39,6 +41,7 @@ pub struct EntryReader {
     shard: Arc<Shard>,
     relabeling: Relabeling,
     known: HashMap<SeriesId, Outgoing>,
+    known_bytes: usize,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
     /// Everything before it was read.
@@ -75,7 +78,7 @@ impl Relabeling {
 
 impl EntryReader {
     pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
-        EntryReader { shard, relabeling, known: HashMap::new(), queue: VecDeque::new(), read: from }
+        EntryReader { shard, relabeling, known: HashMap::new(), known_bytes: 0, queue: VecDeque::new(), read: from }
     }
 
     /// Everything before this position has been read.
@@ -90,9 +93,6 @@ impl EntryReader {
 
     /// Reads some or all of the entries after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
-        if self.known.len() > KNOWN_MAX {
-            self.known.clear();
-        }
         for AppliedEntry { index, batches } in entries {
             assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
             let skipped = self.shard.skipped(*index).context("the log was purged while it was read")?;
@@ -137,8 +137,19 @@ impl EntryReader {
     }
 
     fn outgoing(&mut self, series: SeriesId) -> Outgoing {
-        let look_up = || self.relabeling.apply_to_stored(&self.shard.labels(series)?);
-        self.known.entry(series).or_insert_with(look_up).clone()
+        if let Some(known) = self.known.get(&series) {
+            return known.clone();
+        }
+        let outgoing = self.shard.labels(series).and_then(|stored| self.relabeling.apply_to_stored(&stored));
+        let labels = outgoing.iter().flat_map(|(labels, _)| labels.iter());
+        let bytes = KNOWN_ENTRY_BYTES + labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum::<usize>();
+        if self.known_bytes + bytes > KNOWN_BYTES_MAX {
+            self.known.clear();
+            self.known_bytes = 0;
+        }
+        self.known_bytes += bytes;
+        self.known.insert(series, outgoing.clone());
+        outgoing
     }
 
     /// The time of the next sample.
@@ -201,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn cached_labels_share_the_strings_of_the_index() {
+    fn cached_labels_share_the_strings_of_the_index_and_are_bounded_by_bytes() {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
         let shard = engine.open_shard(0).expect("a shard");
@@ -211,10 +222,15 @@ mod tests {
         shard.apply(1, &batch::join(&[builder.encode().into()])).expect("applied");
         let external_labels = vec![("cluster".to_owned(), "c1".to_owned())];
         let relabeling = Relabeling { external_labels, rules: Vec::new(), sends_histograms: false };
-        let (sent, _) = EntryReader::new(Arc::clone(&shard), relabeling, Position::default()).outgoing(0).expect("labels");
+        let mut reader = EntryReader::new(Arc::clone(&shard), relabeling, Position::default());
+        let (sent, _) = reader.outgoing(0).expect("labels");
         let stored = shard.labels(0).expect("a series");
         assert_eq!(sent, stored.with("cluster", "c1"));
         assert!(Arc::ptr_eq(sent.get_shared("job").expect("a job"), stored.get_shared("job").expect("a job")));
+        assert_eq!(reader.known_bytes, KNOWN_ENTRY_BYTES + 3 * size_of::<Label>() + "__name__keptclusterc1joba".len());
+        reader.known_bytes = KNOWN_BYTES_MAX;
+        assert!(reader.outgoing(1).is_none());
+        assert_eq!((reader.known.len(), reader.known_bytes), (1, KNOWN_ENTRY_BYTES));
     }
 
     #[test]
