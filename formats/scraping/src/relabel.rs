@@ -148,16 +148,16 @@ pub fn relabel(rules: &[Rule], labels: &mut MutableLabels) -> bool {
 }
 
 /// The same, rule by rule. After a drop every step has no labels.
-pub fn relabel_steps<'r>(rules: &'r [Rule], labels: &MutableLabels) -> Vec<Step<'r>> {
+pub fn relabel_steps<'r>(rules: &'r [Rule], labels: &MutableLabels) -> impl Iterator<Item = Step<'r>> + use<'r> {
     let (mut labels, mut keep) = (labels.clone(), true);
-    let step = |rule: &'r Rule| {
+    let step = move |rule: &'r Rule| {
         keep = keep && rule.apply(&mut labels) == Ok(true);
         if !keep {
             labels.clear();
         }
         Step { rule, output: labels.clone(), keep }
     };
-    rules.iter().map(step).collect()
+    rules.iter().map(step)
 }
 
 impl Rule {

@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::response::Response;
 use model::time_text::rfc3339;
 use proto::scrape as wire;
+use scraping::labels::MutableLabels;
 use scraping::scrape_target::Target;
 use scraping::scrape_target::api::{Health, active_target, dropped_target, steps};
 use serde_json::{Map, Value, json};
@@ -158,14 +159,20 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
 }
 
 /// `GET /api/v1/targets/relabel_steps`
-pub async fn relabel_steps(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
+pub async fn relabel_steps(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let name = scrape_pool(&params)?;
     let labels = params.get("labels").ok_or_else(|| Failure::bad_data("no labels parameter provided"))?;
     let labels: BTreeMap<String, String> =
         serde_json::from_str(labels).map_err(|error| Failure::bad_data(format!("error parsing labels: {error}")))?;
-    let pools = app.scraper.pools();
-    let pool = pools.get(name).ok_or_else(|| no_such_pool(name))?;
-    Ok(small(&steps(&pool.job.config.relabel_configs, &labels.into_iter().collect())))
+    let labels: MutableLabels = labels.into_iter().collect();
+    let pool = Arc::clone(app.scraper.pools().get(name).ok_or_else(|| no_such_pool(name))?);
+    let values = pool.job.config.relabel_configs.len() * TARGET_VALUES;
+    envelope::success(read, ResponseAnnotations::default(), values, move |out| {
+        out.write_all(b"{\"steps\":")?;
+        envelope::write_array(out, steps(&pool.job.config.relabel_configs, &labels))?;
+        out.write_all(b"}")
+    })
+    .await
 }
 
 /// `GET /api/v1/scrape_pools`

@@ -49,10 +49,9 @@ pub fn dropped_target(job_name: &str, discovered: &MutableLabels) -> Value {
     json!({ "discoveredLabels": labels(discovered), "scrapePool": job_name })
 }
 
-/// The response of `relabel_steps`: `{steps: [{rule, output, keep}]}`.
-pub fn steps(rules: &[Rule], discovered: &MutableLabels) -> Value {
-    let step = |step: crate::relabel::Step<'_>| json!({ "rule": rule(step.rule), "output": labels(&step.output), "keep": step.keep });
-    json!({ "steps": relabel_steps(rules, discovered).into_iter().map(step).collect::<Vec<_>>() })
+/// The steps of `relabel_steps`: `{rule, output, keep}`. They are made one at a time, because each has a copy of the labels.
+pub fn steps(rules: &[Rule], discovered: &MutableLabels) -> impl Iterator<Item = Value> {
+    relabel_steps(rules, discovered).map(|step| json!({ "rule": rule(step.rule), "output": labels(&step.output), "keep": step.keep }))
 }
 
 fn labels(labels: &MutableLabels) -> Value {
@@ -109,5 +108,13 @@ mod tests {
         assert_eq!(global("http://127.0.0.1:9100/metrics"), "http://tern.example:9100/metrics");
         assert_eq!(global("http://[::1]/x"), "http://tern.example/x");
         assert_eq!(global("http://other:9090/metrics"), "http://other:9090/metrics");
+    }
+
+    #[test]
+    fn steps_are_made_one_at_a_time() {
+        let fields = crate::relabel::RuleFields { target_label: "a".to_owned(), replacement: "b".to_owned(), ..Default::default() };
+        let rules = [Rule::new(fields, crate::labels::NameValidation::Utf8).expect("a rule")];
+        let first = steps(&rules, &MutableLabels::default()).next().expect("a step");
+        assert_eq!((&first["output"], &first["keep"]), (&json!({"a": "b"}), &json!(true)));
     }
 }

@@ -44,7 +44,7 @@ fn rules_make_of_labels_what_prometheus_does() {
         let before = labels(case.get("labels").unwrap());
         let mut after = before.clone();
         let kept = relabel(&rules, &mut after);
-        let steps = relabel_steps(&rules, &before);
+        let steps: Vec<_> = relabel_steps(&rules, &before).collect();
         let last = steps.last().unwrap();
         if kept == is_true(case, "dropped") || last.keep != kept || (kept && last.output != after) {
             return Err(format!("kept: {kept}, steps {steps:?}"));
