@@ -7,13 +7,11 @@ use alerting::manager::default_templates;
 use alerting::template::Templates;
 use raft::meta::kv::{Kv, KvChange};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 
 use super::keys::CONFIG;
 use super::secret_files::SecretFiles;
 use crate::coordination::publish::ConfigFiles;
 use crate::coordination::store;
-use crate::system::blocking::run_in_slot;
 
 /// The store's limit for a value. It applies after JSON escaping.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -141,12 +139,6 @@ impl Configuration {
         let text = WITHOUT_FILE.to_string();
         Document { file: "without a file".to_string(), folder: None, text, templates: Vec::new() }.parse()
     }
-}
-
-/// Runs the part of a request that parses a configuration. It may take seconds and a configuration's whole budget, so one runs at a time.
-pub async fn parse_in_turn<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
-    static TURN: Semaphore = Semaphore::const_new(1);
-    run_in_slot(&TURN, work).await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
 /// The hash for `alertmanager_config_hash`, small enough to be exact as a float.

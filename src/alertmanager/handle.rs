@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::configuration::{Document, OwnFile, hash, parse_in_turn};
+use super::configuration::{Document, OwnFile, hash};
 use super::history::{Episode, HistoryQuery, episodes};
 use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Queue};
@@ -33,6 +33,7 @@ use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store;
 use crate::fairness::FairSemaphore;
 use crate::self_metrics::Page;
+use crate::system::blocking::parse_one_at_a_time;
 use crate::version;
 
 /// The limit for requests and responses between nodes.
@@ -277,7 +278,7 @@ impl AlertManager {
     /// Validates a `__notify__` value. The error says what to change.
     pub async fn check_notify(&self, notify: &str) -> Result<(), String> {
         let meta = self.0.node.meta();
-        let config = parse_in_turn(move || stored(&meta.kv)).await?.config;
+        let config = parse_one_at_a_time(move || stored(&meta.kv)).await?.config;
         if config.receiver(notify).is_some() {
             return Ok(());
         }

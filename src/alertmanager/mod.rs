@@ -24,7 +24,7 @@ mod peer_service;
 mod check;
 
 pub use check::check_files;
-pub use configuration::{Document, LEFT_OUT, parse_in_turn};
+pub use configuration::{Document, LEFT_OUT};
 pub use handle::{AlertManager, CALL_TIME_MAX};
 pub use history::{Attempt, Episode, HistoryQuery};
 pub use peer_service::AlertingService;

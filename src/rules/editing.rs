@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use alerting::rules::{GroupDefinition, ReadOptions, read_group};
 use raft::meta::kv::{Expect, KvChange, KvCondition};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use yaml::Node;
 
@@ -15,7 +14,7 @@ use super::keys::{self, RULES, RuleGroupId, Source, folder};
 use super::native_rule::{InvalidRule, NAMESPACE, NativeRule, shown_address};
 use crate::coordination::store::{self, StoreError};
 use crate::query::patterns::PatternBudget;
-use crate::system::blocking::{run_in_slot, spawn_blocking};
+use crate::system::blocking::{parse_one_at_a_time, spawn_blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,7 +55,7 @@ impl RuleDriver {
             let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
             Ok::<(GroupDefinition, String), String>((definition, text))
         };
-        let (definition, text) = parse_in_turn(move || read().map_err(EditError::invalid)).await?;
+        let (definition, text) = parse_one_at_a_time(read).await.map_err(EditError::invalid)?;
         let id = RuleGroupId { source: Source::Ruler, namespace: namespace.to_owned(), name: definition.name };
         id.check().and_then(|()| keys::check_size(text.len())).map_err(EditError::invalid)?;
         self.refuse_foreign(&id).await?;
@@ -111,7 +110,7 @@ impl RuleDriver {
 
     async fn check_native(&self, rule: &NativeRule, id: &str) -> Result<(), EditError> {
         let (rule, id, options) = (rule.clone(), id.to_owned(), self.catalog().options());
-        parse_in_turn(move || check_native(&rule, &id, &options)).await
+        parse_one_at_a_time(move || Ok(check_native(&rule, &id, &options))).await.map_err(EditError::invalid)?
     }
 
     /// Validates `notify` against this node's copy of the configuration, so pass a read barrier first.
@@ -171,12 +170,6 @@ impl RuleDriver {
         store::write(self.node(), conditions, changes, Instant::now() + TIMEOUT).await?;
         Ok(())
     }
-}
-
-/// A megabyte of templates takes tens of megabytes while it is parsed, so one request parses at a time.
-async fn parse_in_turn<T: Send + 'static>(parse: impl FnOnce() -> Result<T, EditError> + Send + 'static) -> Result<T, EditError> {
-    static TURN: Semaphore = Semaphore::const_new(1);
-    run_in_slot(&TURN, parse).await.unwrap_or_else(|error| Err(EditError::invalid(error.to_string())))
 }
 
 fn check_native(rule: &NativeRule, id: &str, options: &ReadOptions) -> Result<(), EditError> {

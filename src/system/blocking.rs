@@ -81,6 +81,12 @@ pub async fn run_in_slot<T: Send + 'static>(slots: &'static Semaphore, work: imp
     spawn_blocking(work).await
 }
 
+/// Parses the rules or the configuration of a request. That may take seconds and a hundred megabytes, so one request parses at a time.
+pub async fn parse_one_at_a_time<T: Send + 'static>(parse: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+    static SLOT: Semaphore = Semaphore::const_new(1);
+    run_in_slot(&SLOT, parse).await.unwrap_or_else(|error| Err(error.to_string()))
+}
+
 /// The result of [`spawn_blocking`]. Dropping it does not cancel the work.
 pub struct BlockingJob<T>(BoxFuture<'static, Result<T, JoinError>>);
 

@@ -11,12 +11,13 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::alertmanager::{Document, parse_in_turn};
+use crate::alertmanager::Document;
 use crate::http::App;
 use crate::http::admin::cluster::allow;
 use crate::http::failure::{Failure, Kind};
 use crate::http::transport::body::Received;
 use crate::http::transport::client::PeerAddress;
+use crate::system::blocking::parse_one_at_a_time;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// The placeholder for secrets.
@@ -35,7 +36,7 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
     check(&app, peer)?;
     let document = app.alertmanager.configuration().await.map_err(unavailable)?;
     let document = document.ok_or_else(|| Failure::new(Kind::NotFound, "the Alertmanager is not configured"))?;
-    let text = parse_in_turn(move || shown(document)).await.map_err(|error| Failure::new(Kind::Internal, error))?;
+    let text = parse_one_at_a_time(move || shown(document)).await.map_err(|error| Failure::new(Kind::Internal, error))?;
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
@@ -43,7 +44,7 @@ pub async fn read(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAd
 pub async fn write(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>, body: Received) -> Result<Response, Failure> {
     check(&app, peer)?;
     let body = body.at_most(BODY_BYTES_MAX)?;
-    let checked = parse_in_turn(move || document(&body)).await;
+    let checked = parse_one_at_a_time(move || document(&body)).await;
     let document = checked.map_err(|cause| Failure::bad_data(format!("error validating Alertmanager config: {cause}")))?;
     app.alertmanager.set_configuration(Some(&document)).await.map_err(unavailable)?;
     Ok(StatusCode::CREATED.into_response())
