@@ -3,17 +3,8 @@
 /// No name, value or number comes near this.
 pub const STRING_BYTES_MAX: usize = 1 << 20;
 
-/// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`].
-pub fn has_long_string(json: &[u8]) -> bool {
-    has_string_with_many(json, |_| true)
-}
-
-/// As [`has_long_string`], but hexadecimal digits do not count. An exported histogram may have millions, and they are quoted as they are.
-pub fn has_long_text(json: &[u8]) -> bool {
-    has_string_with_many(json, |byte| !byte.is_ascii_hexdigit())
-}
-
-fn has_string_with_many(json: &[u8], counts: impl Fn(u8) -> bool) -> bool {
+/// Whether JSON, or its valid beginning, has a string of more than [`STRING_BYTES_MAX`], apart from the bytes that are exempt.
+pub fn has_long_string(json: &[u8], is_exempt: impl Fn(&u8) -> bool) -> bool {
     // A quotation mark without a backslash before it begins or ends a string, and usual JSON has one every few bytes.
     let has_border = |part: &[u8]| part.windows(2).any(|pair| pair[0] != b'\\' && pair[1] == b'"');
     if json.chunks_exact(STRING_BYTES_MAX / 2).all(has_border) {
@@ -25,7 +16,7 @@ fn has_string_with_many(json: &[u8], counts: impl Fn(u8) -> bool) -> bool {
             (b'"', None) => Some(0),
             (b'"', Some(_)) | (_, None) => None,
             (b'\\', Some(length)) => bytes.next().map(|_| length + 2),
-            (_, Some(length)) => Some(length + usize::from(counts(byte))),
+            (_, Some(length)) => Some(length + usize::from(!is_exempt(&byte))),
         };
         if length > Some(STRING_BYTES_MAX) {
             return true;
@@ -41,8 +32,8 @@ mod tests {
     #[test]
     fn only_strings_count() {
         for (unit, is_long) in [("aa", true), (r#"\""#, true), (r#"",""#, false), (r#"\\","\\"#, false)] {
-            assert_eq!(has_long_string(format!(r#"["{}"]"#, unit.repeat(STRING_BYTES_MAX)).as_bytes()), is_long, "{unit}");
+            assert_eq!(has_long_string(format!(r#"["{}"]"#, unit.repeat(STRING_BYTES_MAX)).as_bytes(), |_| false), is_long, "{unit}");
         }
-        assert!(!has_long_string(format!(r#"["a"{}]"#, ",1".repeat(STRING_BYTES_MAX)).as_bytes()));
+        assert!(!has_long_string(format!(r#"["a"{}]"#, ",1".repeat(STRING_BYTES_MAX)).as_bytes(), |_| false));
     }
 }

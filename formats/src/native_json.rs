@@ -41,7 +41,7 @@ pub fn decode(body: &[u8], now_ms: i64, columns: &mut SampleColumns) -> Result<(
         [b'{', ..] => {
             body.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).try_for_each(|line| elements.one(line))
         }
-        [b'[', inner @ ..] => match !has_long_string(body) && elements.valid_array(body) {
+        [b'[', inner @ ..] => match !has_long_string(body, |_| false) && elements.valid_array(body) {
             true => Ok(()),
             false => elements.one_by_one(inner),
         },
@@ -90,7 +90,7 @@ impl Elements<'_> {
     fn one(&mut self, text: &[u8]) -> Result<(), DecodeError> {
         let (checkpoint, element) = (self.columns.checkpoint(), self.element);
         self.element += 1;
-        if has_long_string(text) {
+        if has_long_string(text, |_| false) {
             return self.columns.refuse_malformed(1, || format!("element {element}: a string is longer than {STRING_BYTES_MAX} bytes"));
         }
         let mut json = serde_json::Deserializer::from_slice(text);

@@ -21,7 +21,7 @@ use storage::histogram::{NORMAL_NAN_BITS, ordinary};
 use crate::columns::{RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
 use crate::json_labels::{Absent, LabelsVisitor};
-use crate::json_strings::{STRING_BYTES_MAX, has_long_text};
+use crate::json_strings::{STRING_BYTES_MAX, has_long_string};
 use crate::line_blocks::without_byte_order_mark;
 use crate::sample_text::{parse_histogram_text, parse_sample_text, quote_non_finite};
 
@@ -33,7 +33,8 @@ pub fn decode(lines: &[u8], first_line: usize, columns: &mut SampleColumns) -> R
             continue;
         }
         let reason = |problem: &str| format!("line {}: {problem}: {}", first_line + position, excerpt(line));
-        if has_long_text(line) {
+        // An exported histogram may have millions of hexadecimal digits, and an error quotes those as they are.
+        if has_long_string(line, u8::is_ascii_hexdigit) {
             // Its samples are not counted: that would build the same error.
             columns.refuse_malformed(1, || reason(&format!("a string is longer than {STRING_BYTES_MAX} bytes")))?;
             continue;
@@ -393,7 +394,8 @@ mod tests {
         decode(text.as_bytes(), 1, &mut columns).unwrap();
         assert!(columns.refused[0].reason.starts_with("line 1: a string is longer than"), "{}", columns.refused[0].reason);
         assert_eq!(staged_text(&columns, text.as_bytes()), ["__name__=x 1@1"]);
-        assert!(!has_long_text(line(&format!("[\"histogram:{}\"]", "0a".repeat(STRING_BYTES_MAX))).as_bytes()));
+        let histogram = line(&format!("[\"histogram:{}\"]", "0a".repeat(STRING_BYTES_MAX)));
+        assert!(!has_long_string(histogram.as_bytes(), u8::is_ascii_hexdigit));
     }
 
     proptest! {
