@@ -106,6 +106,8 @@ const PARSED_BYTES_PER_BYTE: usize = 128;
 const SHARED_STEPS: usize = 10_000_000;
 /// Enough for a regular expression or two in the route labels of each group.
 const GROUP_STEPS: usize = 5_000;
+/// Enough for the templates and the texts of a few route labels.
+const GROUP_BYTES: usize = 4 << 10;
 /// A template has these steps for each of its bytes even if the budget is used up, so that addresses and default texts still render.
 const OWN_STEPS_PER_BYTE: usize = 10;
 
@@ -113,7 +115,8 @@ impl SharedBudget {
     /// The budget for the templates of so many alert groups.
     pub fn for_groups(groups: usize) -> SharedBudget {
         let steps_left = Cell::new(SHARED_STEPS + GROUP_STEPS * groups);
-        SharedBudget { steps_left, bytes_left: Cell::new(usize::MAX), is_small: false, is_exceeded: Cell::new(false) }
+        let bytes_left = Cell::new(LARGE_MESSAGE_BYTES + GROUP_BYTES * groups);
+        SharedBudget { steps_left, bytes_left, is_small: false, is_exceeded: Cell::new(false) }
     }
 
     /// The most that a message may take.
