@@ -165,28 +165,12 @@ pub fn group_id(route: &RouteName, labels: &LabelSet) -> AlertGroupId {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use serde_json::json;
 
     fn group(phase_ms: i64, group_interval_ms: i64) -> Group {
         let route = RouteName { key: "{}".to_owned(), receiver: "a".to_owned(), ordinal: 0 };
-        let (labels, log, members, former) = (LabelSet::new(), BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        let (flushed_ms, failed, due_ms, node) = (Some(phase_ms), false, 0, None);
-        Group {
-            route,
-            labels,
-            phase_ms,
-            group_interval_ms,
-            flushed_ms,
-            failed,
-            log,
-            sequence: 0,
-            sequence_first: 0,
-            members,
-            former,
-            due_ms,
-            ends_due_ms: None,
-            ends_seen_ms: None,
-            node,
-        }
+        let stored = json!({"route": route, "labels": {}, "phase_ms": phase_ms, "group_interval_ms": group_interval_ms, "told": {}});
+        Group { flushed_ms: Some(phase_ms), ..serde_json::from_value(stored).unwrap() }
     }
 
     proptest! {

@@ -19,10 +19,11 @@ const STEPS_PER_BYTE: u64 = 8;
 const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
-/// Alerts that are routed again may take this much for their inhibition roles and for groups that exist. The same alerts can cost more
-/// than they were charged, because nobody pays for a group once its first alert has gone.
+/// Alerts that are routed again may take this much for their inhibition roles and for groups that exist, or a full room would regroup them
+/// and notify them again. They can cost more than before: receivers grow, and only a group's first alert was charged for the group.
 const KEPT_BYTES_MAX: usize = ALERTS_BYTES_MAX * 3 / 2;
-/// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before.
+/// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before. The
+/// gap to [`KEPT_BYTES_MAX`] keeps the groups of the first alerts from taking the room of the last.
 const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 
 const NO_ROOM: &str = "too many alerts; the alert manager has no room for more of this sender with this name; send fewer or smaller ones";

@@ -75,7 +75,7 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// item that does not grow.
     pub fn leaves_room(&self, id: &Id, claim: Claim) -> bool {
         let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
-        let free = self.bytes_max.saturating_sub(self.bytes_of(node(claim.share, 0)).saturating_add(more));
+        let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
     }
@@ -93,7 +93,7 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// Whether an item, new or changed, fits without evicting another. One that does not grow always fits.
     fn fits(&self, id: &Id, claim: Claim) -> bool {
         let before = self.claims.get(id).map_or(0, |before| before.bytes);
-        claim.bytes <= before || self.bytes_of(node(claim.share, 0)) - before + claim.bytes <= self.bytes_max
+        claim.bytes <= before || self.used() - before + claim.bytes <= self.bytes_max
     }
 
     /// Admits a new or changed item, and returns the items that the caller must evict for it. On error nothing has changed.

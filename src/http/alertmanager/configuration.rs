@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use alerting::manager::config::setting::HIDDEN;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -20,8 +21,6 @@ use crate::http::transport::client::PeerAddress;
 use crate::system::blocking::parse_one_at_a_time;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// The placeholder for secrets.
-const HIDDEN: &str = "<secret>";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

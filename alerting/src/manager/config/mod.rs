@@ -44,8 +44,9 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
-/// Limits on a receiver. Each of its groups has an entry for every integration, and may have the name in each.
+/// Limit on a receiver's name. Each of its groups may have it in the entry of every integration.
 const NAME_BYTES_MAX: usize = 1 << 10;
+/// This limits time, not memory: each attempt and each outcome goes through all integrations of the receiver, on the manager's thread.
 const INTEGRATIONS_MAX: usize = 100;
 /// Limit on the address of a direct receiver.
 const ADDRESS_BYTES_MAX: usize = 4 << 10;
