@@ -159,12 +159,7 @@ pub fn shown(labels: &LabelSet) -> LabelSet {
 }
 
 impl Node {
-    /// The labels that an alert shares with its group. A label that it lacks is not among them.
-    pub fn group_labels(&self, labels: &LabelSet) -> LabelSet {
-        self.group_pairs(labels).map(|(name, value)| (name.clone(), value.clone())).collect()
-    }
-
-    /// The same without a copy, in the order of the names.
+    /// The labels that an alert shares with its group, in the order of the names. A label that it lacks is not among them.
     pub fn group_pairs<'a>(&'a self, labels: &'a LabelSet) -> impl Iterator<Item = (&'a String, &'a String)> {
         labels.iter().filter(|(name, _)| match &self.group_by {
             GroupBy::All => *name != NOTIFY_LABEL,

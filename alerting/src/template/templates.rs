@@ -51,11 +51,6 @@ impl Templates {
         Ok(())
     }
 
-    /// Whether there is a template of this name.
-    pub fn has(&self, name: &str) -> bool {
-        self.definitions.contains_key(name)
-    }
-
     /// The templates that `template` calls, directly or through others, and that are not defined. Names in `seen` are skipped and the
     /// others are added to it, so that many texts are checked in linear time.
     pub fn undefined(&self, template: &Template, seen: &mut BTreeSet<Arc<str>>) -> Vec<Arc<str>> {

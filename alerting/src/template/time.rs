@@ -10,6 +10,7 @@ use jiff::{Timestamp, Zoned};
 use super::layout::{Form, Piece, pieces};
 use crate::zone::Zone;
 
+const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 const MONTHS: [&str; 12] =
     ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
 
@@ -197,15 +198,7 @@ fn month_name(month: i8) -> &'static str {
 }
 
 fn weekday_name(day: Weekday) -> &'static str {
-    match day {
-        Weekday::Monday => "Monday",
-        Weekday::Tuesday => "Tuesday",
-        Weekday::Wednesday => "Wednesday",
-        Weekday::Thursday => "Thursday",
-        Weekday::Friday => "Friday",
-        Weekday::Saturday => "Saturday",
-        Weekday::Sunday => "Sunday",
-    }
+    WEEKDAYS[usize::from(day.to_sunday_zero_offset().unsigned_abs())]
 }
 
 fn write_number(out: &mut String, number: i64, form: Form, width: usize) -> fmt::Result {
@@ -260,9 +253,7 @@ impl Parts {
             Piece::Month(Form::Short) => self.read_month(text, 3),
             Piece::Month(form) => store(&mut self.month, formed(text, form, 2)?),
             Piece::Weekday { long } => {
-                let days = [Weekday::Monday, Weekday::Tuesday, Weekday::Wednesday, Weekday::Thursday, Weekday::Friday];
-                let names = days.into_iter().chain([Weekday::Saturday, Weekday::Sunday]).map(weekday_name);
-                names.map(|name| if long { name } else { &name[..3] }).find_map(|name| strip_ignoring_case(text, name))
+                WEEKDAYS.into_iter().map(|name| if long { name } else { &name[..3] }).find_map(|name| strip_ignoring_case(text, name))
             }
             Piece::Day(form) => store(&mut self.day, formed(text, form, 2)?),
             Piece::YearDay(form) => store(&mut self.year_day, formed(text, form, 3)?),

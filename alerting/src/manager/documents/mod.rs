@@ -98,7 +98,7 @@ impl AlertRecord {
     }
 
     pub fn group_labels(&self, node: &Node) -> LabelSet {
-        if self.is_ungrouped { LabelSet::new() } else { node.group_labels(&self.alert.labels) }
+        self.group_pairs(node).map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     pub fn claim(&self) -> Claim {
