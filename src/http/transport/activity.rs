@@ -7,6 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::http::transport::release::on_release;
+
 /// Shared by a connection's socket and its requests.
 pub struct Activity {
     state: Mutex<State>,
@@ -149,7 +151,12 @@ impl Running {
             return frame;
         }
         state.unsent = (state.unsent.0 + 1, state.unread_since().unwrap_or_else(Instant::now));
-        Bytes::from_owner(UnsentFrame { frame, activity: Arc::clone(&self.0) })
+        let activity = Arc::clone(&self.0);
+        on_release(frame, move || {
+            let (mut state, now) = (activity.state.lock(), Instant::now());
+            state.unsent = (state.unsent.0 - 1, now);
+            state.quiet_since = now;
+        })
     }
 }
 
@@ -159,25 +166,6 @@ impl Drop for Running {
         state.running -= 1;
         state.quiet_since = Instant::now();
         state.head_since = None;
-    }
-}
-
-struct UnsentFrame {
-    frame: Bytes,
-    activity: Arc<Activity>,
-}
-
-impl AsRef<[u8]> for UnsentFrame {
-    fn as_ref(&self) -> &[u8] {
-        &self.frame
-    }
-}
-
-impl Drop for UnsentFrame {
-    fn drop(&mut self) {
-        let (mut state, now) = (self.activity.state.lock(), Instant::now());
-        state.unsent = (state.unsent.0 - 1, now);
-        state.quiet_since = now;
     }
 }
 

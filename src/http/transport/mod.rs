@@ -2,6 +2,7 @@
 
 pub mod client;
 pub mod encoding;
+mod release;
 pub mod read_budget;
 pub mod answer;
 pub mod activity;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use crate::fairness::{Client, Shares};
+use crate::http::transport::release::on_release;
 use crate::query::failure::QueryFailure;
 
 /// Memory overhead of a request or response: its task and its stream state.
@@ -99,7 +100,7 @@ impl ReadBudget {
             held.bytes = REQUEST_BYTES;
             self.state.lock().shares.add(client, held.bytes);
         }
-        Ok(Bytes::from_owner(SmallAnswer { answer, _held: held }))
+        Ok(on_release(answer, move || drop(held)))
     }
 
     /// Starts a streamed response: the handler writes to the sender, and the connection reads from the receiver.
@@ -243,8 +244,8 @@ impl AnswerReceiver {
         let mut state = self.budget.state.lock();
         let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(Some(Err(gone()))) };
         if let Some(piece) = answer.pieces.pop_front() {
-            let sent = SentPiece { piece, budget: Arc::clone(&self.budget), id: self.id, client: answer.client.clone() };
-            return Poll::Ready(Some(Ok(Bytes::from_owner(sent))));
+            let (budget, id, client, bytes) = (Arc::clone(&self.budget), self.id, answer.client.clone(), piece.len());
+            return Poll::Ready(Some(Ok(on_release(piece, move || budget.sent(id, &client, bytes)))));
         }
         match answer.end.take() {
             Some(Ok(())) => {
@@ -283,37 +284,6 @@ impl Drop for AnswerReceiver {
     fn drop(&mut self) {
         self.budget.state.lock().remove(self.id);
         self.budget.room.notify_all();
-    }
-}
-
-/// A piece that the connection holds.
-struct SentPiece {
-    piece: Bytes,
-    budget: Arc<ReadBudget>,
-    id: u64,
-    client: Client,
-}
-
-impl AsRef<[u8]> for SentPiece {
-    fn as_ref(&self) -> &[u8] {
-        &self.piece
-    }
-}
-
-impl Drop for SentPiece {
-    fn drop(&mut self) {
-        self.budget.sent(self.id, &self.client, self.piece.len());
-    }
-}
-
-struct SmallAnswer {
-    answer: Bytes,
-    _held: HeldBytes,
-}
-
-impl AsRef<[u8]> for SmallAnswer {
-    fn as_ref(&self) -> &[u8] {
-        &self.answer
     }
 }
 

@@ -15,6 +15,8 @@ use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::http::transport::release::on_release;
+
 /// Keeps a very short timeout from causing a busy loop.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -45,28 +47,14 @@ impl Unsent {
     fn add(self: &Arc<Unsent>, frame: Bytes) -> Bytes {
         let mut frames = self.frames.lock();
         *frames = (frames.0 + 1, if frames.0 == 0 { Instant::now() } else { frames.1 });
-        Bytes::from_owner(WatchedFrame { frame, unsent: Arc::clone(self) })
-    }
-}
-
-struct WatchedFrame {
-    frame: Bytes,
-    unsent: Arc<Unsent>,
-}
-
-impl AsRef<[u8]> for WatchedFrame {
-    fn as_ref(&self) -> &[u8] {
-        &self.frame
-    }
-}
-
-impl Drop for WatchedFrame {
-    fn drop(&mut self) {
-        let mut frames = self.unsent.frames.lock();
-        *frames = (frames.0 - 1, Instant::now());
-        if frames.0 == 0 {
-            self.unsent.all_sent.wake();
-        }
+        let unsent = Arc::clone(self);
+        on_release(frame, move || {
+            let mut frames = unsent.frames.lock();
+            *frames = (frames.0 - 1, Instant::now());
+            if frames.0 == 0 {
+                unsent.all_sent.wake();
+            }
+        })
     }
 }
 

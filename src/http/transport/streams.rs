@@ -13,7 +13,6 @@ use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 use axum::http::{HeaderMap, HeaderValue};
-use bytes::Bytes;
 use futures::future::Either;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -22,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::transport::activity::Activity;
 use crate::http::transport::read_budget::REQUEST_BYTES;
+use crate::http::transport::release::on_release;
 use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
 
 /// Enough for 4 096 responses.
@@ -102,25 +102,14 @@ pub fn count(
     };
     // Headers can outlive an empty body in the connection's queue.
     for value in headers.values_mut().filter(|value| value.len() > SHORT_BYTES_MAX) {
-        let counted = CountedValue { value: value.clone(), _room: reserve(value.len())? };
-        if let Ok(counted) = HeaderValue::from_maybe_shared(Bytes::from_owner(counted)) {
+        let room = reserve(value.len())?;
+        if let Ok(counted) = HeaderValue::from_maybe_shared(on_release(value.clone(), move || drop(room))) {
             *value = counted;
             // Otherwise HPACK's table would keep it after it is sent.
             value.set_sensitive(true);
         }
     }
     connection_permits.try_acquire_owned().map(Either::Left).or_else(|_| reserve(REQUEST_BYTES).map(Either::Right))
-}
-
-struct CountedValue {
-    value: HeaderValue,
-    _room: Reservation,
-}
-
-impl AsRef<[u8]> for CountedValue {
-    fn as_ref(&self) -> &[u8] {
-        self.value.as_bytes()
-    }
 }
 
 #[cfg(test)]

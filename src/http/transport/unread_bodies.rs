@@ -16,6 +16,7 @@ use hyper::body::Frame;
 use parking_lot::Mutex;
 
 use crate::fairness::Client;
+use crate::http::transport::release::on_release;
 use crate::ingest::budget::{ByteBudget, Reservation};
 
 /// When this is used up, frames are copied sooner.
@@ -109,7 +110,7 @@ impl Unread {
         if !frames.is_empty() {
             let mut room = COPIES.reservation(self.client.clone());
             if room.grow(COPY_BYTES + frames.iter().map(Bytes::len).sum::<usize>()).is_ok() {
-                self.copied.push_back(Ok(Bytes::from_owner(CountedCopy { bytes: frames.concat(), _room: room })));
+                self.copied.push_back(Ok(on_release(frames.concat(), move || drop(room))));
             } else {
                 self.copied.clear();
                 self.source = None;
@@ -117,17 +118,6 @@ impl Unread {
             }
         }
         self.copied.extend(failure.map(Err));
-    }
-}
-
-struct CountedCopy {
-    bytes: Vec<u8>,
-    _room: Reservation,
-}
-
-impl AsRef<[u8]> for CountedCopy {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
