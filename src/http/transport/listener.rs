@@ -38,9 +38,9 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
-use crate::http::transport::stream_timeout::{self, StreamExecutor};
+use crate::http::transport::running_body::{RunningBody, StreamExecutor};
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
-use crate::http::transport::timeouts::{RunningBody, TimedStream, Timeouts};
+use crate::http::transport::timeouts::{TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -178,7 +178,7 @@ where
             drop(turn);
             let mut response = answer(&web, peer, activity, request, rest).await;
             let room = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
-            room.map(|room| response.map(|body| RunningBody::new(stream_timeout::watch(body), (running, room))))
+            room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());

@@ -1,5 +1,5 @@
 //! Connection timeouts: for request headers, for idle time between requests, and for a response that the client does not read.
-//! (`paced_body` checks the rate of request bodies, and `stream_timeout` the responses of single HTTP/2 streams.)
+//! (`paced_body` checks the rate of request bodies, and `running_body` the responses of single HTTP/2 streams.)
 //!
 //! hyper's header timeout covers neither the first bytes of a connection nor HTTP/2, and does not distinguish slow headers from an idle
 //! connection. So this layer sits between the socket and hyper.
@@ -11,13 +11,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::HttpBody;
-use bytes::Bytes;
-use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::http::transport::activity::{Activity, Phase, Running};
+use crate::http::transport::activity::{Activity, Phase};
 
 /// The minimum interval between checks of a connection while a request runs.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -42,36 +39,6 @@ impl Timeouts {
             Phase::Idle { time, head: None } => now + self.idle - time,
             Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(LOOK_INTERVAL_MIN),
         }
-    }
-}
-
-/// A response body that marks its request as running, and keeps the room for its stream, until it is sent or dropped.
-pub struct RunningBody<B, R> {
-    body: B,
-    running: (Running, R),
-}
-
-impl<B, R> RunningBody<B, R> {
-    pub fn new(body: B, running: (Running, R)) -> Self {
-        RunningBody { body, running }
-    }
-}
-
-impl<B: HttpBody<Data = Bytes> + Unpin, R: Unpin> HttpBody for RunningBody<B, R> {
-    type Data = Bytes;
-    type Error = B::Error;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(context);
-        polled.map_ok(|frame| frame.map_data(|data| self.running.0.until_sent(data)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 
@@ -182,6 +149,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimedStream<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::transport::running_body::RunningBody;
+    use axum::body::HttpBody;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     const TIMEOUTS: Timeouts = Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(100), write: Duration::from_secs(60) };

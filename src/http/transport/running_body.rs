@@ -1,4 +1,5 @@
-//! Resets an HTTP/2 stream whose client reads nothing of the response for `web.write_timeout`. The connection's other streams go on.
+//! The body of a response while it is sent. It resets an HTTP/2 stream whose client reads nothing of it for `web.write_timeout`; the
+//! connection's other streams go on.
 //!
 //! hyper does not poll a body while the stream's window is closed, so the body cannot fail. Instead the stream's task is dropped, which
 //! resets the stream and discards its frames. For that, the task must live until its last frame is sent.
@@ -15,6 +16,7 @@ use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::http::transport::activity::Running;
 use crate::http::transport::release::on_release;
 
 /// Keeps a very short timeout from causing a busy loop.
@@ -82,23 +84,34 @@ where
     }
 }
 
-/// Applies the timeout to a response body, if called in the task of an HTTP/2 stream.
-pub fn watch(body: Body) -> Body {
-    match UNSENT.try_with(Arc::clone) {
-        Ok(unsent) if !body.is_end_stream() => Body::new(WatchedBody { body, unsent, has_ended: false, trailers: None }),
-        _ => body,
-    }
-}
-
-/// A body that ends only when all of its data is sent.
-struct WatchedBody {
+/// A response body that marks its request as running, and keeps the room `R` for its stream, until it is sent or dropped.
+pub struct RunningBody<R> {
     body: Body,
-    unsent: Arc<Unsent>,
+    running: (Running, R),
+    /// Set for an HTTP/2 stream with data. Its body ends only when all of that is sent.
+    unsent: Option<Arc<Unsent>>,
     has_ended: bool,
     trailers: Option<Frame<Bytes>>,
 }
 
-impl HttpBody for WatchedBody {
+impl<R> RunningBody<R> {
+    /// The timeout applies if this is called in the task of an HTTP/2 stream.
+    pub fn new(body: Body, running: (Running, R)) -> Self {
+        let unsent = UNSENT.try_with(Arc::clone).ok().filter(|_| !body.is_end_stream());
+        RunningBody { body, running, unsent, has_ended: false, trailers: None }
+    }
+
+    /// Counts a frame as unsent, for the stream and for its connection.
+    fn until_sent(&self, frame: Bytes) -> Bytes {
+        let frame = match &self.unsent {
+            Some(unsent) => unsent.add(frame),
+            None => frame,
+        };
+        self.running.0.until_sent(frame)
+    }
+}
+
+impl<R: Unpin> HttpBody for RunningBody<R> {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -106,15 +119,24 @@ impl HttpBody for WatchedBody {
         let this = &mut *self;
         if !this.has_ended {
             match ready!(Pin::new(&mut this.body).poll_frame(context)) {
-                Some(Ok(frame)) if frame.is_data() => return Poll::Ready(Some(Ok(frame.map_data(|data| this.unsent.add(data))))),
+                Some(Ok(frame)) if frame.is_data() => return Poll::Ready(Some(Ok(frame.map_data(|data| this.until_sent(data))))),
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 Some(Ok(trailers)) => this.trailers = Some(trailers),
                 None => {}
             }
             this.has_ended = true;
         }
-        this.unsent.all_sent.register(context.waker());
-        if this.unsent.waited().is_some() { Poll::Pending } else { Poll::Ready(this.trailers.take().map(Ok)) }
+        if let Some(unsent) = &this.unsent {
+            unsent.all_sent.register(context.waker());
+            if unsent.waited().is_some() {
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(this.trailers.take().map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.unsent.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
