@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use promql::annotations::Annotations;
@@ -22,7 +22,7 @@ use crate::http::prometheus::query_json::{values, write_result};
 use crate::http::prometheus::query_stats::{Stats, write_stats};
 use crate::http::prometheus::{followed, freshness, largest};
 use crate::http::request;
-use crate::http::transport::client::ClientAddress;
+use crate::http::transport::client::PeerAddress;
 use crate::http::transport::encoding::Encoding;
 use crate::query::progress::Progress;
 use crate::query::runner::{Query, Times};
@@ -34,27 +34,27 @@ const PRINTED_BYTES_MAX: usize = 64 << 10;
 /// `GET`, `POST /api/v1/query`
 pub async fn instant(
     State(app): State<Arc<App>>,
-    client: ClientAddress,
+    peer: Option<Extension<PeerAddress>>,
     read: Read,
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, Failure> {
     let limit = params.limit("limit")?;
     let time_ms = params.time("time")?.unwrap_or_else(clock::now_ms);
-    answer(app, Call { client, read, headers, params }, Times::At(time_ms), limit).await
+    answer(app, Call { peer, read, headers, params }, Times::At(time_ms), limit).await
 }
 
 /// `GET`, `POST /api/v1/query_range`
 pub async fn range(
     State(app): State<Arc<App>>,
-    client: ClientAddress,
+    peer: Option<Extension<PeerAddress>>,
     read: Read,
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, Failure> {
     let limit = params.limit("limit")?;
     let times = range_times(&params, app.settings.query.points_max)?;
-    answer(app, Call { client, read, headers, params }, times, limit).await
+    answer(app, Call { peer, read, headers, params }, times, limit).await
 }
 
 /// `GET`, `POST /api/v1/format_query`
@@ -109,7 +109,7 @@ fn thousands(number: usize) -> String {
 
 /// The parts of a query request.
 struct Call {
-    client: ClientAddress,
+    peer: Option<Extension<PeerAddress>>,
     read: Read,
     headers: HeaderMap,
     params: Params,
@@ -129,7 +129,7 @@ async fn answer(app: Arc<App>, mut call: Call, times: Times, limit: Option<usize
 
 /// Parameters are validated in Prometheus' order, so that a request with several mistakes gets the same error.
 async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress: Arc<Progress>) -> Result<Response, Failure> {
-    let Call { client, read, headers, params } = &call;
+    let Call { peer, read, headers, params } = &call;
     let timeout = params.duration_ms("timeout")?.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs()));
     let lookback_ms = params.plain_duration_ms("lookback_delta");
     let lookback_ms = lookback_ms.map_err(|cause| Failure::bad_data(format!("error parsing lookback delta duration: {cause}")))?;
@@ -153,7 +153,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         stats: if stats == Stats::PerStep { StatsDetail::PerStep } else { StatsDetail::Totals },
         // VictoriaMetrics' name for it.
         no_cache: stats != Stats::No || params.flag("nocache").is_ok_and(|flag| flag == Some(true)),
-        client: client.0,
+        client: peer.as_ref().map(|Extension(peer)| peer.0),
     };
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
     let is_changed = limit.is_some() || params.get("round_digits").is_some();

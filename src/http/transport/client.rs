@@ -1,11 +1,8 @@
 //! The address of a connection's client.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 
-use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
-use axum::http::request::Parts;
 use ipnet::IpNet;
 
 /// The other end of a connection, put into every request's extensions.
@@ -24,17 +21,6 @@ impl PeerAddress {
             address = before.to_canonical();
         }
         address
-    }
-}
-
-/// The peer address as an extractor for handlers; `None` if it is unknown.
-pub struct ClientAddress(pub Option<SocketAddr>);
-
-impl<S: Send + Sync> FromRequestParts<S> for ClientAddress {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientAddress, Infallible> {
-        Ok(ClientAddress(parts.extensions.get::<PeerAddress>().map(|peer| peer.0)))
     }
 }
 
