@@ -264,7 +264,7 @@ impl Call {
             Ok(response) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
             // An outer middleware reports panics.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(error) => Err(Failure::new(Kind::Internal, error.to_string())),
+            Err(error) => Err(Failure::internal(error)),
         }
     }
 }

@@ -111,9 +111,7 @@ pub async fn content_hash(
     // Older data is excluded: each replica expires it at its own time, one two-hour range at a time.
     let oldest_ms = clock::earliest_now_ms().saturating_sub(app.settings.storage.retention.as_millis() as i64);
     let start_ms = oldest_ms - oldest_ms.rem_euclid(BUCKET_MS) + BUCKET_MS;
-    let hash = spawn_blocking(move || replica.content_hash(start_ms)).await;
-    let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
-    let hash = hash.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let hash = spawn_blocking(move || replica.content_hash(start_ms)).await.map_err(Failure::internal)?.map_err(Failure::internal)?;
     Ok(answer::json(json!({"shard": shard, "hash": format!("{hash:x}")})))
 }
 
@@ -123,10 +121,9 @@ pub async fn log(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAdd
     allow(&app, peer)?;
     let (group, range) = (number(&params, "group")?, number(&params, "from")?..number(&params, "to")?);
     let node = Arc::clone(&app.node);
-    let lines = spawn_blocking(move || node.log_listing(group, range)).await;
-    let lines = lines.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let lines = spawn_blocking(move || node.log_listing(group, range)).await.map_err(Failure::internal)?;
     let lines = lines.ok_or_else(|| Failure::new(Kind::NotFound, format!("this node holds no replica of group {group}")))?;
-    let lines = lines.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let lines = lines.map_err(Failure::internal)?;
     let entries: Vec<Value> = lines.iter().map(|line| json!([line.index, line.term, line.hash])).collect();
     Ok(answer::json(json!({"group": group, "entries": entries})))
 }
@@ -134,7 +131,7 @@ pub async fn log(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAdd
 /// `POST /debug/flush`: seals all data in memory now instead of waiting for the sealer.
 pub async fn flush(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<StatusCode, Failure> {
     allow(&app, peer)?;
-    app.node.seal_all().await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    app.node.seal_all().await.map_err(Failure::internal)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -86,9 +86,10 @@ async fn try_patterns(app: &App, read: &Read, selectors: &[Vec<Matcher>]) -> Res
 /// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: removes deleted data from this node's disk.
 pub async fn clean_tombstones(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<Response, Failure> {
     permit(&app, peer)?;
-    app.node.seal_all().await.map_err(|error| internal(&error))?;
+    app.node.seal_all().await.map_err(Failure::internal)?;
     let engine = Arc::clone(&app.engine);
-    let samples = blocking(move || engine.clean_tombstones(&|| true).map_err(|error| internal(&error))).await?;
+    let samples =
+        spawn_blocking(move || engine.clean_tombstones(&|| true).map_err(Failure::internal)).await.map_err(Failure::internal)??;
     tracing::info!(samples, "cleaned tombstones");
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -100,12 +101,12 @@ pub async fn snapshot(State(app): State<Arc<App>>, Extension(peer): Extension<Pe
     let skip_head =
         params.flag("skip_head").map_err(|text| Failure::parameter("skip_head", format!("unable to parse boolean {text:?}")))?;
     if !skip_head.unwrap_or(false) {
-        app.node.seal_all().await.map_err(|error| internal(&error))?;
+        app.node.seal_all().await.map_err(Failure::internal)?;
     }
     let name = snapshot_name(clock::now_ms(), rand::random());
     let folder = app.settings.data_dir.join(SNAPSHOTS);
     // Spawned, so that it completes even if the client disconnects.
-    tokio::spawn(write_snapshot(Arc::clone(&app), folder, name.clone())).await.map_err(|error| internal(&error))??;
+    tokio::spawn(write_snapshot(Arc::clone(&app), folder, name.clone())).await.map_err(Failure::internal)??;
     Ok(small(&json!({"name": name})))
 }
 
@@ -119,9 +120,9 @@ fn snapshot_name(now_ms: i64, random: u64) -> String {
 /// Writes under a temporary name and renames when complete.
 async fn write_snapshot(app: Arc<App>, folder: PathBuf, name: String) -> Result<(), Failure> {
     let unfinished = folder.join(format!("{name}.unfinished"));
-    std::fs::create_dir_all(&unfinished).map_err(|error| internal(&error))?;
-    let copied = app.node.copy_data(&unfinished).await.map_err(|error| internal(&error));
-    let renamed = copied.and_then(|()| std::fs::rename(&unfinished, folder.join(name)).map_err(|error| internal(&error)));
+    std::fs::create_dir_all(&unfinished).map_err(Failure::internal)?;
+    let copied = app.node.copy_data(&unfinished).await.map_err(Failure::internal);
+    let renamed = copied.and_then(|()| std::fs::rename(&unfinished, folder.join(name)).map_err(Failure::internal));
     if renamed.is_err()
         && let Err(error) = std::fs::remove_dir_all(&unfinished)
     {
@@ -135,14 +136,6 @@ fn permit(app: &App, peer: PeerAddress) -> Result<(), Failure> {
         return Err(Failure::new(Kind::Forbidden, "admin APIs disabled; set web.enable_admin_api to true"));
     }
     allow(app, peer)
-}
-
-fn internal(error: &impl std::fmt::Display) -> Failure {
-    Failure::new(Kind::Internal, error.to_string())
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
-    spawn_blocking(work).await.map_err(|error| internal(&error))?
 }
 
 #[cfg(test)]

@@ -92,6 +92,11 @@ impl Failure {
         Failure::new(Kind::BadData, text)
     }
 
+    /// A fault of this node.
+    pub fn internal(cause: impl std::fmt::Display) -> Failure {
+        Failure::new(Kind::Internal, cause.to_string())
+    }
+
     /// Grafana reads the error type `unavailable` from the search API as "not supported" and does not retry until the page is reloaded. So
     /// a temporary failure there gets the error type of Prometheus' own 503.
     pub fn for_search(self) -> Failure {

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::http::admission::Read;
-use crate::http::failure::{Failure, Kind};
+use crate::http::failure::Failure;
 use crate::http::prometheus::freshness;
 use crate::http::transport::answer::{deliver, events, pieces};
 use crate::query::progress::Progress;
@@ -58,7 +58,7 @@ async fn next_lines(task: Option<Task>, progress: Arc<Progress>) -> Option<(BoxS
         let (series, all) = progress.series();
         return Some((line(json!({"progress": {"series": series, "seriesAll": all}})).boxed(), Some(task)));
     };
-    let response = answered.unwrap_or_else(|error| Failure::new(Kind::Internal, error.to_string()).into_response());
+    let response = answered.unwrap_or_else(|error| Failure::internal(error).into_response());
     let freshness = line(json!({"freshness": response.headers().get(freshness::HEADER).and_then(|value| value.to_str().ok())}));
     Some((freshness.chain(pieces(response)).chain(stream::iter([Bytes::from_static(b"\n")])).boxed(), None))
 }

@@ -15,7 +15,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::{Failure, Kind};
+use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::query_json::{values, write_result};
@@ -170,7 +170,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
     // This handler may be on an async worker.
     let (answer, mut annotations) = match is_quick {
         true => finish()?,
-        false => spawn_blocking(finish).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))??,
+        false => spawn_blocking(finish).await.map_err(Failure::internal)??,
     };
     annotations.warnings.extend(stats_warning);
     let values = if stats == Stats::PerStep { usize::MAX } else { values(&answer.output.value) };

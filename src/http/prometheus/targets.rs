@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 use crate::http::App;
 use crate::http::admission::Read;
-use crate::http::failure::{Failure, Kind};
+use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, ResponseAnnotations, small};
 use crate::query::patterns::PatternBudget;
@@ -128,7 +128,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     };
     let shows_metric = metric.is_empty();
     let request = wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) };
-    let (found, is_truncated) = app.scraper.metadata(request).await.map_err(|error| Failure::new(Kind::Internal, error.to_string()))?;
+    let (found, is_truncated) = app.scraper.metadata(request).await.map_err(Failure::internal)?;
     let warning = is_truncated.then(|| "results truncated due to their size; ask for less with match_target or metric".to_owned());
     let annotations = ResponseAnnotations { warnings: warning.into_iter().collect(), ..ResponseAnnotations::default() };
     let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
