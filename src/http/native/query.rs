@@ -22,9 +22,9 @@ use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
 use crate::http::native::{json, labels};
 use crate::http::params::Params;
+use crate::http::prometheus::envelope;
 use crate::http::prometheus::query as prometheus_query;
 use crate::http::request;
-use crate::http::transport::answer;
 use crate::query::runner::{Query, QueryResult, Times};
 
 /// Without `start=`: the last hour.
@@ -74,13 +74,8 @@ pub async fn instant(State(app): State<Arc<App>>, read: Read, headers: HeaderMap
     }
 }
 
-async fn send(read: Read, write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Result<Response, NativeFailure> {
-    let Read { admitted, delivery } = read;
-    let written = answer::respond(delivery, json_head(), move |out| {
-        let _held = admitted;
-        Ok(write(out)?)
-    });
-    Ok(written.await.map_err(Failure::from)?)
+async fn send(read: Read, write: impl Fn(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Result<Response, NativeFailure> {
+    Ok(envelope::respond(read, envelope::head(), usize::MAX, write).await?)
 }
 
 async fn run(
@@ -115,7 +110,7 @@ fn one_number(headers: &HeaderMap, value: f64, time_ms: i64, warnings: &[String]
     if accept.split([',', ';']).next().is_some_and(|first| first.trim() == "text/plain") {
         return (StatusCode::OK, value_text(value)).into_response();
     }
-    let mut response = json_head();
+    let mut response = envelope::head();
     *response.body_mut() = json::single(value, time_ms, warnings).into();
     response
 }
@@ -123,10 +118,6 @@ fn one_number(headers: &HeaderMap, value: f64, time_ms: i64, warnings: &[String]
 fn nothing_found() -> NativeFailure {
     let hint = "no series matches, or none has a sample within query.lookback before the time asked for";
     NativeFailure::new(StatusCode::NOT_FOUND, "the expression has no result", hint)
-}
-
-fn json_head() -> Response {
-    [(header::CONTENT_TYPE, "application/json")].into_response()
 }
 
 /// `metric`, `labels`, `agg` and `by` as a PromQL expression.
