@@ -3,7 +3,7 @@
 //! Every node knows all targets. Their health is fetched from the nodes that scrape them.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::Write;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -35,52 +35,20 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
     let is_shown = move |(job, _): &(&String, &Arc<Pool>)| wanted.is_empty() || **job == wanted;
     let values = pools.iter().filter(&is_shown).map(|(_, pool)| pool.active.len() + pool.dropped.len()).sum::<usize>() * TARGET_VALUES;
     let write = move |out: &mut dyn Write| {
-        let mut list = List::begin(out, "{\"activeTargets\":")?;
-        if let Some(cluster_health) = &cluster_health {
-            for (job, pool) in pools.iter().filter(&is_shown) {
-                for target in &pool.active {
-                    list.push(&active(&app, job, target, cluster_health))?;
-                }
-            }
-        }
-        let mut list = list.next(",\"droppedTargets\":")?;
-        for (job, pool) in pools.iter().filter(&is_shown).filter(|_| shows_dropped) {
-            for labels in &pool.dropped {
-                list.push(&dropped_target(job, labels))?;
-            }
-        }
+        let shown = || pools.iter().filter(&is_shown);
+        let (app, health) = (&*app, cluster_health.as_ref());
+        let scraped = shown().flat_map(|(job, pool)| pool.active.iter().map(move |target| (job, target)));
+        out.write_all(b"{\"activeTargets\":")?;
+        envelope::write_array(out, scraped.map_while(|(job, target)| Some(active(app, job, target, health?))))?;
+        let dropped =
+            shown().filter(|_| shows_dropped).flat_map(|(job, pool)| pool.dropped.iter().map(move |labels| dropped_target(job, labels)));
+        out.write_all(b",\"droppedTargets\":")?;
+        envelope::write_array(out, dropped)?;
         let counted = pools.iter().filter(|_| shows_dropped);
         let counts = Value::from(counted.map(|(job, pool)| (job.clone(), json!(pool.dropped_count))).collect::<Map<_, _>>());
-        write!(list.end()?, ",\"droppedTargetCounts\":{counts}}}")
+        write!(out, ",\"droppedTargetCounts\":{counts}}}")
     };
     envelope::success(read, ResponseAnnotations::default(), values, write).await
-}
-
-/// A list that is written element by element, since all targets together can be large.
-struct List<'a> {
-    out: &'a mut dyn Write,
-    is_empty: bool,
-}
-
-impl<'a> List<'a> {
-    fn begin(out: &'a mut dyn Write, before: &str) -> io::Result<List<'a>> {
-        write!(out, "{before}[")?;
-        Ok(List { out, is_empty: true })
-    }
-
-    fn push(&mut self, element: &Value) -> io::Result<()> {
-        let comma = if std::mem::take(&mut self.is_empty) { "" } else { "," };
-        write!(self.out, "{comma}{element}")
-    }
-
-    fn end(self) -> io::Result<&'a mut dyn Write> {
-        self.out.write_all(b"]")?;
-        Ok(self.out)
-    }
-
-    fn next(self, before: &str) -> io::Result<List<'a>> {
-        List::begin(self.end()?, before)
-    }
 }
 
 /// Prometheus' fields, plus the node that scrapes the target.
@@ -202,10 +170,10 @@ mod tests {
 
     #[test]
     fn lists_are_written_element_by_element() {
-        let mut out = Vec::new();
-        let mut list = List::begin(&mut out, "{\"a\":").expect("written");
-        list.push(&json!(1)).and_then(|()| list.push(&json!("b"))).expect("written");
-        list.next(",\"c\":").and_then(List::end).expect("written");
+        let mut out = b"{\"a\":".to_vec();
+        envelope::write_array(&mut out, [json!(1), json!("b")]).expect("written");
+        out.extend_from_slice(b",\"c\":");
+        envelope::write_array(&mut out, Vec::<Value>::new()).expect("written");
         assert_eq!(String::from_utf8(out).expect("text"), "{\"a\":[1,\"b\"],\"c\":[]");
     }
 
