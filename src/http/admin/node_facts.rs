@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::Space;
-use raft::meta::kv::KvChange;
 use serde::{Deserialize, Serialize};
 use storage::index::DAY_MS;
-use tokio::time::Instant;
 
 use crate::clock;
 use crate::coordination::store;
@@ -23,7 +21,6 @@ use crate::trust::Certificate;
 /// Key prefix, followed by a node id. The value is [`NodeFacts`] as JSON; a node with nothing to report has no key.
 const PREFIX: &str = "tern/node-facts/";
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const COPIES_MAX: usize = 10;
 
 /// The details that one node publishes.
@@ -70,7 +67,7 @@ pub fn of_node(app: &App, node: u64) -> NodeFacts {
 }
 
 fn stored(app: &App, node: u64) -> NodeFacts {
-    app.node.meta().kv.get(&format!("{PREFIX}{node}")).and_then(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default()
+    store::json(&app.node.meta().kv, &format!("{PREFIX}{node}")).unwrap_or_default()
 }
 
 fn disk_use(app: &App) -> Option<DiskUse> {
@@ -94,8 +91,8 @@ fn disk_use(app: &App) -> Option<DiskUse> {
 async fn store(app: &App, facts: &NodeFacts) {
     let key = format!("{PREFIX}{}", app.node.id());
     let value = serde_json::json!(facts).to_string().into_bytes();
-    let change = if *facts == NodeFacts::default() { KvChange::Delete { key } } else { KvChange::Put { key, value } };
-    if let Err(error) = store::write(&app.node, Vec::new(), vec![change], Instant::now() + WRITE_TIMEOUT).await {
+    let change = store::set(key, (*facts != NodeFacts::default()).then_some(value));
+    if let Err(error) = store::write(&app.node, Vec::new(), vec![change], store::deadline()).await {
         tracing::debug!(%error, "publish the facts of this node");
     }
 }

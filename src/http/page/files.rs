@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use flate2::read::GzDecoder;
 use formats::time_text::{parse_duration, parse_time};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::http::params::Params;
 
@@ -25,6 +26,7 @@ const EXPLORE: &str = include_str!("../../../ui/dist/explore.html");
 static UNPACKED: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| FILES.iter().map(|(_, packed)| unpack(packed)).collect());
 /// Where the page's own `<base>` and nonce go.
 const HEAD: &str = "<!--head-->";
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// Also served while the node starts: the UI then shows that and waits.
 pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
@@ -55,10 +57,7 @@ fn explore(params: &Params) -> String {
         }
         address.push_str(name);
         address.push('=');
-        address.extend(value.bytes().map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
-            other => format!("%{other:02X}"),
-        }));
+        address.extend(utf8_percent_encode(value, ESCAPED));
     };
     (0..).map_while(|panel| params.get(&format!("g{panel}.expr"))).for_each(|query| add("q", query));
     if let Some(length) = params.get("g0.range_input") {

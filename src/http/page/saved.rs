@@ -112,8 +112,7 @@ fn key(kind: &str, name: &str) -> Result<String, Failure> {
 }
 
 fn decoded(digits: &str) -> Option<String> {
-    let pairs = digits.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-    String::from_utf8(pairs.collect::<Option<Vec<u8>>>()?).ok()
+    String::from_utf8(model::hex::decode(digits)?).ok()
 }
 
 #[cfg(test)]

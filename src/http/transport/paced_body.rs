@@ -108,14 +108,7 @@ where
 
 /// Finds an `E` among the causes of an error.
 pub fn cause<E: Error + Copy + 'static>(error: &(dyn Error + 'static)) -> Option<E> {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(found) = error.downcast_ref::<E>() {
-            return Some(*found);
-        }
-        cause = error.source();
-    }
-    None
+    std::iter::successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref::<E>().copied())
 }
 
 #[cfg(test)]
