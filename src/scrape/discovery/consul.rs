@@ -4,9 +4,9 @@ use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::consul::{group, services};
 use scraping::discovery::limits::DiscoveryBudget;
+use scraping::prometheus_config::Setting;
 use scraping::prometheus_config::http_config::BasicAuth;
 use scraping::prometheus_config::service_discovery::ConsulSd;
-use scraping::prometheus_config::{HttpConfig, Setting};
 
 use super::results::{DiscoveryResults, Refresh, in_time};
 use crate::web_client::WebClient;
@@ -19,7 +19,7 @@ pub fn client(config: &ConsulSd) -> WebClient {
         let (username, password) = (config.username.clone(), config.password.clone());
         http.basic_auth = Some(BasicAuth { username, password, ..BasicAuth::default() });
     }
-    WebClient::new(&HttpConfig { ..http })
+    WebClient::new(&http)
 }
 
 pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {

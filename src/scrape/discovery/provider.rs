@@ -64,61 +64,49 @@ impl Provider {
 
     /// Discovers targets until it is aborted.
     pub async fn run(self, results: Arc<DiscoveryResults>) {
+        let (results, room) = (&*results, results.room);
         match self {
-            Provider::File(config) => return files::follow(config, &results).await,
-            Provider::Kubernetes(config) => return kubernetes::follow(*config, &results).await,
-            _ => {}
-        }
-        let client = self.client();
-        loop {
-            let interval = self.refresh_interval();
-            let refresh = self.look(&client, &results).await;
-            let pause = if refresh.as_ref().is_ok_and(|refresh| refresh.unanswered.is_empty()) { interval } else { interval.min(RETRY) };
-            match refresh {
-                Ok(refresh) => results.found(refresh),
-                Err(error) => results.failed(&error),
+            Provider::File(config) => files::follow(config, results).await,
+            Provider::Kubernetes(config) => kubernetes::follow(*config, results).await,
+            Provider::Dns(config) => poll(config.refresh_interval, results, || look_by_dns(&config, results)).await,
+            Provider::Consul(config) => {
+                let client = consul::client(&config);
+                poll(config.refresh_interval, results, || consul::look(&config, &client, results)).await;
             }
-            tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
+            Provider::Http(config) => {
+                let client = WebClient::new(&config.http_config);
+                poll(config.refresh_interval, results, || in_time(look_by_http(&config, &client, room))).await;
+            }
+            Provider::Docker(config) => {
+                let client = WebClient::new(&config.http_config);
+                poll(config.refresh_interval, results, || in_time(docker::containers(&config, &client, room))).await;
+            }
+            Provider::DockerSwarm(config) => {
+                let client = WebClient::new(&config.http_config);
+                poll(config.refresh_interval, results, || in_time(docker::swarm(&config, &client, room))).await;
+            }
+            Provider::Ec2(config) => {
+                let client = WebClient::new(&config.http_config);
+                poll(config.refresh_interval, results, || in_time(ec2::look(&config, &client, results))).await;
+            }
         }
     }
+}
 
-    fn client(&self) -> WebClient {
-        match self {
-            Provider::Http(config) => WebClient::new(&config.http_config),
-            Provider::Consul(config) => consul::client(config),
-            Provider::Docker(config) => WebClient::new(&config.http_config),
-            Provider::DockerSwarm(config) => WebClient::new(&config.http_config),
-            Provider::Ec2(config) => WebClient::new(&config.http_config),
-            Provider::File(_) | Provider::Dns(_) | Provider::Kubernetes(_) => WebClient::new(&Default::default()),
+/// Calls `look` at each interval, and sooner after a failure.
+async fn poll<R, F>(interval: Duration, results: &DiscoveryResults, look: impl Fn() -> F)
+where
+    R: Into<Refresh>,
+    F: Future<Output = Result<R, String>>,
+{
+    loop {
+        let refresh: Result<Refresh, String> = look().await.map(Into::into);
+        let pause = if refresh.as_ref().is_ok_and(|refresh| refresh.unanswered.is_empty()) { interval } else { interval.min(RETRY) };
+        match refresh {
+            Ok(refresh) => results.found(refresh),
+            Err(error) => results.failed(&error),
         }
-    }
-
-    fn refresh_interval(&self) -> Duration {
-        match self {
-            Provider::File(config) => config.refresh_interval,
-            Provider::Http(config) => config.refresh_interval,
-            Provider::Dns(config) => config.refresh_interval,
-            Provider::Consul(config) => config.refresh_interval,
-            Provider::Docker(config) => config.refresh_interval,
-            Provider::DockerSwarm(config) => config.refresh_interval,
-            Provider::Ec2(config) => config.refresh_interval,
-            // Kubernetes is watched, not polled.
-            Provider::Kubernetes(_) => Duration::ZERO,
-        }
-    }
-
-    async fn look(&self, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
-        let room = results.room;
-        let groups = match self {
-            Provider::Dns(config) => return look_by_dns(config, results).await,
-            Provider::Consul(config) => return consul::look(config, client, results).await,
-            Provider::Http(config) => in_time(look_by_http(config, client, room)).await,
-            Provider::Docker(config) => in_time(docker::containers(config, client, room)).await,
-            Provider::DockerSwarm(config) => in_time(docker::swarm(config, client, room)).await,
-            Provider::Ec2(config) => in_time(ec2::look(config, client, results)).await,
-            Provider::File(_) | Provider::Kubernetes(_) => Ok(Vec::new()),
-        };
-        groups.map(Refresh::from)
+        tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
     }
 }
 
