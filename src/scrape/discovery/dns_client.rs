@@ -26,11 +26,6 @@ pub struct Resolver {
     dots: usize,
 }
 
-enum Answered {
-    Records(Vec<DnsRecord>),
-    NoSuchName,
-}
-
 impl Resolver {
     pub async fn read() -> Result<Resolver, String> {
         let text = tokio::fs::read_to_string(RESOLV_CONF).await.map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
@@ -75,8 +70,8 @@ impl Resolver {
         let mut failure = None;
         for candidate in self.candidates(name) {
             match self.ask_servers(&candidate, record_type).await {
-                Ok(Answered::Records(records)) if !records.is_empty() => return Ok(records),
-                Ok(Answered::Records(_) | Answered::NoSuchName) => {}
+                Ok(records) if !records.is_empty() => return Ok(records),
+                Ok(_) => {}
                 // As in Prometheus, another search domain may have the name.
                 Err(error) => failure = Some(error),
             }
@@ -84,11 +79,11 @@ impl Resolver {
         failure.map_or(Ok(Vec::new()), Err)
     }
 
-    async fn ask_servers(&self, name: &str, record_type: RecordType) -> Result<Answered, String> {
+    async fn ask_servers(&self, name: &str, record_type: RecordType) -> Result<Vec<DnsRecord>, String> {
         let mut last = String::new();
         for server in self.servers.iter().cycle().take(self.servers.len() * ATTEMPTS) {
             match tokio::time::timeout(TIMEOUT, ask(*server, name, record_type)).await {
-                Ok(Ok(answered)) => return Ok(answered),
+                Ok(Ok(records)) => return Ok(records),
                 Ok(Err(error)) => last = format!("{name}: {server}: {error}"),
                 Err(_) => last = format!("{name}: {server} does not answer"),
             }
@@ -97,7 +92,7 @@ impl Resolver {
     }
 }
 
-async fn ask(server: SocketAddr, name: &str, record_type: RecordType) -> Result<Answered, String> {
+async fn ask(server: SocketAddr, name: &str, record_type: RecordType) -> Result<Vec<DnsRecord>, String> {
     let id = rand::random();
     let question = question(id, name, record_type)?;
     let io = |error: std::io::Error| error.to_string();
@@ -114,7 +109,7 @@ async fn ask(server: SocketAddr, name: &str, record_type: RecordType) -> Result<
         }
     };
     match read(&answer[..length])? {
-        Some(answered) => Ok(answered),
+        Some(records) => Ok(records),
         None => {
             let whole = ask_by_stream(server, &question).await.map_err(io)?;
             read(&whole)?.ok_or_else(|| "the answer is cut off".to_owned())
@@ -148,14 +143,14 @@ fn question(id: u16, name: &str, record_type: RecordType) -> Result<Vec<u8>, Str
 }
 
 /// `None`: the response was truncated.
-fn read(answer: &[u8]) -> Result<Option<Answered>, String> {
+fn read(answer: &[u8]) -> Result<Option<Vec<DnsRecord>>, String> {
     let packet = Packet::parse(answer).map_err(|error| format!("the answer cannot be read: {error}"))?;
     if packet.has_flags(PacketFlag::TRUNCATION) {
         return Ok(None);
     }
     match packet.rcode() {
         RCODE::NoError => {}
-        RCODE::NameError => return Ok(Some(Answered::NoSuchName)),
+        RCODE::NameError => return Ok(Some(Vec::new())),
         other => return Err(format!("the server answered {other:?}")),
     }
     let record = |data: &RData<'_>| match data {
@@ -166,7 +161,7 @@ fn read(answer: &[u8]) -> Result<Option<Answered>, String> {
         RData::NS(ns) => Some(DnsRecord::Ns(format!("{}.", ns.0))),
         _ => None,
     };
-    Ok(Some(Answered::Records(packet.answers.iter().filter_map(|answer| record(&answer.rdata)).collect())))
+    Ok(Some(packet.answers.iter().filter_map(|answer| record(&answer.rdata)).collect()))
 }
 
 #[cfg(test)]
