@@ -52,23 +52,19 @@ pub fn log_part_bytes(folder: &Path) -> u64 {
 /// Before the databases are opened: the disk may have run full while the node was stopped.
 pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
     if let Ok(room) = room(folder) {
-        let least = free_bytes_min(settings.free_bytes_min, room.total);
-        if room.free < least / 4 {
-            Watcher { reserve: folder.join(RESERVE_FILE), folder: folder.to_owned(), settings }.keep_reserve(
-                Space::Critical,
-                room.free,
-                least,
-            );
-        }
+        keep_reserve(folder, settings, Space::Critical, room);
     }
 }
 
 /// Reports the free space to the node until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
-    let mut watcher = Watcher { reserve: folder.join(RESERVE_FILE), folder, settings };
     loop {
-        match room(&watcher.folder) {
-            Ok(room) => node.set_space(watcher.judge(node.space(), room), room),
+        match room(&folder) {
+            Ok(room) => {
+                let space = judge(settings, node.space(), room);
+                keep_reserve(&folder, settings, space, room);
+                node.set_space(space, room);
+            }
             Err(error) => tracing::error!(%error, "ask for the room on the disk"),
         }
         if stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
@@ -77,41 +73,35 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
     }
 }
 
-struct Watcher {
-    folder: PathBuf,
-    reserve: PathBuf,
-    settings: SpaceSettings,
+/// The level for this room. Logs a change.
+fn judge(settings: SpaceSettings, before: Space, room: Room) -> Space {
+    let least = free_bytes_min(settings.free_bytes_min, room.total);
+    let now = level(before, room.free, least);
+    let free = room.free;
+    match (before, now) {
+        (Space::Ample, Space::Ample) | (Space::Low, Space::Low) | (Space::Critical, Space::Critical) => {}
+        (_, Space::Ample) => tracing::info!(free, "there is room on the disk again; writes are taken"),
+        (Space::Ample, _) => tracing::error!(free, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)"),
+        (_, now) => tracing::error!(free, least, ?now, "room on the disk"),
+    }
+    now
 }
 
-impl Watcher {
-    fn judge(&mut self, before: Space, room: Room) -> Space {
-        let least = free_bytes_min(self.settings.free_bytes_min, room.total);
-        let now = level(before, room.free, least);
-        let free = room.free;
-        match (before, now) {
-            (Space::Ample, Space::Ample) | (Space::Low, Space::Low) | (Space::Critical, Space::Critical) => {}
-            (_, Space::Ample) => tracing::info!(free, "there is room on the disk again; writes are taken"),
-            (Space::Ample, _) => tracing::error!(free, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)"),
-            (_, now) => tracing::error!(free, least, ?now, "room on the disk"),
+/// Creates the reserve file while there is ample room, and deletes it when almost none is left.
+fn keep_reserve(folder: &Path, settings: SpaceSettings, space: Space, room: Room) {
+    let (reserve, bytes) = (folder.join(RESERVE_FILE), settings.reserve_bytes);
+    let (free, least) = (room.free, free_bytes_min(settings.free_bytes_min, room.total));
+    let exists = reserve.exists();
+    let result = match space {
+        Space::Ample if !exists && bytes > 0 && free > least.saturating_add(2 * bytes) => allocate(&reserve, bytes),
+        Space::Critical if exists && free < least / 4 => {
+            tracing::error!(free, "the reserve is used up: give the disk more room");
+            std::fs::remove_file(&reserve)
         }
-        self.keep_reserve(now, room.free, least);
-        now
-    }
-
-    fn keep_reserve(&self, space: Space, free: u64, least: u64) {
-        let bytes = self.settings.reserve_bytes;
-        let exists = self.reserve.exists();
-        let result = match space {
-            Space::Ample if !exists && bytes > 0 && free > least.saturating_add(2 * bytes) => allocate(&self.reserve, bytes),
-            Space::Critical if exists && free < least / 4 => {
-                tracing::error!(free, "the reserve is used up: give the disk more room");
-                std::fs::remove_file(&self.reserve)
-            }
-            _ => Ok(()),
-        };
-        if let Err(error) = result {
-            tracing::warn!(%error, file = %self.reserve.display(), "keep a reserve on the disk");
-        }
+        _ => Ok(()),
+    };
+    if let Err(error) = result {
+        tracing::warn!(%error, file = %reserve.display(), "keep a reserve on the disk");
     }
 }
 
