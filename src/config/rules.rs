@@ -33,16 +33,14 @@ pub struct AlertmanagerAddress {
 
 impl RuleSettings {
     pub fn read(layers: &Layers) -> Result<RuleSettings, ConfigError> {
-        let list = |text: &str| text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let concurrency = layers.read("rules.concurrency", value::count)?;
         Ok(RuleSettings {
-            files: layers.read("rules.files", |text| Ok(list(text)))?,
+            files: layers.read("rules.files", value::texts)?,
             evaluation_interval: layers.read("rules.evaluation_interval", value::duration_above_zero)?,
             query_offset: layers.read("rules.query_offset", value::duration)?,
             concurrency: if concurrency == 0 { half_the_cores() } else { concurrency },
             memory_bytes: layers.read("rules.memory_bytes", value::size_above_zero)?,
-            alertmanagers: layers
-                .read("alerting.alertmanagers", |text| list(text).iter().map(|part| AlertmanagerAddress::parse(part)).collect())?,
+            alertmanagers: layers.read("alerting.alertmanagers", |text| value::list(text, AlertmanagerAddress::parse))?,
             alertmanager_http_config: layers.read("alerting.http_config", value::optional_path)?,
         })
     }

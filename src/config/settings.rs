@@ -308,7 +308,7 @@ fn read_cluster(layers: &Layers) -> Result<ClusterSettings, ConfigError> {
             Ok(factor @ (1 | 3 | 5 | 7)) => Ok(factor),
             _ => Err("write 1, 3, 5 or 7: an even number survives no more failures than the odd one below it".to_string()),
         })?,
-        replace_after: Some(layers.read("cluster.replace_after", value::duration)?).filter(|after| !after.is_zero()),
+        replace_after: layers.read("cluster.replace_after", value::optional_duration)?,
     })
 }
 
@@ -338,8 +338,8 @@ fn read_raft(layers: &Layers) -> Result<RaftSettings, ConfigError> {
             }
         })?,
         log_retain_bytes: layers.read("raft.log_retain_bytes", value::parse_size)?,
-        consistency_check_interval: Some(layers.read("raft.consistency_check_interval", value::duration)?).filter(|it| !it.is_zero()),
-        balance_after: Some(layers.read("raft.balance_after", value::duration)?).filter(|after| !after.is_zero()),
+        consistency_check_interval: layers.read("raft.consistency_check_interval", value::optional_duration)?,
+        balance_after: layers.read("raft.balance_after", value::optional_duration)?,
         threads: layers.read("raft.threads", value::count_above_zero)?,
     })
 }
@@ -367,10 +367,9 @@ fn read_ingest(layers: &Layers) -> Result<IngestSettings, ConfigError> {
 }
 
 fn read_influx(layers: &Layers) -> Result<InfluxSettings, ConfigError> {
-    let databases = |text: &str| Ok(text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_string).collect());
     Ok(InfluxSettings {
         separator: layers.read("influx.separator", |text| Ok(text.to_string()))?,
-        databases: layers.read("influx.databases", databases)?,
+        databases: layers.read("influx.databases", value::texts)?,
     })
 }
 
@@ -424,7 +423,7 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
         hosts: layers.read("web.hosts", |text| value::list(text, value::host_name))?,
         trusted_proxies: layers.read("web.trusted_proxies", |text| value::list(text, value::network))?,
         external_url: layers.read("web.external_url", value::optional_url)?,
-        tenant: layers.read("web.tenant", |text| value::list(text, |name| Ok(name.to_string())))?,
+        tenant: layers.read("web.tenant", value::texts)?,
         route_prefix: layers.read("web.route_prefix", |text| {
             let is_path = text.starts_with('/') && !text.ends_with('/') && !text.contains(['{', '}', '?', '#', ' ']);
             if text.is_empty() || is_path { Ok(text.to_string()) } else { Err("write a path such as /tern".to_string()) }

@@ -63,7 +63,7 @@ impl StorageSettings {
                 reserve_bytes: layers.read("storage.reserve_bytes", value::parse_size)? as u64,
             },
             scrub: ScrubSettings {
-                interval: Some(layers.read("storage.scrub_interval", value::duration)?).filter(|interval| !interval.is_zero()),
+                interval: layers.read("storage.scrub_interval", value::optional_duration)?,
                 bytes_per_second: layers.read("storage.scrub_bytes_per_second", value::size_above_zero)?,
             },
         })

@@ -16,6 +16,11 @@ pub fn duration_above_zero(text: &str) -> Result<Duration, String> {
     if value.is_zero() { Err("must be above zero".to_string()) } else { Ok(value) }
 }
 
+/// `None` for zero, which turns the setting off.
+pub fn optional_duration(text: &str) -> Result<Option<Duration>, String> {
+    Ok(Some(duration(text)?).filter(|value| !value.is_zero()))
+}
+
 /// Bytes: `1048576`, `64KiB`, `32MiB`, `2GiB`.
 pub fn parse_size(text: &str) -> Result<usize, String> {
     let problem = || "not a size; write bytes or e.g. 64KiB, 32MiB, 2GiB".to_string();
@@ -85,6 +90,11 @@ pub fn optional_url(text: &str) -> Result<Option<String>, String> {
 /// A comma-separated list, which may be empty.
 pub fn list<T>(text: &str, item: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(item).collect()
+}
+
+/// A comma-separated list of any texts.
+pub fn texts(text: &str) -> Result<Vec<String>, String> {
+    list(text, |item| Ok(item.to_owned()))
 }
 
 /// A name without scheme and port, in lower case, or `*`.
