@@ -191,6 +191,12 @@ impl ClusterClient {
         }
         Err(failure.unwrap_or_else(|| anyhow::anyhow!("no address")))
     }
+
+    /// The `data` of the JSON response to a GET. Fails like [`Self::ask`].
+    pub async fn data(&self, path: &str) -> anyhow::Result<Value> {
+        let body = self.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
+        Ok(serde_json::from_slice::<Value>(&body).with_context(|| format!("read the answer to {path}"))?["data"].take())
+    }
 }
 
 async fn refusal(response: Response<Incoming>) -> anyhow::Error {

@@ -23,7 +23,6 @@ use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::Value;
 use storage::index::DAY_MS;
 
 use crate::admin_client::{ApiRequest, ClusterClient};
@@ -93,7 +92,7 @@ impl Backup {
         let place = self.place.open()?;
         let files = place.files().await?;
         let manifest = Manifest::read(&place, &files).await?;
-        let status = data(cluster, "/api/v1/status/cluster").await?;
+        let status = cluster.data("/api/v1/status/cluster").await?;
         let cluster_id = status["clusterId"].as_str().unwrap_or_default().to_owned();
         let now_ms = clock::now_ms();
         let today = now_ms.div_euclid(DAY_MS);
@@ -228,7 +227,7 @@ impl Run<'_> {
 
     async fn digest_until(&self, day: i64, end_ms: i64, selector: &str) -> anyhow::Result<Digest> {
         let path = self.request("/api/v1/export/digest", day, end_ms, selector);
-        Ok(serde_json::from_value(retrying(self.cluster, async |cluster| data(cluster, &path).await).await?)?)
+        Ok(serde_json::from_value(retrying(self.cluster, async |cluster| cluster.data(&path).await).await?)?)
     }
 
     async fn note(&mut self, name: &str, entry: Option<Entry>) -> anyhow::Result<()> {
@@ -246,7 +245,7 @@ impl Run<'_> {
             let (start, end) = (seconds(first * DAY_MS), seconds((middle + 1) * DAY_MS - 1));
             let path = format!("/api/v1/labels?start={start}&end={end}&consistency={}", self.consistency);
             // A range that cannot be read may have series. The backup of each of its days will tell.
-            let names = data(self.cluster, &path).await;
+            let names = self.cluster.data(&path).await;
             if names.is_ok_and(|names| names.as_array().is_some_and(Vec::is_empty)) { first = middle + 1 } else { last = middle }
         }
         last
@@ -260,12 +259,6 @@ impl Run<'_> {
             self.consistency
         )
     }
-}
-
-/// The `data` of an answer.
-async fn data(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
-    let body = cluster.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
-    Ok(serde_json::from_slice::<Value>(&body)?["data"].take())
 }
 
 async fn fetch_once(cluster: &ClusterClient, ask: &ApiRequest, path: &Path) -> anyhow::Result<()> {

@@ -72,11 +72,10 @@ impl Import {
             label.split_once('=').filter(|(name, _)| !name.is_empty()).with_context(|| format!("--label {label}: write NAME=VALUE"))
         });
         let labels = Labels::from_pairs(labels.collect::<anyhow::Result<Vec<_>>>()?);
-        let status = cluster.ask(&ApiRequest::get("/api/v1/status/cluster")).await?.into_body().collect().await?.to_bytes();
-        let status: Value = serde_json::from_slice(&status)?;
+        let status = cluster.data("/api/v1/status/cluster").await?;
         let Part { selector, start_ms, end_ms } = &self.part;
         let part = format!("{} {start_ms} {end_ms} {}", selector.as_deref().unwrap_or("-"), self.labels.join(","));
-        let name = format!("{} {} {part}", status["data"]["clusterId"].as_str().unwrap_or("-"), self.source);
+        let name = format!("{} {} {part}", status["clusterId"].as_str().unwrap_or("-"), self.source);
         let mut importing =
             Importing { import: self, cluster, wanted: self.part.wanted(cluster).await?, labels, name, failures: Failures::default() };
         // Fail now rather than after the first hour.

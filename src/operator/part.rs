@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use formats::json_lines::encode::{ROWS_DEFAULT, write_series};
 use formats::stored_series::StoredSeries;
-use http_body_util::BodyExt;
 use hyper::Method;
 use model::labels::Labels;
 use model::matcher::Matcher;
@@ -60,9 +59,8 @@ impl Part {
 
 /// How long the cluster keeps samples.
 async fn retention_ms(cluster: &ClusterClient) -> anyhow::Result<i64> {
-    let answer = cluster.ask(&ApiRequest::get("/api/v1/status/runtimeinfo")).await?;
-    let answer: Value = serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?;
-    answer["data"]["storageRetention"]
+    let info = cluster.data("/api/v1/status/runtimeinfo").await?;
+    info["storageRetention"]
         .as_str()
         .and_then(|text| model::time_text::parse_duration_ms(text).ok())
         .context("the node does not say how long it keeps samples")

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
-use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::admin_client::{ApiRequest, ClusterClient};
+use crate::admin_client::ClusterClient;
 use crate::operator::table::table;
 
 /// Lines of each list.
@@ -48,7 +46,7 @@ impl Top {
         while self.rounds.is_none_or(|rounds| round < rounds) {
             tokio::time::sleep(self.interval).await;
             let now = read(cluster).await?;
-            let series = json(cluster, &format!("/api/v1/status/tsdb?limit={LIST_MAX}")).await.unwrap_or_default();
+            let series = cluster.data(&format!("/api/v1/status/tsdb?limit={LIST_MAX}")).await.unwrap_or_default();
             let screen = screen(&before, &now, &series);
             let clear = if std::io::stdout().is_terminal() { CLEAR_SCREEN } else { "" };
             // The reader may have closed the pipe: `tern top | head`.
@@ -61,14 +59,9 @@ impl Top {
     }
 }
 
-async fn json(cluster: &ClusterClient, path: &str) -> anyhow::Result<Value> {
-    let answer = cluster.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
-    Ok(serde_json::from_slice::<Value>(&answer).with_context(|| format!("read the answer to {path}"))?["data"].take())
-}
-
 /// Reads the counters and active queries of every member.
 async fn read(cluster: &ClusterClient) -> anyhow::Result<Readings> {
-    let status = json(cluster, "/api/v1/status/cluster?nodes=all").await?;
+    let status = cluster.data("/api/v1/status/cluster?nodes=all").await?;
     let scheme = if cluster.addresses.iter().any(|address| address.starts_with("https://")) { "https://" } else { "" };
     let mut readings = Readings::new();
     for node in status["nodes"].as_array().into_iter().flatten() {
@@ -87,8 +80,8 @@ async fn read(cluster: &ClusterClient) -> anyhow::Result<Readings> {
 
 async fn read_node(node: &ClusterClient) -> anyhow::Result<Reading> {
     let wanted = utf8_percent_encode("(tern_(ingest|query)_.+_total|tern_query_total|process_.+)", NON_ALPHANUMERIC);
-    let families = json(node, &format!("/api/v1/status/self_metrics?metric_name_pattern={wanted}")).await?;
-    let queries = json(node, "/api/v1/status/active_queries").await?;
+    let families = node.data(&format!("/api/v1/status/self_metrics?metric_name_pattern={wanted}")).await?;
+    let queries = node.data("/api/v1/status/active_queries").await?;
     Ok(Reading { at: Instant::now(), counters: counters(&families), queries: queries.as_array().cloned().unwrap_or_default() })
 }
 
