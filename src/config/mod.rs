@@ -12,6 +12,7 @@ mod alertmanager;
 mod bulk_read;
 mod log;
 mod otlp;
+mod peers;
 mod push;
 mod scraping;
 mod security;
@@ -26,11 +27,14 @@ pub use features::Features;
 pub use layers::{Layers, Origin};
 pub use log::LogSettings;
 pub use manual::{DEFAULT_FILE, Manual};
+pub use peers::Peer;
 pub use push::PushSettings;
 pub use rules::{AlertmanagerAddress, RuleSettings};
 pub use scraping::{PlainTarget, ScrapeSettings};
 pub use security::AuthSettings;
-pub use settings::{AdminAccess, Consistency, IngestSettings, Join, Peer, QuerySettings, SeriesLimitSettings, Settings, WebSettings};
+pub use settings::{
+    AdminAccess, Consistency, GRPC_PORT_OFFSET, IngestSettings, Join, QuerySettings, SeriesLimitSettings, Settings, WebSettings,
+};
 pub use storage::{ScrubSettings, SpaceSettings};
 
 /// An invalid setting. The message says how to fix it.

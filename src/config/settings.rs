@@ -16,6 +16,7 @@ use super::features::Features;
 use super::layers::Layers;
 use super::log::{LogSettings, read_log};
 use super::otlp;
+use super::peers::{Peer, parse_peers};
 use super::push::PushSettings;
 use super::rules::RuleSettings;
 use super::scraping::ScrapeSettings;
@@ -24,7 +25,7 @@ use super::storage::StorageSettings;
 use super::{ConfigError, value};
 
 /// gRPC listens this many ports above HTTP by default.
-const GRPC_PORT_OFFSET: u16 = 100;
+pub const GRPC_PORT_OFFSET: u16 = 100;
 
 /// Which samples a query result must include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +52,6 @@ pub enum AdminAccess {
     Loopback,
     Any,
     Nobody,
-}
-
-/// An initial member of a new cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
-    pub id: u64,
-    pub grpc: String,
-    pub http: String,
 }
 
 /// How a new node finds the cluster to join.
@@ -437,25 +430,6 @@ fn read_web(layers: &Layers) -> Result<WebSettings, ConfigError> {
 
 fn parse_data_dir(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("write the folder that shall hold the data".to_string()) } else { Ok(PathBuf::from(text)) }
-}
-
-fn parse_peers(text: &str) -> Result<Vec<Peer>, String> {
-    let mut peers: Vec<Peer> = Vec::new();
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let peer = parse_peer(part).ok_or_else(|| format!("{part:?} is not ID=GRPC_ADDRESS/HTTP_ADDRESS"))?;
-        if peers.iter().any(|other| other.id == peer.id || other.grpc == peer.grpc || other.http == peer.http) {
-            return Err(format!("{part:?} repeats an id or an address"));
-        }
-        peers.push(peer);
-    }
-    Ok(peers)
-}
-
-fn parse_peer(text: &str) -> Option<Peer> {
-    let (id, addresses) = text.split_once('=')?;
-    let (grpc, http) = addresses.split_once('/')?;
-    let id = id.trim().parse().ok().filter(|&id| id > 0)?;
-    Some(Peer { id, grpc: value::dial_address(grpc.trim()).ok()?, http: value::dial_address(http.trim()).ok()? })
 }
 
 fn parse_join(text: &str, peers: &[Peer]) -> Result<Option<Join>, String> {

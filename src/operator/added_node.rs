@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
-use super::cluster_folder::{Access, ClusterFolder, Member};
+use super::cluster_folder::{Access, ClusterFolder};
 use super::moved_nodes::replace_addresses;
 use super::new_cluster::{FileLayout, member, own_settings, setting_of, start_commands, write_certificates, write_members};
+use crate::config::Peer;
 
 /// The settings in which nodes differ; [`own_settings`] writes them.
 const OWN_SETTINGS: [&str; 7] = ["http:", "grpc:", "advertise_http:", "advertise_grpc:", "node_id:", "peers:", "join:"];
@@ -36,7 +37,7 @@ impl GrowCluster {
         };
         let dead = self.instead_of.map(find).transpose()?;
         // The replaced node is no longer contacted or scraped. A node that comes back with an empty disk keeps its old name.
-        let mut members: Vec<Member> = before.iter().filter(|member| member.http != new.http && Some(*member) != dead).cloned().collect();
+        let mut members: Vec<Peer> = before.iter().filter(|member| member.http != new.http && Some(*member) != dead).cloned().collect();
         ensure!(!members.is_empty(), "no other node is left that could let this one in");
         let (model, join) = (members[0].clone(), setting_of(&members));
         members.push(new.clone());
@@ -54,7 +55,7 @@ impl GrowCluster {
         Ok(self.next_steps(&model, &new, place) + &if is_new_target { target_step(&new, dead) } else { String::new() })
     }
 
-    fn next_steps(&self, model: &Member, new: &Member, place: FileLayout) -> String {
+    fn next_steps(&self, model: &Peer, new: &Peer, place: FileLayout) -> String {
         let (folder, id) = (self.folder.display(), new.id);
         let mut text = format!(
             "{folder}/node-{id} is a copy of node-{} with new addresses and certificates. First add to it what was changed only on the \
@@ -70,7 +71,7 @@ impl GrowCluster {
     }
 }
 
-fn target_step(new: &Member, dead: Option<&Member>) -> String {
+fn target_step(new: &Peer, dead: Option<&Peer>) -> String {
     let instead = dead.map(|dead| format!(" in place of {}", dead.http)).unwrap_or_default();
     format!(
         "\nThe job `tern` has to scrape {}{instead}. Each node's prometheus.yml in the folder says so now.\n\
@@ -80,8 +81,8 @@ fn target_step(new: &Member, dead: Option<&Member>) -> String {
 }
 
 /// Copies the folder of `model`, and returns the layout that its settings use.
-fn copy_node(folder: &ClusterFolder, model: &Member, new: &Member) -> anyhow::Result<FileLayout> {
-    let path = |member: &Member| std::path::absolute(folder.path().join(format!("node-{}", member.id)));
+fn copy_node(folder: &ClusterFolder, model: &Peer, new: &Peer) -> anyhow::Result<FileLayout> {
+    let path = |member: &Peer| std::path::absolute(folder.path().join(format!("node-{}", member.id)));
     let (from, to) = (path(model)?, path(new)?);
     let prefixes = [&from, &to].map(|path| format!("{}/", path.display()));
     copy_files(&from, &to, &prefixes).with_context(|| format!("copy {} to {}", from.display(), to.display()))?;
@@ -121,7 +122,7 @@ fn shared_settings(settings: &str) -> String {
 }
 
 /// Makes `new` a target in the Prometheus configuration of `node`: in place of `dead`, or else after `model`.
-fn add_target(folder: &ClusterFolder, node: &Member, new: &Member, dead: Option<&Member>, model: &Member) -> anyhow::Result<()> {
+fn add_target(folder: &ClusterFolder, node: &Peer, new: &Peer, dead: Option<&Peer>, model: &Peer) -> anyhow::Result<()> {
     let path = format!("node-{}/prometheus.yml", node.id);
     let text = folder.read(&path)?;
     let text = match dead {

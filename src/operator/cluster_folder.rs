@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
+use crate::config::Peer;
+
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -25,27 +27,6 @@ pub enum Access {
     /// The mode survives the copy to a node's host, where the service reads the file through its group.
     Group,
     Everybody,
-}
-
-/// One node as the folder records it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    pub id: u64,
-    pub grpc: String,
-    pub http: String,
-}
-
-impl Member {
-    /// As the settings `peers` and `join` have it.
-    pub fn text(&self) -> String {
-        format!("{}={}/{}", self.id, self.grpc, self.http)
-    }
-
-    fn parse(line: &str) -> Option<Member> {
-        let (id, addresses) = line.split_once('=')?;
-        let (grpc, http) = addresses.split_once('/')?;
-        Some(Member { id: id.parse().ok()?, grpc: grpc.to_owned(), http: http.to_owned() })
-    }
 }
 
 pub struct ClusterFolder {
@@ -61,10 +42,10 @@ impl ClusterFolder {
         &self.path
     }
 
-    pub fn members(&self) -> anyhow::Result<Vec<Member>> {
+    pub fn members(&self) -> anyhow::Result<Vec<Peer>> {
         let path = self.path.join("members");
         let text = fs::read_to_string(&path).with_context(|| format!("{}; `tern init HOST…` makes such a folder", path.display()))?;
-        let members: Option<Vec<Member>> = text.lines().map(Member::parse).collect();
+        let members: Option<Vec<Peer>> = text.lines().map(Peer::parse).collect();
         let members = members.with_context(|| format!("{}: lines are ID=GRPC_ADDRESS/HTTP_ADDRESS", path.display()))?;
         ensure!(!members.is_empty(), "{} names no members", path.display());
         Ok(members)

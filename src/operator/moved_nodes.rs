@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::cluster_folder::{Access, ClusterFolder, Member};
+use super::cluster_folder::{Access, ClusterFolder};
 use super::new_cluster::{host_of, listen_address, member, write_members, write_web_certificate};
+use crate::config::Peer;
 
 /// `tern move ID=HOST…`
 #[derive(Clone, Debug)]
@@ -60,7 +61,7 @@ impl MoveNodes {
         Ok(self.next_steps(&after))
     }
 
-    fn moved(&self, members: &[Member]) -> anyhow::Result<Vec<Member>> {
+    fn moved(&self, members: &[Peer]) -> anyhow::Result<Vec<Peer>> {
         let mut members = members.to_vec();
         for text in &self.moves {
             let (id, host) = text.split_once('=').with_context(|| format!("{text:?} is no ID=HOST"))?;
@@ -75,9 +76,9 @@ impl MoveNodes {
         Ok(members)
     }
 
-    fn next_steps(&self, members: &[Member]) -> String {
+    fn next_steps(&self, members: &[Peer]) -> String {
         let folder = self.folder.display();
-        let copy = |member: &Member| {
+        let copy = |member: &Peer| {
             let host = host_of(&member.http);
             format!("  scp -r {folder}/node-{}/* root@{host}:/etc/tern/ && ssh root@{host} systemctl restart --no-block tern\n", member.id)
         };
@@ -101,7 +102,7 @@ pub fn replace_addresses(text: &str, addresses: &BTreeMap<String, String>) -> St
     text.split_inclusive(is_separator).map(replace).collect()
 }
 
-fn with_listen_addresses(settings: &str, member: &Member) -> String {
+fn with_listen_addresses(settings: &str, member: &Peer) -> String {
     let line = |line: &str| match line.split_once(':') {
         Some(("http", _)) => format!("http: \"{}\"\n", listen_address(&member.http)),
         Some(("grpc", _)) => format!("grpc: \"{}\"\n", listen_address(&member.grpc)),

@@ -11,12 +11,12 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tls::{Authority, Issued};
 
-use super::cluster_folder::{Access, ClusterFolder, Member};
+use super::cluster_folder::{Access, ClusterFolder};
 use crate::auth;
 use crate::clock;
+use crate::config::{GRPC_PORT_OFFSET, Peer};
 
 const HTTP_PORT: u16 = 9201;
-const GRPC_PORT_OFFSET: u16 = 100;
 /// Ids beyond those in use that each certificate names. A node gets a new id when it joins, and when it replaces its own damaged disk.
 pub const SPARE_IDS: u64 = 32;
 pub const NODE_AUTHORITY: &str = "Tern, between nodes";
@@ -53,7 +53,7 @@ impl InitCluster {
             "{} is there already; choose another with --folder, or add a node with --add",
             self.folder.display()
         );
-        let members: Vec<Member> = (1..).zip(&self.hosts).map(|(id, host)| member(id, host)).collect::<Result<_, _>>()?;
+        let members: Vec<Peer> = (1..).zip(&self.hosts).map(|(id, host)| member(id, host)).collect::<Result<_, _>>()?;
         for (at, member) in members.iter().enumerate() {
             ensure!(
                 members[..at].iter().all(|other| other.http != member.http),
@@ -79,7 +79,7 @@ impl InitCluster {
         Ok(self.next_steps(&members))
     }
 
-    fn next_steps(&self, members: &[Member]) -> String {
+    fn next_steps(&self, members: &[Peer]) -> String {
         let folder = self.folder.display();
         let mut text = format!("{folder} has all that {} node(s) need. Start them:\n\n", members.len());
         members.iter().for_each(|member| text.push_str(&start_commands(&self.folder, member, self.place)));
@@ -97,7 +97,7 @@ pub fn now() -> Duration {
     Duration::from_millis(clock::now_ms().unsigned_abs())
 }
 
-pub fn member(id: u64, host: &str) -> anyhow::Result<Member> {
+pub fn member(id: u64, host: &str) -> anyhow::Result<Peer> {
     let problem = || format!("{host:?} is no HOST or HOST:PORT");
     let is_bare_ipv6 = host.parse::<std::net::Ipv6Addr>().is_ok();
     let (name, port) = match host.rsplit_once(':') {
@@ -111,15 +111,15 @@ pub fn member(id: u64, host: &str) -> anyhow::Result<Member> {
     ensure!(!name.is_empty() && name.chars().all(is_plain), problem());
     let grpc_port =
         port.checked_add(GRPC_PORT_OFFSET).with_context(|| format!("{host}: the port is too high to add {GRPC_PORT_OFFSET}"))?;
-    Ok(Member { id, grpc: format!("{name}:{grpc_port}"), http: format!("{name}:{port}") })
+    Ok(Peer { id, grpc: format!("{name}:{grpc_port}"), http: format!("{name}:{port}") })
 }
 
 /// The value of `peers` or `join`, quoted.
-pub fn setting_of(members: &[Member]) -> Value {
-    members.iter().map(Member::text).collect::<Vec<_>>().join(",").into()
+pub fn setting_of(members: &[Peer]) -> Value {
+    members.iter().map(Peer::text).collect::<Vec<_>>().join(",").into()
 }
 
-pub fn write_members(folder: &ClusterFolder, members: &[Member]) -> anyhow::Result<()> {
+pub fn write_members(folder: &ClusterFolder, members: &[Peer]) -> anyhow::Result<()> {
     let lines: String = members.iter().map(|member| member.text() + "\n").collect();
     folder.write("members", Access::Everybody, &lines)
 }
@@ -146,7 +146,7 @@ fn password(folder: &ClusterFolder, account: &str) -> anyhow::Result<String> {
 }
 
 /// Writes the client configurations for `tern admin`, Prometheus and Grafana.
-fn write_clients(folder: &ClusterFolder, first: &Member) -> anyhow::Result<()> {
+fn write_clients(folder: &ClusterFolder, first: &Peer) -> anyhow::Result<()> {
     let admin = format!("basic_auth: {{username: admin, password: {}}}\ntls_config: {{ca_file: ca.pem}}\n", password(folder, "admin")?);
     folder.write("admin.yml", Access::Owner, &admin)?;
     let prometheus = format!(
@@ -170,14 +170,14 @@ fn write_clients(folder: &ClusterFolder, first: &Member) -> anyhow::Result<()> {
 /// Writes the folders of single nodes.
 struct NodeWriter<'a> {
     folder: &'a ClusterFolder,
-    members: &'a [Member],
+    members: &'a [Peer],
     aliases: &'a [String],
     place: FileLayout,
 }
 
 impl NodeWriter<'_> {
     /// `membership`: the settings by which the node founds a cluster or joins one.
-    fn write(&self, member: &Member, membership: &str) -> anyhow::Result<()> {
+    fn write(&self, member: &Peer, membership: &str) -> anyhow::Result<()> {
         let node_folder = format!("node-{}", member.id);
         let write = |name: &str, text: &str| self.folder.write(&format!("{node_folder}/{name}"), Access::Group, text);
         let (files, data) = match self.place {
@@ -195,7 +195,7 @@ impl NodeWriter<'_> {
         write_certificates(self.folder, member, self.members, self.aliases)
     }
 
-    fn settings(&self, member: &Member, membership: &str, files: &Path, data: &Path) -> String {
+    fn settings(&self, member: &Peer, membership: &str, files: &Path, data: &Path) -> String {
         let file = |name: &str| Value::from(files.join(name).display().to_string());
         format!(
             "{node_settings}data_dir: {data}\n\
@@ -231,7 +231,7 @@ impl NodeWriter<'_> {
 }
 
 /// The beginning of a node's `tern.yaml`: its addresses, and `membership`, by which it founds a cluster or joins one.
-pub fn own_settings(member: &Member, membership: &str) -> String {
+pub fn own_settings(member: &Peer, membership: &str) -> String {
     format!(
         "# Node {id}, written by `tern init`. `tern config` prints all settings.\n\
          http: {http}\ngrpc: {grpc}\nadvertise_http: {advertise_http}\nadvertise_grpc: {advertise_grpc}\n{membership}",
@@ -244,7 +244,7 @@ pub fn own_settings(member: &Member, membership: &str) -> String {
 }
 
 /// Writes both certificates of `member`, which is one of `members`, with their keys and authorities.
-pub fn write_certificates(folder: &ClusterFolder, member: &Member, members: &[Member], aliases: &[String]) -> anyhow::Result<()> {
+pub fn write_certificates(folder: &ClusterFolder, member: &Peer, members: &[Peer], aliases: &[String]) -> anyhow::Result<()> {
     let node_folder = format!("node-{}", member.id);
     let nodes = Authority::open(NODE_AUTHORITY, &folder.read("authority/nodes.key")?, now()).map_err(anyhow::Error::msg)?;
     let spares = members.iter().map(|member| member.id).max().unwrap_or(0) + 1;
@@ -257,7 +257,7 @@ pub fn write_certificates(folder: &ClusterFolder, member: &Member, members: &[Me
 }
 
 /// Writes the certificate that a node shows to users.
-pub fn write_web_certificate(folder: &ClusterFolder, member: &Member, aliases: &[String]) -> anyhow::Result<()> {
+pub fn write_web_certificate(folder: &ClusterFolder, member: &Peer, aliases: &[String]) -> anyhow::Result<()> {
     let users = Authority::open(USER_AUTHORITY, &folder.read("authority/users.key")?, now()).map_err(anyhow::Error::msg)?;
     let own_names = [host_of(&member.http), "localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let names: BTreeSet<String> = own_names.into_iter().chain(aliases.iter().cloned()).collect();
@@ -285,7 +285,7 @@ pub fn listen_address(address: &str) -> String {
 }
 
 /// One indented line that starts the node.
-pub fn start_commands(folder: &Path, member: &Member, place: FileLayout) -> String {
+pub fn start_commands(folder: &Path, member: &Peer, place: FileLayout) -> String {
     let (node_folder, host) = (folder.join(format!("node-{}", member.id)), host_of(&member.http));
     match place {
         FileLayout::Host => {

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 use tls::Authority;
 
-use super::cluster_folder::{Access, ClusterFolder, Member};
+use super::cluster_folder::{Access, ClusterFolder};
 use super::new_cluster::{NODE_AUTHORITY, SPARE_IDS, USER_AUTHORITY, host_of, now};
+use crate::config::Peer;
 
 /// The files that are replaced in a node's folder.
 const FILES: [&str; 6] = ["node-ca.pem", "node.key", "node.pem", "ca.pem", "web.key", "web.pem"];
@@ -59,11 +60,11 @@ impl RenewCertificates {
         Ok(self.next_steps(&folder, &members))
     }
 
-    fn next_steps(&self, folder: &ClusterFolder, members: &[Member]) -> String {
+    fn next_steps(&self, folder: &ClusterFolder, members: &[Peer]) -> String {
         let path = self.folder.display();
         let is_on_host =
-            |member: &&Member| folder.read(&format!("node-{}/tern.yaml", member.id)).is_ok_and(|text| text.contains("\"/etc/tern/"));
-        let copy = |member: &Member| {
+            |member: &&Peer| folder.read(&format!("node-{}/tern.yaml", member.id)).is_ok_and(|text| text.contains("\"/etc/tern/"));
+        let copy = |member: &Peer| {
             let host = member.http.rsplit_once(':').map_or("", |(host, _)| host);
             format!("  scp {path}/node-{0}/*.pem {path}/node-{0}/*.key root@{host}:/etc/tern/\n", member.id)
         };
