@@ -71,12 +71,30 @@ impl InitCluster {
         folder.write("ca.pem", Access::Everybody, &users.certificate)?;
         write_accounts(&folder)?;
         write_clients(&folder, &members[0])?;
-        let writer = NodeWriter { folder: &folder, members: &members, aliases: &self.aliases, place: self.place };
-        let peers = setting_of(&members);
-        members.iter().try_for_each(|member| writer.write(member, &format!("node_id: {}\npeers: {peers}\n", member.id)))?;
+        members.iter().try_for_each(|member| self.write_node(&folder, member, &members))?;
         // The last file: a folder with it is complete.
         write_members(&folder, &members)?;
         Ok(self.next_steps(&members))
+    }
+
+    /// Writes the folder of `member`, which is one of `members`.
+    fn write_node(&self, folder: &ClusterFolder, member: &Peer, members: &[Peer]) -> anyhow::Result<()> {
+        let node_folder = format!("node-{}", member.id);
+        let write = |name: &str, text: &str| folder.write(&format!("{node_folder}/{name}"), Access::Group, text);
+        let (files, data) = match self.place {
+            FileLayout::Host => (PathBuf::from("/etc/tern"), PathBuf::from("/var/lib/tern")),
+            FileLayout::Here => {
+                let here = std::path::absolute(folder.path().join(&node_folder))?;
+                (here.clone(), here.join("data"))
+            }
+        };
+        let membership = format!("node_id: {}\npeers: {}\n", member.id, setting_of(members));
+        write("tern.yaml", &node_settings(member, &membership, &files, &data))?;
+        write("prometheus.yml", &scrape_configuration(members, &files))?;
+        write("tern.rules.yml", RULES)?;
+        write("accounts.yml", &folder.read("authority/accounts.yml")?)?;
+        write("scrape-password", &password(folder, "tern")?)?;
+        write_certificates(folder, member, members, &self.aliases)
     }
 
     fn next_steps(&self, members: &[Peer]) -> String {
@@ -167,67 +185,38 @@ fn write_clients(folder: &ClusterFolder, first: &Peer) -> anyhow::Result<()> {
     folder.write("grafana.yml", Access::Owner, &grafana)
 }
 
-/// Writes the folders of single nodes.
-struct NodeWriter<'a> {
-    folder: &'a ClusterFolder,
-    members: &'a [Peer],
-    aliases: &'a [String],
-    place: FileLayout,
+fn node_settings(member: &Peer, membership: &str, files: &Path, data: &Path) -> String {
+    let file = |name: &str| Value::from(files.join(name).display().to_string());
+    format!(
+        "{node_settings}data_dir: {data}\n\
+         # Prometheus' own format: add what is to be scraped, in the files of all nodes.\nprometheus_config: {scrape}\n\
+         rules:\n  files: {rules}\ntls:\n  node_ca: {node_ca}\n  node_certificate: {node_pem}\n  node_key: {node_key}\n  \
+         web_certificate: {web_pem}\n  web_key: {web_key}\nauth:\n  file: {accounts}\n\
+         # From anywhere, with the account admin.\nweb:\n  admin: any\n  enable_admin_api: true\n",
+        node_settings = own_settings(member, membership),
+        data = Value::from(data.display().to_string()),
+        scrape = file("prometheus.yml"),
+        rules = file("*.rules.yml"),
+        node_ca = file("node-ca.pem"),
+        node_pem = file("node.pem"),
+        node_key = file("node.key"),
+        web_pem = file("web.pem"),
+        web_key = file("web.key"),
+        accounts = file("accounts.yml"),
+    )
 }
 
-impl NodeWriter<'_> {
-    /// `membership`: the settings by which the node founds a cluster or joins one.
-    fn write(&self, member: &Peer, membership: &str) -> anyhow::Result<()> {
-        let node_folder = format!("node-{}", member.id);
-        let write = |name: &str, text: &str| self.folder.write(&format!("{node_folder}/{name}"), Access::Group, text);
-        let (files, data) = match self.place {
-            FileLayout::Host => (PathBuf::from("/etc/tern"), PathBuf::from("/var/lib/tern")),
-            FileLayout::Here => {
-                let here = std::path::absolute(self.folder.path().join(&node_folder))?;
-                (here.clone(), here.join("data"))
-            }
-        };
-        write("tern.yaml", &self.settings(member, membership, &files, &data))?;
-        write("prometheus.yml", &self.scrape_configuration(&files))?;
-        write("tern.rules.yml", RULES)?;
-        write("accounts.yml", &self.folder.read("authority/accounts.yml")?)?;
-        write("scrape-password", &password(self.folder, "tern")?)?;
-        write_certificates(self.folder, member, self.members, self.aliases)
-    }
-
-    fn settings(&self, member: &Peer, membership: &str, files: &Path, data: &Path) -> String {
-        let file = |name: &str| Value::from(files.join(name).display().to_string());
-        format!(
-            "{node_settings}data_dir: {data}\n\
-             # Prometheus' own format: add what is to be scraped, in the files of all nodes.\nprometheus_config: {scrape}\n\
-             rules:\n  files: {rules}\ntls:\n  node_ca: {node_ca}\n  node_certificate: {node_pem}\n  node_key: {node_key}\n  \
-             web_certificate: {web_pem}\n  web_key: {web_key}\nauth:\n  file: {accounts}\n\
-             # From anywhere, with the account admin.\nweb:\n  admin: any\n  enable_admin_api: true\n",
-            node_settings = own_settings(member, membership),
-            data = Value::from(data.display().to_string()),
-            scrape = file("prometheus.yml"),
-            rules = file("*.rules.yml"),
-            node_ca = file("node-ca.pem"),
-            node_pem = file("node.pem"),
-            node_key = file("node.key"),
-            web_pem = file("web.pem"),
-            web_key = file("web.key"),
-            accounts = file("accounts.yml"),
-        )
-    }
-
-    /// The cluster scrapes itself, which its own alerting rules need.
-    fn scrape_configuration(&self, files: &Path) -> String {
-        let file = |name: &str| Value::from(files.join(name).display().to_string());
-        let targets: Vec<&str> = self.members.iter().map(|member| member.http.as_str()).collect();
-        format!(
-            "global:\n  scrape_interval: 15s\nscrape_configs:\n  - job_name: tern\n    scheme: https\n    \
-             basic_auth: {{username: tern, password_file: {}}}\n    tls_config: {{ca_file: {}}}\n    static_configs:\n      - targets: {}\n",
-            file("scrape-password"),
-            file("ca.pem"),
-            Value::from(targets)
-        )
-    }
+/// The cluster scrapes itself, which its own alerting rules need.
+fn scrape_configuration(members: &[Peer], files: &Path) -> String {
+    let file = |name: &str| Value::from(files.join(name).display().to_string());
+    let targets: Vec<&str> = members.iter().map(|member| member.http.as_str()).collect();
+    format!(
+        "global:\n  scrape_interval: 15s\nscrape_configs:\n  - job_name: tern\n    scheme: https\n    \
+         basic_auth: {{username: tern, password_file: {}}}\n    tls_config: {{ca_file: {}}}\n    static_configs:\n      - targets: {}\n",
+        file("scrape-password"),
+        file("ca.pem"),
+        Value::from(targets)
+    )
 }
 
 /// The beginning of a node's `tern.yaml`: its addresses, and `membership`, by which it founds a cluster or joins one.
