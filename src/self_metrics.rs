@@ -251,6 +251,11 @@ impl Metric {
     }
 }
 
+/// `name="value"`, escaped as the text format requires.
+pub fn label_pair(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+}
+
 fn write_line(text: &mut String, name: &str, labels: &str, value: f64) {
     text.push_str(name);
     if !labels.is_empty() {
@@ -349,6 +354,11 @@ mod tests {
         assert!(text.contains("x_seconds_bucket{le=\"0.005\"} 2\n"), "{text}");
         assert!(text.contains("x_seconds_bucket{le=\"+Inf\"} 3\n"), "{text}");
         assert!(text.contains("x_seconds_count 3\n"), "{text}");
+    }
+
+    #[test]
+    fn a_label_stays_on_its_line() {
+        assert_eq!(label_pair("a", "b\\\"\n"), r#"a="b\\\"\n""#);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::queue::{QUEUE_MAX, Queue, Queued};
 use super::section::{Section, relabelled};
 use crate::config::{AlertmanagerAddress, RuleSettings};
 use crate::scrape::Scraper;
-use crate::self_metrics::{Counter, Page};
+use crate::self_metrics::{Counter, Page, label_pair};
 use crate::web_client::read_http_config;
 
 /// How often the results of discovery are checked.
@@ -131,8 +131,7 @@ impl Notifier {
         page.gauge("prometheus_notifications_queue_capacity", "Alerts that may wait for one of them.", QUEUE_MAX as f64);
         let longest = alertmanagers.iter().map(|alertmanager| alertmanager.waiting()).max().unwrap_or(0);
         page.gauge("prometheus_notifications_queue_length", "Alerts that wait for the slowest of them.", longest as f64);
-        let label =
-            |alertmanager: &Alertmanager| format!("alertmanager=\"{}\"", alertmanager.url.replace('\\', "\\\\").replace('"', "\\\""));
+        let label = |alertmanager: &Alertmanager| label_pair("alertmanager", &alertmanager.url);
         for (name, help, counter_of) in COUNTERS {
             page.family(name, "counter", help);
             for alertmanager in &alertmanagers {

@@ -17,7 +17,7 @@ use super::endpoint::{Endpoint, unusable};
 use super::entries::Relabeling;
 use super::sender::Sender;
 use crate::scrape::Scraper;
-use crate::self_metrics::{Counter, Page, SelfMetrics};
+use crate::self_metrics::{Counter, Page, SelfMetrics, label_pair};
 
 /// How often the configuration and the checkpoints are checked.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
@@ -126,8 +126,7 @@ impl Forwarder {
         for (name, help, counter_of) in families.into_iter().filter(|_| !endpoints.is_empty()) {
             page.family(name, "counter", help);
             for endpoint in &endpoints {
-                let label = endpoint.name.replace('\\', "\\\\").replace('"', "\\\"");
-                page.sample(name, &format!("remote_name=\"{label}\""), counter_of(endpoint).get() as f64);
+                page.sample(name, &label_pair("remote_name", &endpoint.name), counter_of(endpoint).get() as f64);
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::catalog::RuleGroup;
-use crate::self_metrics::{Counter, DurationHistogram, Page};
+use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
 
 #[derive(Default)]
 pub struct RuleMetrics {
@@ -81,8 +81,7 @@ fn name(group: &RuleGroup) -> String {
 }
 
 fn label(group: &str) -> String {
-    let escaped = group.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    format!("rule_group=\"{escaped}\"")
+    label_pair("rule_group", group)
 }
 
 type GroupFamily = (&'static str, &'static str, &'static str, fn(&GroupMetrics) -> f64);

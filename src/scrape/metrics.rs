@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use scraping::duration;
 use scraping::scrape_target::{Failure, Report};
 
-use crate::self_metrics::{Counter, DurationHistogram, Page};
+use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
 
 /// Counters of one node.
 #[derive(Default)]
@@ -100,8 +100,7 @@ impl ScrapeMetrics {
         for (name, label, help, value_of) in stats {
             page.family(name, "gauge", help);
             for pool in pools {
-                let job = pool.job.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-                page.sample(name, &format!("{label}=\"{job}\""), value_of(pool) as f64);
+                page.sample(name, &label_pair(label, &pool.job), value_of(pool) as f64);
             }
         }
         page.counter("prometheus_target_scrape_pool_sync_total", "Times that a job's targets were computed.", self.pools_computed.get());
