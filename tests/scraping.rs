@@ -319,6 +319,8 @@ async fn a_new_configuration_holds_for_all_nodes_and_a_wrong_one_for_none() -> T
     ensure!(refused.status == 500 && refused.text().contains("prometheus.yml:3"), "{} {}", refused.status, refused.text());
     let metrics = cluster.client(1).get("/metrics", &[]).await?.text();
     ensure!(metrics.contains("\nprometheus_config_last_reload_successful 0\n"), "{metrics:.2000}");
+    let info = cluster.client(1).get("/api/v1/status/runtimeinfo", &[]).await?.data()?;
+    ensure!(info["reloadConfigSuccess"] == false, "{info}");
 
     configuration.write("prometheus.yml", &text("other", &other))?;
     let (process, _) = cluster.running(1).context("a running node")?;

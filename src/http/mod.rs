@@ -44,6 +44,7 @@ pub use transport::read_budget::ReadBudget;
 use crate::alertmanager::AlertManager;
 use crate::auth::Authenticator;
 use crate::config::{BulkReadSettings, Layers, Settings};
+use crate::coordination::publish::Reload;
 use crate::ingest::writer::Writer;
 use crate::notifications::Notifications;
 use crate::notifier::Notifier;
@@ -96,6 +97,12 @@ pub struct App {
 impl App {
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// The last reading of the scrape and rule files, as one: Prometheus has them in one configuration.
+    pub fn last_reload(&self) -> Reload {
+        let (rules, scraping) = (self.rules.last_reload(), self.scraper.last_reload());
+        Reload { error: rules.error.or(scraping.error), succeeded_ms: rules.succeeded_ms.max(scraping.succeeded_ms) }
     }
 
     /// The settings of federation and remote read, with the external labels of Prometheus' configuration. Tern's own setting takes

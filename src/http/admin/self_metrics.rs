@@ -36,13 +36,11 @@ pub async fn families(State(app): State<Arc<App>>, read: Read, params: Params) -
     Ok(small(&wanted.into_iter().map(family_json).collect()))
 }
 
-/// Reports scrape and rule files as one reload, because Prometheus has them in one configuration.
 fn write_reload(page: &mut Page, app: &App) {
-    let (rules, scraping) = (app.rules.last_reload(), app.scraper.last_reload());
-    let is_well = rules.error.is_none() && scraping.error.is_none();
+    let reload = app.last_reload();
     let help = "Whether the last reading of the files of scraping and rules succeeded; else what was there before is in force.";
-    page.gauge("prometheus_config_last_reload_successful", help, f64::from(u8::from(is_well)));
-    let last_ms = rules.succeeded_ms.max(scraping.succeeded_ms).unwrap_or(0);
+    page.gauge("prometheus_config_last_reload_successful", help, f64::from(u8::from(reload.error.is_none())));
+    let last_ms = reload.succeeded_ms.unwrap_or(0);
     let help = "When such files were last read with success.";
     page.gauge("prometheus_config_last_reload_success_timestamp_seconds", help, last_ms as f64 / 1000.0);
 }

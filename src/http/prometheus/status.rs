@@ -48,7 +48,7 @@ fn build_fields() -> serde_json::Value {
 pub async fn runtime_info(State(app): State<Arc<App>>) -> Response {
     let folder = std::env::current_dir().map(|path| path.display().to_string()).unwrap_or_default();
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let reload = app.rules.last_reload();
+    let reload = app.last_reload();
     small(&json!({
         "startTime": rfc3339(app.started_ms),
         "CWD": folder,
