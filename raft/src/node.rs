@@ -22,7 +22,7 @@ use tower::Layer;
 use tower::util::BoxCloneSyncService;
 
 use crate::cluster::addresses::{self, Greeter};
-use crate::cluster::context::NodeContext;
+use crate::cluster::context::{NodeContext, follow_shard_map};
 use crate::cluster::controller::Controller;
 use crate::cluster::data_copy;
 use crate::cluster::founding::{Founding, JoiningNode, join};
@@ -313,6 +313,11 @@ impl Node {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leads())
     }
 
+    /// Returns when [`Self::leads_meta`] is as `leads` says.
+    pub async fn wait_until_leads_meta(&self, leads: bool) {
+        self.context.groups.wait_until_leads(META_GROUP, leads).await;
+    }
+
     /// Whether this node is in contact with a quorum: directly as the meta leader, or through that leader.
     pub fn hears_majority(&self) -> bool {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leader_within(self.context.leader_timeout()).is_some())
@@ -485,14 +490,4 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
     }
     identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
     Ok(identity)
-}
-
-async fn follow_shard_map(mut meta: watch::Receiver<Arc<MetaState>>, shard_map: watch::Sender<Arc<ShardMap>>) {
-    loop {
-        let map = ShardMap::of(&meta.borrow_and_update());
-        shard_map.send_replace(Arc::new(map));
-        if meta.changed().await.is_err() {
-            return;
-        }
-    }
 }

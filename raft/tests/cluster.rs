@@ -43,6 +43,24 @@ fn nodes_serve_when_a_round_trip_is_longer_than_the_heartbeat_interval() {
 }
 
 #[test]
+fn who_waits_for_the_leadership_of_the_meta_group_to_begin_or_end_is_woken() {
+    support::run(async {
+        let mut cluster = Cluster::found(21_120, 3, settings()).await;
+        let until = |node: Arc<raft::Node>, leads: bool| {
+            Box::pin(async move {
+                node.wait_until_leads_meta(leads).await;
+                node.id()
+            })
+        };
+        let leader = futures::future::select_all((1..=3).map(|id| until(cluster.node(id), true))).await.0;
+        let ended = until(cluster.node(leader), false);
+        let begun = futures::future::select_all((1..=3).filter(|id| *id != leader).map(|id| until(cluster.node(id), true)));
+        tokio::join!(ended, async move { begun.await.0 }, cluster.halt(leader));
+        cluster.stop().await;
+    });
+}
+
+#[test]
 fn one_node_alone_serves_and_comes_back() {
     support::run(async {
         let mut cluster = Cluster::found(21_010, 1, settings()).await;

@@ -115,8 +115,8 @@ impl AlertManager {
             while !self.0.node.is_ready() && !stop.is_cancelled() {
                 tokio::time::sleep(RETRY_INTERVAL / 5).await;
             }
-            while !stop.is_cancelled() {
-                if self.0.node.leads_meta() && self.0.node.is_time_confirmed() {
+            while stop.run_until_cancelled(self.0.node.wait_until_leads_meta(true)).await.is_some() && !stop.is_cancelled() {
+                if self.0.node.is_time_confirmed() {
                     self.lead(&stop).await;
                 }
                 stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;

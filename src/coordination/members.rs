@@ -15,7 +15,7 @@ use raft::{META_GROUP, MetaState, Node, NodeId, ProbeRound};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::ownership::{Epoch, LEADER_POLL_INTERVAL, owner, while_leader};
+use super::ownership::{Epoch, owner, while_leader};
 use super::{room, store};
 
 /// The key of [`Members`].
@@ -90,7 +90,7 @@ async fn probe_when_overdue(node: &Node) {
 
 async fn update_list(node: &Node) {
     let mut rounds = node.probes().watch_rounds();
-    let mut detector = FailureDetector::new(&Members::of(&node.meta()), Instant::now() - LEADER_POLL_INTERVAL);
+    let mut detector = FailureDetector::new(&Members::of(&node.meta()), Instant::now());
     while rounds.changed().await.is_ok() {
         let Some(round) = rounds.borrow_and_update().clone() else { continue };
         let meta = node.meta();

@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::store::{self, StoreError};
 
-/// How often a node checks whether it leads the meta group.
-pub const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a leader's work that has ended is started again.
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// A fencing token: one version of one key. It ends when any node writes that key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,21 +88,18 @@ pub fn owner(nodes: &BTreeSet<NodeId>, work: &[u8]) -> Option<NodeId> {
 /// Starts `work` whenever this node leads the meta group, and cancels it when the leadership ends. Never returns.
 pub async fn while_leader<F: Future<Output = ()>>(node: &Node, work: impl Fn() -> F) {
     loop {
-        if node.leads_meta() {
-            tokio::select! {
-                () = work() => {}
-                () = leadership_lost(node) => {}
-            }
+        node.wait_until_leads_meta(true).await;
+        tokio::select! {
+            () = work() => {}
+            () = leadership_lost(node) => {}
         }
-        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+        tokio::time::sleep(RESTART_PAUSE).await;
     }
 }
 
 /// Returns when this node does not lead the meta group.
 pub async fn leadership_lost(node: &Node) {
-    while node.leads_meta() {
-        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
-    }
+    node.wait_until_leads_meta(false).await;
 }
 
 #[cfg(test)]

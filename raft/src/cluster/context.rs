@@ -91,3 +91,14 @@ impl NodeContext {
         self.ready.load(Ordering::Acquire)
     }
 }
+
+/// Keeps [`NodeContext::shard_map`] up to date.
+pub async fn follow_shard_map(mut meta: watch::Receiver<Arc<MetaState>>, shard_map: watch::Sender<Arc<ShardMap>>) {
+    loop {
+        let map = ShardMap::of(&meta.borrow_and_update());
+        shard_map.send_replace(Arc::new(map));
+        if meta.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -90,6 +90,28 @@ impl OpenGroups {
         self.changes.subscribe()
     }
 
+    /// Returns when whether this node leads a group is as `leads` says. It does not lead a group that is closed.
+    pub async fn wait_until_leads(&self, id: GroupId, leads: bool) {
+        let mut opened_or_closed = self.watch();
+        loop {
+            let group = self.get(id);
+            // Before the check, so that no change is missed.
+            let view = group.as_ref().map(|group| group.watch_view());
+            if group.is_some_and(|group| group.leads()) == leads {
+                return;
+            }
+            let view_changed = async move {
+                let Some(mut view) = view else { return false };
+                view.changed().await.is_ok()
+            };
+            // Without a group, or with one whose Raft has stopped, only the second can happen.
+            tokio::select! {
+                true = view_changed => {}
+                _ = opened_or_closed.changed() => {}
+            }
+        }
+    }
+
     /// Proposes to the local replica of a group.
     pub async fn propose(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
         self.proposers.propose(group, proposal).await

@@ -198,6 +198,11 @@ impl Cluster {
         &self.nodes.values().next().unwrap().node
     }
 
+    /// Drop it before the node is halted, or while it is.
+    pub fn node(&self, id: NodeId) -> Arc<Node> {
+        Arc::clone(&self.nodes[&id].node)
+    }
+
     pub fn status(&self, id: NodeId) -> NodeStatus {
         self.nodes[&id].node.status()
     }
