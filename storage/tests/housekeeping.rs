@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
 use tern_storage::keys::BUCKET_MS;
-use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, labels};
+use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, Syncs, labels};
 
 const BASE_MS: i64 = 1_767_308_400_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -128,6 +128,28 @@ fn a_past_day_becomes_one_table() {
     write(&shard, times.iter().map(|time| time + 2));
     seal(&shard);
     assert_eq!(shard.compactable_days(later, u64::MAX), [DAY], "half of it is new");
+}
+
+#[test]
+fn a_backfilled_day_is_sealed_as_one_table_that_counts_only_when_committed() {
+    let disk = MemoryDisk::new();
+    let times: Vec<i64> = (-1..=48).map(|hour| DAY * DAY_MS + hour * HOUR_MS).collect();
+    let (_engine, shard) = open(&disk, options());
+    write(&shard, times.iter().copied());
+    disk.set_syncs(Syncs::Failing);
+    assert!(shard.freeze().unwrap().persist().is_err());
+    disk.crash(|_| 0);
+
+    let (_engine, shard) = open(&disk, options());
+    assert_eq!(shard.tables(), []);
+    assert_eq!(write(&shard, times.iter().copied()), (50 * u64::from(SERIES), 0));
+    seal(&shard);
+    write(&shard, std::iter::once(times[5] + 1));
+    seal(&shard);
+
+    let (_engine, shard) = open(&disk, options());
+    assert_eq!(Vec::from_iter(shard.tables().iter().map(|table| (table.end_ms - table.start_ms) / HOUR_MS)), [2, 24, 2, 24, 2]);
+    assert_eq!(times_in(&shard, i64::MIN, i64::MAX), [&times[..6], &[times[5] + 1], &times[6..]].concat());
 }
 
 #[test]

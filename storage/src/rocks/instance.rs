@@ -3,6 +3,7 @@
 //! The log is hardly ever compacted, because its entries are soon purged in bulk: RocksDB's levels would write each of them several times.
 //! `LogDb::reclaim` compacts it when that frees enough space.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use rocksdb::{
     Options, ReadOptions, SstFileWriter, WriteOptions,
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::batch::{Action, Batch, Change};
 use super::{
@@ -31,10 +32,14 @@ const LOG_FILES_UNMERGED: i32 = 32;
 
 /// An open RocksDB instance.
 pub(crate) struct Instance {
+    /// The crate `rocksdb` locks its own list while it creates or drops a family. That takes several syncs, and every read would wait: for
+    /// twenty seconds when the days of an imported year were dropped. Declared first, so that the handles are freed before the database.
+    handles: RwLock<HashMap<String, Arc<BoundColumnFamily<'static>>>>,
     database: RocksDb,
     path: PathBuf,
     bulk: Options,
     small: Options,
+    /// Held while a family is created, dropped or given files.
     creating: Mutex<()>,
 }
 
@@ -112,26 +117,45 @@ impl Instance {
             refuse_remains(path)?;
             vec![FAMILY_DEFAULT.to_string()]
         };
-        let families = names.into_iter().map(|name| {
-            let options = if is_bulk(&name) { &bulk } else { &small };
+        let families = names.iter().map(|name| {
+            let options = if is_bulk(name) { &bulk } else { &small };
             ColumnFamilyDescriptor::new(name, options.clone())
         });
         let database = RocksDb::open_cf_descriptors(&options, path, families).map_err(|e| open_failed("open database", e))?;
-        Ok(Self { database, path: path.to_path_buf(), bulk, small, creating: Mutex::new(()) })
+        let instance = Self { handles: RwLock::default(), database, path: path.to_path_buf(), bulk, small, creating: Mutex::new(()) };
+        names.iter().for_each(|name| instance.keep_handle(name));
+        Ok(instance)
+    }
+
+    fn keep_handle(&self, name: &str) {
+        let Some(handle) = self.database.cf_handle(name) else { return };
+        // SAFETY: the lifetime only says that a handle must not outlive the database, and is not tied to its address. `handles` is dropped
+        // before it, and `family` lends a handle for no longer than `self`.
+        let handle = unsafe { std::mem::transmute::<Arc<BoundColumnFamily<'_>>, Arc<BoundColumnFamily<'static>>>(handle) };
+        self.handles.write().insert(name.to_owned(), handle);
     }
 
     /// Creates a family unless it exists. The caller holds `creating`.
     fn create(&self, name: &str) -> Result<()> {
-        if self.database.cf_handle(name).is_some() {
+        if self.has_family(name) {
             return Ok(());
         }
         let options = if is_bulk(name) { &self.bulk } else { &self.small };
-        self.database.create_cf(name, options).map_err(|e| failed("create family", e))
+        self.database.create_cf(name, options).map_err(|e| failed("create family", e))?;
+        self.keep_handle(name);
+        Ok(())
+    }
+
+    /// Drops a family if it exists. The caller holds `creating`.
+    fn remove(&self, name: &str) -> Result<()> {
+        // Freeing the last handle deletes the family's files, so that must not happen under the lock.
+        let Some(_handle) = self.handles.write().remove(name) else { return Ok(()) };
+        self.database.drop_cf(name).map_err(|e| failed("drop family", e))
     }
 
     /// An open family.
     fn family(&self, name: &str) -> Result<Arc<BoundColumnFamily<'_>>> {
-        self.database.cf_handle(name).ok_or_else(|| StorageError::Refused(format!("there is no column family {name}")))
+        self.handles.read().get(name).cloned().ok_or_else(|| StorageError::Refused(format!("there is no column family {name}")))
     }
 }
 
@@ -143,7 +167,7 @@ impl Database for Instance {
     }
 
     fn has_family(&self, name: &str) -> bool {
-        self.database.cf_handle(name).is_some()
+        self.handles.read().contains_key(name)
     }
 
     fn create_family(&self, name: &str) -> Result<()> {
@@ -152,16 +176,14 @@ impl Database for Instance {
     }
 
     fn drop_family(&self, name: &str) -> Result<()> {
-        if !self.has_family(name) {
-            return Ok(());
-        }
-        self.database.drop_cf(name).map_err(|e| failed("drop family", e))
+        let _one_at_a_time = self.creating.lock();
+        self.remove(name)
     }
 
     fn drop_empty_family(&self, name: &str) -> Result<()> {
         let _nothing_is_added = self.creating.lock();
         let files = self.database.live_files().map_err(|e| failed("list files", e))?;
-        if files.iter().any(|file| file.column_family_name == name) { Ok(()) } else { self.drop_family(name) }
+        if files.iter().any(|file| file.column_family_name == name) { Ok(()) } else { self.remove(name) }
     }
 
     fn get(&self, family: &str, key: &[u8]) -> Result<Option<Vec<u8>>> {

@@ -4,7 +4,7 @@
 //! 1. `freeze` (between two applies, cheap): the open generation becomes frozen. Readers still see it.
 //! 2. `persist` (any thread): series by series, samples are sorted, cut at bucket borders, encoded, and
 //!    written as one sorted file a bucket, which RocksDB ingests; then definitions, newest times and
-//!    activity are written and flushed. Everything is durable and readable from both places.
+//!    activity are written and flushed. A backfilled day becomes one file (`Frozen::whole_days`). Everything is durable and readable from both places.
 //! 3. The caller records durably up to which log entry this image reaches.
 //! 4. `release`: the frozen generation is dropped.
 //!
@@ -28,7 +28,7 @@ use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::series::SeriesImage;
 use crate::shard::state::{Sealing, ShardState};
 use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_block};
-use crate::state_db::keys::{TableKey, TimeBucket, bucket_of, bucket_start, day_of_bucket};
+use crate::state_db::keys::{LEVEL_DAY, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
 use crate::state_db::table_writer::TableWriter;
 
@@ -83,16 +83,15 @@ impl Frozen {
         for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
             state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
         }
-        // Most chunks are encoded again when the tables of their bucket or day are merged.
-        let mut encoder = Encoder::fast();
+        let (whole_days, mut encoder) = (self.whole_days(), Encoder::new());
         let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
         sealing.uncommitted.clear();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
         while !buckets.is_empty() {
             // Only the newest chunks stay in memory.
             tables.iter().for_each(|table| table.forget());
-            for (bucket, writer) in self.encode(&head, &mut buckets, &mut sealing, &mut encoder)? {
-                sealing.uncommitted.push(self.table_key(bucket));
+            for (key, writer) in self.encode(&head, &mut buckets, &whole_days, &mut sealing)? {
+                sealing.uncommitted.push(key);
                 tables.push(Arc::new(writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?));
             }
             buckets = buckets.end..TimeBucket::MAX;
@@ -119,58 +118,65 @@ impl Frozen {
         self.state.forget_tombstones();
     }
 
-    /// Encodes the samples of `buckets`, whose end is lowered if they make too many chunks.
+    /// The days that get a day table at once, instead of twelve tables that are merged soon after: those without tables, between two
+    /// days with samples. Such a day is being backfilled, and most likely it is complete.
+    fn whole_days(&self) -> BTreeSet<i64> {
+        let (mut days, list) = (self.state.unsaved.lock().days.clone(), self.state.tables.list());
+        days.retain(|day| list.in_day(*day).next().is_none() && !self.state.db.is_expired(*buckets_of_day(*day).start()));
+        let index = self.state.series.index();
+        days.retain(|day| index.active(day - 1).is_some() && index.active(day + 1).is_some());
+        days
+    }
+
+    /// Encodes the tables that begin in `buckets`, whose end is lowered if they make too many chunks.
     fn encode(
         &self,
         head: &FrozenHead,
         buckets: &mut Range<TimeBucket>,
+        whole_days: &BTreeSet<i64>,
         sealing: &mut Sealing,
-        encoder: &mut Encoder,
-    ) -> Result<BTreeMap<TimeBucket, TableWriter>> {
+    ) -> Result<BTreeMap<TableKey, TableWriter>> {
+        let key_at = |time_ms: i64| {
+            let key = TableKey { owner: self.state.owner, bucket: bucket_of(time_ms), seal: self.head.seal as u32, level: 0 };
+            let day = day_of_bucket(key.bucket);
+            if whole_days.contains(&day) { TableKey { bucket: *buckets_of_day(day).start(), level: LEVEL_DAY, ..key } } else { key }
+        };
+        // By whether it is for a day table. The chunks of other tables are encoded again when those are merged.
+        let mut encoders = [Encoder::fast(), Encoder::new()];
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
         // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.
         let tombstones = self.state.tables.list().tombstones.before(head.seal);
         sealing.hints.resize(self.series.count as usize, Hint::default());
-        let mut writers: BTreeMap<TimeBucket, TableWriter> = BTreeMap::new();
+        let mut writers: BTreeMap<TableKey, TableWriter> = BTreeMap::new();
         let mut samples = HeadSamples::default();
         let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
         for (number, series) in head.series(self.series.count).enumerate() {
             while number % 64 == 0 && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
-                buckets.end = writers.pop_last().map_or(buckets.end, |(bucket, _)| bucket);
+                buckets.end = writers.pop_last().map_or(buckets.end, |(key, _)| key.bucket);
             }
             samples.clear();
             head.read(series, &tombstones.of_series(series), &mut samples);
             merge(&mut samples.timestamps, &mut samples.values);
+            let is_wanted = |key: &TableKey| buckets.contains(&key.bucket) && !self.state.db.is_expired(key.last_bucket());
+            let metric = metrics[series as usize];
             if !samples.histograms.is_empty() {
-                let (histograms, metric) = (take_histograms(&mut samples), metrics[series as usize]);
+                let histograms = take_histograms(&mut samples);
                 let decoded = histograms.iter().map(|&(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?)));
                 histogram::in_batches(decoded, |batch| {
-                    for (bucket, part) in by_bucket(batch, |sample| sample.0) {
-                        if buckets.contains(&bucket) && !self.state.db.is_expired(bucket) {
-                            let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
-                            writer.push_histograms(encoder, metric, series, part);
-                        }
+                    for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
+                        let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key));
+                        writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
                     }
                 })?;
             }
             let HeadSamples { timestamps, values, .. } = &samples;
-            let mut from = 0;
-            for (bucket, part) in by_bucket(timestamps, |time| *time) {
-                let end = from + part.len();
-                if buckets.contains(&bucket) && !self.state.db.is_expired(bucket) {
-                    let writer = writers.entry(bucket).or_insert_with(|| TableWriter::new(self.table_key(bucket)));
-                    let hint = &mut sealing.hints[series as usize];
-                    let metric = metrics[series as usize];
-                    writer.push(encoder, metric, series, &timestamps[from..end], &values[from..end], hint);
-                }
-                from = end;
+            for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
+                let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
+                let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key));
+                writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
             }
         }
         Ok(writers)
-    }
-
-    fn table_key(&self, bucket: TimeBucket) -> TableKey {
-        TableKey { owner: self.state.owner, bucket, seal: self.head.seal as u32, level: 0 }
     }
 
     fn prepare_commit(&self, days: &BTreeSet<i64>) -> Result<CatalogWriter<'_>> {
@@ -235,15 +241,18 @@ impl Frozen {
     }
 }
 
-/// Cuts samples in the order of time at bucket borders.
-fn by_bucket<T>(samples: &[T], time: impl Fn(&T) -> i64) -> impl Iterator<Item = (TimeBucket, &[T])> {
-    let mut rest = samples;
+/// Cuts samples in the order of time at the borders of tables. Returns each table with the positions of its samples.
+fn by_table<T>(
+    samples: &[T],
+    time: impl Fn(&T) -> i64,
+    key_at: impl Fn(i64) -> TableKey,
+) -> impl Iterator<Item = (TableKey, Range<usize>)> {
+    let mut end = 0;
     std::iter::from_fn(move || {
-        let bucket = bucket_of(time(rest.first()?));
-        let next_start = bucket_start(bucket + 1);
-        let (part, later) = rest.split_at(rest.partition_point(|sample| time(sample) < next_start).max(1));
-        rest = later;
-        Some((bucket, part))
+        let (start, key) = (end, key_at(time(samples.get(end)?)));
+        let next_start = bucket_start(key.last_bucket() + 1);
+        end += samples[start..].partition_point(|sample| time(sample) < next_start).max(1);
+        Some((key, start..end))
     })
 }
 

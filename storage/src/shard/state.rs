@@ -151,8 +151,7 @@ impl ShardState {
         let met = met.max(tables.tombstones.bound_max() + u64::from(!tables.tombstones.is_empty())).max(u64::from(number_max));
         let seals = SealNumbers::restore(catalog::read_record(&db.rocks, owner, CatalogRecord::Seal)?.as_deref(), met)?;
         tables.sealed = u64::from(seals.given());
-        let uncommitted: Vec<TableKey> =
-            tables.all().map(|table| table.key).filter(|key| key.seal > seals.durable() && key.level == 0).collect();
+        let uncommitted: Vec<TableKey> = tables.all().map(|table| table.key).filter(|key| key.seal > seals.durable()).collect();
         tables.remove(&uncommitted);
         Ok(Self {
             db,

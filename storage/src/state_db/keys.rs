@@ -115,7 +115,7 @@ pub(crate) struct TableKey {
     pub bucket: TimeBucket,
     /// The number of the seal, or of the last seal that a compaction merged.
     pub seal: u32,
-    /// 0 for a seal. For a compaction, one more than the level of its newest input; it replaces all tables
+    /// 0 for a seal, unless it writes a day table. For a compaction, one more than the level of its newest input; it replaces all tables
     /// of the bucket up to this one. From [`LEVEL_DAY`] on it replaces all tables of the day up to this one.
     pub level: u8,
 }
