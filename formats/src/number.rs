@@ -43,12 +43,19 @@ pub fn push_exponent(out: &mut Vec<u8>, value: f64) {
 }
 
 /// Appends a timestamp in seconds: milliseconds appear only when there are any (`1435781451`, `1435781451.781`).
+#[inline]
 pub fn push_timestamp(out: &mut Vec<u8>, timestamp_ms: i64) {
     if timestamp_ms < 0 {
         out.push(b'-');
     }
     let magnitude = timestamp_ms.unsigned_abs();
-    push_integer(out, (magnitude / 1000) as i64);
+    let mut buffer = itoa::Buffer::new();
+    let seconds = buffer.format(magnitude / 1000).as_bytes();
+    // From 2001 to 2286 they have ten digits, and a copy of a known length needs no call.
+    match <&[u8; 10]>::try_from(seconds) {
+        Ok(seconds) => out.extend_from_slice(seconds),
+        Err(_) => out.extend_from_slice(seconds),
+    }
     let milliseconds = magnitude % 1000;
     if milliseconds != 0 {
         let digit = |power: u64| b'0' + ((milliseconds / power) % 10) as u8;

@@ -142,6 +142,12 @@ impl RollupBuckets {
         self.resets.resize(count, 0);
     }
 
+    /// Makes room for so many more buckets in the first five columns.
+    pub fn reserve(&mut self, count: usize) {
+        [&mut self.first_ms, &mut self.last_ms, &mut self.count].into_iter().for_each(|column| column.reserve_exact(count));
+        [&mut self.first, &mut self.last].into_iter().for_each(|column| column.reserve_exact(count));
+    }
+
     /// Keeps the first `count` buckets, and the memory of all.
     pub fn truncate(&mut self, count: usize) {
         let (integers, floats) = self.columns();

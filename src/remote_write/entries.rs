@@ -19,7 +19,7 @@ use super::checkpoint::{Position, Round};
 use super::endpoint::{OutgoingSample, RequestSize};
 
 /// The size of the label cache. It is cleared when it is full. Strings of the index count too: the cache may outlive their series.
-const KNOWN_BYTES_MAX: usize = 256 << 20;
+const KNOWN_BYTES_MAX: usize = 512 << 20;
 /// An entry of the cache without its labels, with the table's empty slots.
 const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.

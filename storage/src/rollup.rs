@@ -24,7 +24,7 @@ use model::needs::Needs;
 use model::rollup::{RollupBucket, RollupBuckets};
 use model::{simd, vectorized};
 
-use crate::chunk::{Encoder, Hint, skip_integers, take_integers, take_times, take_values};
+use crate::chunk::{Encoder, Hint, skip_integers, skip_values, take_integers, take_times, take_values};
 use crate::encoding::decimal;
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -39,6 +39,9 @@ const CHECKSUM_BYTES: usize = 2;
 /// Layout byte: an exponent, or [`LAYOUT_PLAIN`]; with [`LAYOUT_LISTED`] when the growth is listed.
 const LAYOUT_PLAIN: u8 = 31;
 const LAYOUT_LISTED: u8 = 1 << 5;
+
+/// A sum that is more steps away from a decimal is not near it. An increase may be: it is the difference of much larger values.
+const SUM_STEPS_MAX: u64 = 1 << 12;
 
 /// How much time the buckets of a stored rollup cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -170,7 +173,7 @@ fn decimals(buckets: &[RollupBucket]) -> Option<(u8, Vec<Decimals>)> {
             max: decimal::mantissa(bucket.max, power)?,
             first: decimal::mantissa(bucket.first, power)?,
             last: decimal::mantissa(bucket.last, power)?,
-            sum: decimal::nearest(bucket.sum, power)?,
+            sum: decimal::nearest(bucket.sum, power).filter(|(_, steps)| steps.unsigned_abs() < SUM_STEPS_MAX)?,
             increase: decimal::nearest(bucket.increase, power)?,
         })
     };
@@ -246,20 +249,15 @@ impl Decoder {
         take_integers(&mut cursor, count, &mut buckets.count)?;
         let layout = cursor.byte()?;
         let (exponent, listed) = (layout & !LAYOUT_LISTED, layout & LAYOUT_LISTED != 0);
-        // Only in the plain layout can an end be NaN. To interpolate within such a bucket, every function needs its extremes and resets.
-        let needs = if exponent == LAYOUT_PLAIN { Needs::All } else { needs };
+        let needs = if exponent == LAYOUT_PLAIN { take_plain(&mut cursor, count, needs, buckets)? } else { needs };
         let has_resets = listed && matches!(needs, Needs::Resets | Needs::All);
         if has_resets {
             buckets.fill_up_resets(from);
         }
         match exponent {
-            LAYOUT_PLAIN => {
-                let RollupBuckets { sum, min, max, first, last, increase, .. } = buckets;
-                for column in [sum, min, max, first, last].into_iter().chain(listed.then_some(increase)) {
-                    column.resize(from, 0.0);
-                    take_values(&mut cursor, count, column)?;
-                }
-            }
+            LAYOUT_PLAIN if has_resets => take_values(&mut cursor, count, &mut buckets.increase)?,
+            LAYOUT_PLAIN if listed => skip_values(&mut cursor, count)?,
+            LAYOUT_PLAIN => {}
             0..=decimal::EXPONENT_MAX => {
                 let (has_extremes, has_sums) = (matches!(needs, Needs::Extremes | Needs::All), needs.every_sample());
                 let wanted = [true, true, has_extremes, has_extremes, has_sums, has_sums, has_resets, has_resets];
@@ -308,6 +306,29 @@ impl Decoder {
             append_nearest(&mut buckets.increase, increases, increase_steps);
         }
     }
+}
+
+/// Reads the values of the plain layout, and returns what is needed of this record. Only here can an end be NaN: to interpolate within such
+/// a bucket, every function needs its extremes and resets.
+fn take_plain(cursor: &mut Cursor<'_>, count: usize, needs: Needs, buckets: &mut RollupBuckets) -> Result<Needs> {
+    let (from, mut aggregates) = (buckets.first.len(), *cursor);
+    (0..3).try_for_each(|_| skip_values(cursor, count))?;
+    take_values(cursor, count, &mut buckets.first)?;
+    take_values(cursor, count, &mut buckets.last)?;
+    let has_odd_end = simd::any_pair(&buckets.first[from..], &buckets.last[from..], |first, last| !(last - first).is_finite());
+    let needs = if has_odd_end { Needs::All } else { needs };
+    let has_extremes = matches!(needs, Needs::Extremes | Needs::All);
+    for (column, is_wanted) in
+        [(&mut buckets.sum, needs.every_sample()), (&mut buckets.min, has_extremes), (&mut buckets.max, has_extremes)]
+    {
+        if is_wanted {
+            column.resize(from, 0.0);
+            take_values(&mut aggregates, count, column)?;
+        } else if has_extremes {
+            skip_values(&mut aggregates, count)?;
+        }
+    }
+    Ok(needs)
 }
 
 /// Puts decimals into a column from position `from` on.

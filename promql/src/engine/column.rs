@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::histogram::FloatHistogram;
 use model::labels::{Label, Labels, METRIC_NAME, TYPE_LABEL, UNIT_LABEL};
 use model::sample::{STALE_MARKER, SampleValue, is_stale};
+use model::vectorized;
 
 /// The size of a timestamp and a value. A histogram counts as its size in this unit.
 pub const SAMPLE_BYTES: usize = 16;
@@ -142,7 +143,7 @@ impl Column {
     /// Its memory in units of the sample limit: a sample is 16 bytes, and each step takes 8, with or without a value.
     pub fn memory_in_samples(&self) -> usize {
         let histograms: usize = self.histograms.iter().flatten().map(|histogram| histogram.size_in_samples()).sum();
-        let floats = self.floats.iter().filter(|value| !is_absent(**value)).count();
+        let floats = vectorized!(self.floats.iter().fold(0, |count, value| count + usize::from(!is_absent(*value))));
         floats.max(self.floats.len() / 2) + histograms
     }
 }

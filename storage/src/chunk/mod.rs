@@ -152,6 +152,11 @@ pub(crate) fn take_values(cursor: &mut Cursor<'_>, count: usize, values: &mut Ve
     values::decode(cursor, count, 0..count, values)
 }
 
+/// Steps over what [`Encoder::put_values`] wrote.
+pub(crate) fn skip_values(cursor: &mut Cursor<'_>, count: usize) -> Result<()> {
+    values::decode(cursor, count, 0..0, &mut Vec::new())
+}
+
 /// Reads what [`Encoder::put_integers`] wrote.
 pub(crate) fn take_integers(cursor: &mut Cursor<'_>, count: usize, integers: &mut Vec<i64>) -> Result<()> {
     integers::take_column(cursor, count, integers)

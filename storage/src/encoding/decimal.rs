@@ -12,9 +12,6 @@ pub const EXPONENT_MAX: u8 = 22;
 /// half, so that rounding finds the mantissa whenever there is one.
 const MANTISSA_LIMIT: f64 = (1u64 << 51) as f64;
 
-/// A double that is more steps away from a decimal is not near it.
-const NEAR_STEPS: u64 = 1 << 12;
-
 /// 1.5 * 2^52: adding it rounds a number below 2^51 to an integer, held in the lower bits of the sum.
 const ROUNDER: f64 = 6_755_399_441_055_744.0;
 
@@ -44,7 +41,7 @@ pub fn mantissa(value: f64, power: f64) -> Option<i64> {
 }
 
 /// The mantissa nearest to `value`, and by how many steps between neighbouring doubles `value` is off. For sums of
-/// decimals, which are decimals but for rounding. None when it is not near a small mantissa.
+/// decimals, which are decimals but for rounding. None when the mantissa is too large.
 pub fn nearest(value: f64, power: f64) -> Option<(i64, i64)> {
     let scaled = value * power;
     if scaled.is_nan() || scaled.abs() >= MANTISSA_LIMIT {
@@ -52,7 +49,7 @@ pub fn nearest(value: f64, power: f64) -> Option<(i64, i64)> {
     }
     let mantissa = (scaled + ROUNDER).to_bits().wrapping_sub(ROUNDER.to_bits()) as i64;
     let steps = ordered(value.to_bits()).wrapping_sub(ordered((mantissa as f64 / power).to_bits()));
-    (steps.unsigned_abs() < NEAR_STEPS).then_some((mantissa, steps))
+    Some((mantissa, steps))
 }
 
 /// The inverse of [`nearest`]; unspecified for other input.

@@ -151,6 +151,16 @@ fn a_steady_counter_takes_next_to_nothing() {
     assert!(bytes.len() < 60, "{} bytes", bytes.len());
 }
 
+#[test]
+fn a_large_counter_of_hundredths_is_stored_as_decimals() {
+    let timestamps: Vec<i64> = (0..1440).map(|index| 1 + index * 60_000).collect();
+    let values: Vec<f64> = (0..1440).map(|index| f64::from(900_000_000 + index * 7) / 100.0).collect();
+    let mut buckets = vec![];
+    fold(&timestamps, &values, 300_000, &mut buckets);
+    let bytes = record(0, &buckets);
+    assert!(bytes.len() < 60 && same(&decode(&bytes, 0).unwrap(), &buckets), "{} bytes", bytes.len());
+}
+
 /// The bytes on disk are a promise: a change of the format needs a new version, not a new expectation here.
 #[test]
 fn the_format_is_what_it_was() {

@@ -16,7 +16,7 @@ use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::chunk::Outline;
 use crate::histogram::{self, Encoded, EncodedSamples};
-use crate::index::DAY_MS;
+use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
 use crate::rollup::Resolution;
@@ -307,7 +307,7 @@ impl Reader {
         if !sealed_rise || !rises(&timestamps[sealed.saturating_sub(1)..]) {
             merge(timestamps, values);
         }
-        if let Some(rolled) = self.rolled.as_ref().filter(|rolled| rolled.last_ms().is_some()) {
+        if let Some(rolled) = self.rolled.as_ref().filter(|rolled| rolled.last_day().is_some()) {
             leave_out_covered(rolled, timestamps, values);
         }
         if !self.found.histograms.is_empty() {
@@ -427,8 +427,7 @@ impl Source {
 
 /// Raw samples that arrived after their day was rolled up count only where there is no bucket.
 fn leave_out_covered(rolled: &RolledSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-    let last_ms = rolled.last_ms().map_or(i64::MIN, |last_ms| last_ms.saturating_add(DAY_MS));
-    let old = timestamps.partition_point(|time| *time <= last_ms);
+    let old = timestamps.partition_point(|time| Some(day_of(*time)) <= rolled.last_day());
     let mut kept = 0;
     for at in 0..old {
         if histogram::place_of_mark(values[at]).is_some() || !rolled.covers(timestamps[at]) {

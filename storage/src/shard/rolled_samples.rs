@@ -62,9 +62,9 @@ impl RolledSamples {
         }
     }
 
-    /// The first time of the last bucket that was read, even outside the range.
-    pub fn last_ms(&self) -> Option<i64> {
-        self.buckets.first_ms.last().max(self.beside_ms.last()).copied()
+    /// The day of the last bucket that was read, even outside the range.
+    pub fn last_day(&self) -> Option<i64> {
+        self.buckets.first_ms.last().max(self.beside_ms.last()).map(|first_ms| day_of(*first_ms))
     }
 
     /// Whether a raw sample falls into a bucket that was read. Such a bucket is closed; see [`crate::state_db::rollups`].
@@ -109,6 +109,9 @@ impl RolledSamples {
         let metric = state.series.metric(series);
         let disk = (&state.db.rocks, self.is_cached.then_some(&state.db.chunk_cache));
         let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
+        // A day's first millisecond has a bucket of its own.
+        let buckets_of = |(resolution, first, last): &(Resolution, i64, i64)| (last - first + 1) * (DAY_MS / resolution.width_ms() + 1);
+        let buckets_max = self.stretches.iter().map(buckets_of).sum::<i64>() as usize;
         for (&(resolution, first, last), [of_floats, of_histograms]) in self.stretches.iter().zip(&mut self.windows) {
             let month = RollupMonth { owner: state.owner, resolution, kind: RollupKind::Buckets, month: month_of(first) };
             let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, id: tables.rolled_id };
@@ -118,6 +121,9 @@ impl RolledSamples {
                 // The neighbouring days are read for their histograms.
                 let Some(cleaned) = cleaned(day).filter(|_| (day_of(start_ms)..=day_of(end_ms)).contains(&day)) else { return Ok(()) };
                 let from = self.buckets.len();
+                if from == 0 {
+                    self.buckets.reserve(buckets_max);
+                }
                 self.decoder.decode(record, base_of(day), self.needs, &mut self.buckets)?;
                 if deleted.is_empty() && day_of(start_ms) < day && day < day_of(end_ms) {
                     return Ok(());

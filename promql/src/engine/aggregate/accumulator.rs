@@ -2,7 +2,7 @@
 
 use model::labels::Labels;
 use model::sample::SampleValue;
-use model::{kahan, vectorized};
+use model::vectorized;
 
 use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
@@ -10,7 +10,7 @@ use super::super::error::QueryError;
 use super::super::functions::{HistogramMean, HistogramSum, quantile_of};
 use super::super::notes::Notes;
 use super::histogram_total::HistogramTotal;
-use super::means::{Means, add_to_sums};
+use super::means::{Means, add_to_sums, merge_sums};
 use crate::annotations::AnnotationKind;
 use crate::operator::AggregateOp;
 use crate::position::PositionRange;
@@ -180,16 +180,9 @@ impl Accumulator {
         self.values_held += other.values_held;
         match (&mut self.floats, other.floats) {
             (Floats::Sum(sums, compensations), Floats::Sum(other_sums, other_compensations)) => {
-                for (step, value) in other_sums.into_iter().enumerate().filter(|(_, value)| !is_absent(*value)) {
-                    if is_absent(sums[step]) {
-                        (sums[step], compensations[step]) = (value, other_compensations[step]);
-                    } else {
-                        let compensation = compensations[step] + other_compensations[step];
-                        (sums[step], compensations[step]) = kahan::add(value, sums[step], compensation);
-                    }
-                }
+                vectorized!(merge_sums((&other_sums, &other_compensations), sums, compensations));
             }
-            (Floats::Mean(means), Floats::Mean(others)) => means.merge(others.iter()),
+            (Floats::Mean(means), Floats::Mean(others)) => means.merge(&others),
             (Floats::Count(counts), Floats::Count(others)) => counts.iter_mut().zip(others).for_each(|(count, other)| *count += other),
             (Floats::Group(groups), Floats::Group(others)) => {
                 groups.iter_mut().zip(others).filter(|(_, other)| !is_absent(*other)).for_each(|(group, other)| *group = other);

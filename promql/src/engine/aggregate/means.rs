@@ -50,8 +50,19 @@ impl Means {
         });
     }
 
-    /// Merges the means of other series, one a step.
-    pub fn merge(&mut self, others: impl Iterator<Item = Option<Mean>>) {
+    /// Merges the means of other series.
+    pub fn merge(&mut self, other: &Means) {
+        if !self.may_overflow && !other.may_overflow {
+            return vectorized!({
+                merge_sums((&other.sums, &other.compensations), &mut self.sums, &mut self.compensations);
+                self.counts.iter_mut().zip(&other.counts).for_each(|(count, other)| *count += other);
+            });
+        }
+        self.merge_each(other.iter());
+    }
+
+    /// Merges one mean a step.
+    pub fn merge_each(&mut self, others: impl Iterator<Item = Option<Mean>>) {
         for (step, other) in others.enumerate().filter_map(|(step, other)| Some((step, other?))) {
             self.update(step, other, |mean| mean.merge(other));
         }
@@ -85,6 +96,16 @@ pub fn add_to_sums(values: &[f64], sums: &mut [f64], compensations: &mut [f64]) 
     }
 }
 
+/// Adds other sums with their compensations, like [`add_to_sums`].
+#[inline(always)]
+pub fn merge_sums(others: (&[f64], &[f64]), sums: &mut [f64], compensations: &mut [f64]) {
+    for (((&other, &other_compensation), sum), compensation) in others.0.iter().zip(others.1).zip(sums).zip(compensations) {
+        let added = kahan::add(other, *sum, *compensation + other_compensation);
+        let only = std::hint::select_unpredictable(is_absent(other), (*sum, *compensation), (other, other_compensation));
+        (*sum, *compensation) = std::hint::select_unpredictable(is_absent(other) | is_absent(*sum), only, added);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +118,12 @@ mod tests {
         ) {
             let mut means = Means::new(5);
             series.iter().for_each(|values| means.add(values));
+            let (mut at_once, mut one_by_one, mut others) = (means.clone(), means.clone(), Means::new(5));
+            series.iter().skip(1).step_by(2).for_each(|values| others.add(values));
+            at_once.merge(&others);
+            one_by_one.merge_each(others.iter());
+            let bits = |means: Means| Vec::from_iter(means.iter().map(|mean| mean.map(|mean| mean.value().to_bits())));
+            prop_assert_eq!(bits(at_once), bits(one_by_one));
             for (step, found) in means.iter().enumerate() {
                 let mut values = series.iter().map(|values| values[step]).filter(|value| !is_absent(*value));
                 let mut expected = values.next().map(Mean::new);

@@ -56,7 +56,7 @@ impl Accumulator {
             Floats::Mean(means) => {
                 let taken = take_means(steps, from)?;
                 *means = Means::new(steps);
-                means.merge(taken.into_iter());
+                means.merge_each(taken.into_iter());
             }
             Floats::Count(values) | Floats::Group(values) | Floats::Min(values) | Floats::Max(values) => {
                 *values = take_floats(steps, from)?;

@@ -17,11 +17,10 @@ use crate::source::{Part, SelectHints, SelectRequest, SourceError};
 const SERIES_VALUES: usize = 16;
 /// Reading so much of a series' time takes about as long as one value, at a sample every 15 to 60 seconds.
 const VALUE_MS: u64 = 5 * 60 * 1000;
+/// A slice has at least so many values, within the bounds of [`SLICE_SERIES_MIN`].
+const SLICE_VALUES: usize = 8000;
 /// Series of a slice at least, if there are as many: fewer when each takes long to read.
-const SLICE_SERIES_MIN: usize = 32;
-const LONG_SLICE_SERIES_MIN: usize = 4;
-/// A range from which on a series takes long to read.
-const LONG_MS: u64 = 7 * 86_400_000;
+const SLICE_SERIES_MIN: (usize, usize) = (4, 32);
 
 impl Evaluator<'_> {
     /// Reads the series of a selector that may have samples from `start_ms` to `end_ms` (both inclusive). Each part of the
@@ -51,8 +50,8 @@ impl Evaluator<'_> {
         let reading =
             |threads| Reading { grid, parts, each, without_buckets, threads, failure: OnceLock::new(), largest: AtomicUsize::new(0) };
         let span_ms = end_ms.abs_diff(start_ms);
-        let slice_series_min = if span_ms >= LONG_MS { LONG_SLICE_SERIES_MIN } else { SLICE_SERIES_MIN };
         let series_values = (grid.steps + SERIES_VALUES).saturating_add((span_ms / VALUE_MS) as usize);
+        let slice_series_min = (SLICE_VALUES / series_values).clamp(SLICE_SERIES_MIN.0, SLICE_SERIES_MIN.1);
         let threads = self.threads_for(&selected, series_values, slice_series_min, each);
         if threads > 1
             && let Ok(_held) = self.budget.hold_steps(grid.steps, threads - 1)

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use model::histogram::{CounterResetHint, FloatHistogram};
+use model::simd;
 
-use super::super::column::{SAMPLE_BYTES, series_bytes};
+use super::super::column::{SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::functions::downsampled::add_ends;
 use super::super::functions::extended_samples;
@@ -42,12 +43,17 @@ impl<'a> Evaluator<'a> {
             self.budget.check_histograms(column.histograms.iter().flatten(), grid.steps.max(inner.steps))?;
             buffer.clear();
             buffer.labels = column.labels.clone();
-            for step in (0..inner.steps).filter(|step| column.is_present(*step)) {
-                if let Some(histogram) = column.histogram(step) {
-                    buffer.histograms.push((buffer.timestamps.len() as u32, without_reset_hint(histogram)));
+            if column.histograms.is_empty() && !simd::any(&column.floats, is_absent) {
+                buffer.timestamps.extend(inner.times_ms());
+                buffer.values = column.floats;
+            } else {
+                for step in (0..inner.steps).filter(|step| column.is_present(*step)) {
+                    if let Some(histogram) = column.histogram(step) {
+                        buffer.histograms.push((buffer.timestamps.len() as u32, without_reset_hint(histogram)));
+                    }
+                    buffer.timestamps.push(inner.time_ms(step));
+                    buffer.values.push(if column.histogram(step).is_some() { 0.0 } else { column.floats[step] });
                 }
-                buffer.timestamps.push(inner.time_ms(step));
-                buffer.values.push(if column.histogram(step).is_some() { 0.0 } else { column.floats[step] });
             }
             each(&mut buffer, &mut split, column.drop_name, notes)?;
         }

@@ -10,7 +10,9 @@ use model::kahan::KahanSum;
 use model::rollup::{RollupBucket, RollupBuckets};
 use model::simd;
 
-use super::super::column::ABSENT;
+use super::super::budget::Ticker;
+use super::super::column::{ABSENT, Column};
+use super::super::error::QueryError;
 use super::extrapolation::{RateKind, Reach};
 use super::over_time::Extreme;
 use super::rate::resets_of;
@@ -25,8 +27,10 @@ pub struct BucketWindows {
     known: [Vec<i64>; 4],
     omitted: u64,
     windows: Vec<BucketWindow>,
+    /// For each step up to the last window, the number of its buckets.
+    counts: Vec<u64>,
     /// One for each window, or none for a function that is no rate.
-    rates: Vec<RateWindow>,
+    rates: Vec<PlainRate>,
 }
 
 /// The part of a series within one window: at least one bucket, then samples.
@@ -54,9 +58,23 @@ struct RateWindow {
     reach: Reach,
 }
 
+/// The least that a rate needs to know of a window without samples, resets and values that are not finite, and far from a counter's zero.
+/// Nearly all windows are such, and those of a year have to fit into the processor's cache.
+#[derive(Clone, Copy, Debug)]
+struct PlainRate {
+    step: u32,
+    /// As in [`RateWindow`].
+    positions: (u32, u32),
+    shares: [f64; 2],
+    /// A counter is far from zero if it begins above so many times its increase.
+    increases_to_zero: f32,
+    /// From the increase to the result. NaN if the window has samples, or no rate.
+    factor: f64,
+}
+
 impl BucketWindows {
     /// Finds the windows of a series. `ranges` gives the exclusive start and inclusive end of each step's window.
-    pub fn find(&mut self, series: &SplitSeries, is_rate: bool, ranges: impl Iterator<Item = (i64, i64)>) {
+    pub fn find(&mut self, series: &SplitSeries, rate: Option<RateKind>, ranges: impl Iterator<Item = (i64, i64)>) {
         let (RollupBuckets { first_ms, last_ms, count, .. }, times) = (&series.buckets, &series.floats.times);
         let columns = [first_ms, last_ms, count, times];
         if self.omitted == series.omitted && self.known.each_ref() == columns {
@@ -65,6 +83,7 @@ impl BucketWindows {
         self.known.iter_mut().zip(columns).for_each(|(known, column)| known.clone_from(column));
         self.omitted = series.omitted;
         self.windows.clear();
+        self.counts.clear();
         self.rates.clear();
         let (mut from, mut to, mut floats) = (EvenSearch::default(), EvenSearch::default(), EvenSearch::default());
         let (mut buckets, mut in_buckets) = (Bounds::default(), 0i64);
@@ -75,17 +94,20 @@ impl BucketWindows {
                 break;
             }
             in_buckets += count[before.to..buckets.to].iter().sum::<i64>() - count[before.from..buckets.from].iter().sum::<i64>();
-            if buckets.from >= buckets.to {
+            self.counts.push(buckets.len() as u64);
+            if buckets.len() == 0 {
                 continue;
             }
             let floats = if buckets.to == first_ms.len() { floats.first_after(times, end_ms) } else { 0 };
             // Only the first and the last bucket can be cut.
-            let edges = [buckets.from, buckets.to - 1].map(|at| (samples_within((first_ms[at], last_ms[at]), count[at], range), count[at]));
-            let outside: i64 = edges.iter().take(buckets.len()).map(|(within, all)| all - within).sum();
+            let (first, last) = (buckets.from, buckets.to - 1);
+            let of_first = samples_within((first_ms[first], last_ms[first]), count[first], range);
+            let of_last = samples_within((first_ms[last], last_ms[last]), count[last], range);
+            let outside = count[first] - of_first + if first < last { count[last] - of_last } else { 0 };
+            let shares = [of_first as f64 / count[first] as f64, of_last as f64 / count[last] as f64];
             let count = (in_buckets - outside + series.omitted as i64 + floats as i64) as f64;
-            let shares = if is_rate { [0.0; 2] } else { edges.map(|(within, all)| within as f64 / all as f64) };
             let window = BucketWindow { step, buckets, floats, count, shares };
-            self.rates.extend(is_rate.then(|| RateWindow::of(&window, series, range)));
+            self.rates.extend(rate.map(|kind| PlainRate::of(&window, series, kind, range)));
             self.windows.push(window);
         }
     }
@@ -95,24 +117,77 @@ impl BucketWindows {
         &self.windows
     }
 
-    /// Calls `found` with each window and its rate, which may be absent.
-    pub fn rates<E>(
+    /// The number of buckets in each step's window. Steps after the last bucket are left out.
+    pub fn counts(&self) -> &[u64] {
+        &self.counts
+    }
+
+    /// Sets the rate of each window, unless its step has a histogram. `range_at` gives the range of a step.
+    pub fn rates(
         &self,
         series: &SplitSeries,
         kind: RateKind,
-        range_ms: i64,
-        mut found: impl FnMut(&BucketWindow, f64) -> Result<(), E>,
-    ) -> Result<(), E> {
+        range_at: impl Fn(usize) -> (i64, i64),
+        column: &mut Column,
+        ticker: &mut Ticker,
+    ) -> Result<(), QueryError> {
         let floats = self.windows.last().map_or(0, |window| window.floats);
         let resets = if kind.is_counter() { resets_by_position(&series.buckets, &series.floats.values[..floats]) } else { Vec::new() };
-        let (mut resets, divisor) = (resets.as_slice(), kind.divisor(range_ms));
-        for (window, rate) in self.windows.iter().zip(&self.rates) {
-            while resets.first().is_some_and(|(position, _)| *position <= rate.positions.0) {
+        let (mut resets, firsts, lasts) = (resets.as_slice(), series.buckets.first.as_slice(), series.buckets.last.as_slice());
+        for (at, rate) in self.rates.iter().enumerate() {
+            let (step, from, to) = (rate.step as usize, rate.positions.0 as usize, rate.positions.1 as usize);
+            // Those within a bucket that the window cuts count here.
+            while resets.first().is_some_and(|(position, _)| *position <= from & !1) {
                 resets = &resets[1..];
             }
-            found(window, rate.extrapolated(window, series, kind, resets, divisor))?;
+            let has_reset = resets.first().is_some_and(|(position, _)| *position <= to | 1);
+            let value = match rate.value(firsts, lasts, kind).filter(|_| !has_reset) {
+                Some(value) => value,
+                None => {
+                    let (window, range) = (&self.windows[at], range_at(step));
+                    ticker.tick(window.buckets.len() + window.floats)?;
+                    RateWindow::of(window, series, range).extrapolated(window, series, kind, resets, kind.divisor(range.1 - range.0))
+                }
+            };
+            if column.histogram(step).is_none() {
+                column.floats[step] = value;
+            }
         }
         Ok(())
+    }
+}
+
+impl PlainRate {
+    #[inline]
+    fn of(window: &BucketWindow, series: &SplitSeries, kind: RateKind, range: (i64, i64)) -> Self {
+        let RateWindow { positions: (from, to), shares, reach, .. } = RateWindow::of(window, series, range);
+        let is_plain = window.floats == 0 && reach.sampled > 0.0;
+        Self {
+            step: window.step as u32,
+            positions: (from as u32, to.min(2 * window.buckets.to - 1) as u32),
+            shares,
+            // Twice, so that no rounding matters.
+            increases_to_zero: (2.0 * reach.to_start / reach.sampled) as f32,
+            factor: if is_plain { reach.factor() / kind.divisor(range.1 - range.0) } else { f64::NAN },
+        }
+    }
+
+    /// The bits of [`RateWindow::extrapolated`] if the window has no reset, or `None`.
+    #[inline(always)]
+    fn value(&self, firsts: &[f64], lasts: &[f64], kind: RateKind) -> Option<f64> {
+        let (from, to) = (self.positions.0 as usize, self.positions.1 as usize);
+        let (first, last) = ((firsts[from / 2], lasts[from / 2]), (firsts[to / 2], lasts[to / 2]));
+        let (cuts_first, cuts_last) = (from % 2 == 1, to % 2 == 0);
+        let mut increase =
+            if from > to { 0.0 } else { (if cuts_last { last.0 } else { last.1 }) - if cuts_first { first.1 } else { first.0 } };
+        if cuts_first {
+            increase += (first.1 - first.0) * self.shares[0];
+        }
+        if cuts_last {
+            increase += (last.1 - last.0) * self.shares[1];
+        }
+        let is_far_from_zero = !kind.is_counter() | (increase <= 0.0) | (first.0 > increase * f64::from(self.increases_to_zero));
+        Some(increase * self.factor).filter(|value| value.is_finite() & is_far_from_zero)
     }
 }
 
@@ -139,34 +214,31 @@ impl RateWindow {
         }
     }
 
-    /// As `rate` of samples: the increase from the first to the last known time, extrapolated to the edges of the window. `resets` begin
-    /// after the window's first position.
-    #[inline(always)]
+    /// As `rate` of samples: the increase from the first to the last known time, extrapolated to the edges of the window. `resets` may begin
+    /// before the window.
     fn extrapolated(&self, window: &BucketWindow, series: &SplitSeries, kind: RateKind, resets: &[(usize, f64)], divisor: f64) -> f64 {
         if self.reach.sampled <= 0.0 {
             return ABSENT;
         }
         let (buckets, (from, to)) = (&series.buckets, self.positions);
-        let edges = [(window.buckets.from, from % 2 == 1), (window.buckets.to - 1, window.floats == 0 && to % 2 == 0)];
-        let [first, last] = edges.map(|(at, is_cut)| {
-            let (first, last) = (buckets.first[at], buckets.last[at]);
-            let is_simple = !is_cut || (last - first).is_finite() && buckets.resets.get(at).is_none_or(|resets| *resets == 0);
-            if is_simple { Ends { first, last, increase: last - first } } else { Ends::to_interpolate(buckets.get(at), kind) }
-        });
+        let (cuts_first, cuts_last) = (from % 2 == 1, window.floats == 0 && to % 2 == 0);
+        let first = Ends::of(buckets.get(window.buckets.from), cuts_first, kind);
+        let last = Ends::of(buckets.get(window.buckets.to - 1), cuts_last, kind);
         let last_value = match window.floats {
-            0 if edges[1].1 => last.first,
+            0 if cuts_last => last.first,
             0 => last.last,
             floats => series.floats.values[floats - 1],
         };
         // Between positions it is computed as Prometheus does: the last value minus the first, plus the value before each reset.
-        let mut increase = if from > to { 0.0 } else { last_value - if edges[0].1 { first.last } else { first.first } };
-        resets.iter().take_while(|(position, _)| *position <= to).for_each(|(_, lost)| increase += lost);
+        let mut increase = if from > to { 0.0 } else { last_value - if cuts_first { first.last } else { first.first } };
+        let within = resets.iter().skip_while(|(position, _)| *position <= from).take_while(|(position, _)| *position <= to);
+        within.for_each(|(_, lost)| increase += lost);
         let mut first_value = first.first;
-        if edges[0].1 {
+        if cuts_first {
             increase += first.increase * self.shares[0];
             first_value += first.increase * self.before;
         }
-        if edges[1].1 {
+        if cuts_last {
             increase += last.increase * self.shares[1];
         }
         let reach = if kind.is_counter() { self.reach.not_below_zero(increase, first_value) } else { self.reach };
@@ -174,7 +246,7 @@ impl RateWindow {
     }
 }
 
-/// How a series grew in one bucket.
+/// How a series grew in one bucket. The increase is known only if a window cuts it.
 #[derive(Clone, Copy)]
 struct Ends {
     first: f64,
@@ -183,9 +255,12 @@ struct Ends {
 }
 
 impl Ends {
-    /// An end that is not finite is taken from the other samples, as if they rose.
-    #[cold]
-    fn to_interpolate(bucket: RollupBucket, kind: RateKind) -> Self {
+    /// In a bucket that a window cuts, an end that is not finite is taken from the other samples, as if they rose.
+    #[inline]
+    fn of(bucket: RollupBucket, is_cut: bool, kind: RateKind) -> Self {
+        if !is_cut {
+            return Self { first: bucket.first, last: bucket.last, increase: 0.0 };
+        }
         let pick = |values: [f64; 3]| values.into_iter().find(|value| value.is_finite()).unwrap_or(values[0]);
         let (min, max) = if bucket.resets == 0 { (bucket.min, bucket.max) } else { (bucket.max, bucket.min) };
         let (first, last) = (pick([bucket.first, min, bucket.last]), pick([bucket.last, max, bucket.first]));
@@ -234,7 +309,7 @@ fn samples_within((first_ms, last_ms): (i64, i64), count: i64, (start_ms, end_ms
 impl BucketWindow {
     /// The value of a function that is no rate, which may be absent. `None` for functions that need single samples, see [`add_ends`].
     /// `of_samples` is the function's value for the window's samples alone.
-    #[inline]
+    #[inline(always)]
     pub fn evaluate(&self, function: Function, series: &SplitSeries, end_ms: i64, of_samples: f64) -> Option<f64> {
         let (buckets, of_samples) = (&series.buckets, (self.floats > 0).then_some(of_samples));
         let extreme = |extreme: Extreme, column: &[f64]| {
@@ -315,4 +390,61 @@ pub fn add_ends(series: &SplitSeries) -> SplitSeries {
     let mut with_ends = SplitSeries::default();
     (with_ends.floats.times, with_ends.floats.values) = samples.into_iter().unzip();
     with_ends
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::super::budget::Budget;
+    use super::super::super::options::EngineOptions;
+    use super::*;
+
+    /// A sample every `interval_ms`; all but the last ten are in buckets of seven.
+    fn series_of(changes: &[f64], interval_ms: i64) -> SplitSeries {
+        let mut level = 0.0;
+        let next = |change: &f64| {
+            level = if change.is_finite() { f64::max(level + change, 0.0) } else { level };
+            if change.is_finite() { level } else { *change }
+        };
+        let (values, times) =
+            (Vec::from_iter(changes.iter().map(next)), Vec::from_iter((0..changes.len() as i64).map(|at| at * interval_ms)));
+        let (mut series, old) = (SplitSeries::default(), changes.len() - 10);
+        series
+            .buckets
+            .extend(times[..old].chunks(7).zip(values[..old].chunks(7)).filter_map(|(times, values)| RollupBucket::of(times, values)));
+        (series.floats.times, series.floats.values) = (times[old..].to_vec(), values[old..].to_vec());
+        series
+    }
+
+    proptest! {
+        #[test]
+        fn plain_rates_of_reused_windows_have_the_bits_of_the_general_ones(
+            all in prop::collection::vec(
+                (prop::collection::vec(prop_oneof![40 => 0.0..9.0, 9 => Just(0.0), 1 => Just(-1e3), 1 => Just(f64::NAN)], 80), 999i64..1001),
+                1..5,
+            ),
+            kind in prop::sample::select(vec![RateKind::Rate, RateKind::Increase, RateKind::Delta]),
+            range_ms in 1i64..30_000,
+            step_ms in prop_oneof![Just(1000i64), 500i64..9000],
+        ) {
+            let (budget, steps) = (Budget::new(&EngineOptions::default()), (100_000 / step_ms) as usize);
+            let range_at = |step: usize| (step as i64 * step_ms - range_ms, step as i64 * step_ms);
+            let mut reused = BucketWindows::default();
+            for (changes, interval_ms) in all {
+                let (series, mut column) = (series_of(&changes, interval_ms), Column::empty(Default::default(), steps));
+                reused.find(&series, Some(kind), (0..steps).map(range_at));
+                reused.rates(&series, kind, range_at, &mut column, &mut budget.ticker()).unwrap();
+                let (mut fresh, mut expected) = (BucketWindows::default(), vec![ABSENT; steps]);
+                fresh.find(&series, None, (0..steps).map(range_at));
+                let resets = if kind.is_counter() { resets_by_position(&series.buckets, &series.floats.values) } else { Vec::new() };
+                for window in fresh.windows() {
+                    let rate = RateWindow::of(window, &series, range_at(window.step));
+                    expected[window.step] = rate.extrapolated(window, &series, kind, &resets, kind.divisor(range_ms));
+                }
+                let bits = |values: Vec<f64>| Vec::from_iter(values.into_iter().map(f64::to_bits));
+                prop_assert_eq!(bits(column.floats), bits(expected));
+            }
+        }
+    }
 }

@@ -70,16 +70,11 @@ impl<'a> RangeFunction<'a> {
     ) -> Result<(), QueryError> {
         // The last two samples are unknown, so `irate` is approximated by `rate`.
         let function = if self.call.function == Function::Irate { Function::Rate } else { self.call.function };
-        windows.find(series, rate_kind_of(function).is_some(), self.ranges());
+        windows.find(series, rate_kind_of(function), self.ranges());
+        notes.count_windows(windows.counts(), windows.counts());
         let mut ticker = self.budget.ticker();
         if let Some(kind) = rate_kind_of(function) {
-            return windows.rates(series, kind, self.call.source.range_ms(), |old, rate| {
-                if column.histogram(old.step).is_none() {
-                    column.floats[old.step] = rate;
-                    notes.count(old.step, old.buckets.len());
-                }
-                ticker.tick(old.buckets.len())
-            });
+            return windows.rates(series, kind, |step| self.range_at(step), column, &mut ticker);
         }
         let (mut ends, mut with_ends) = (Bounds::default(), None);
         for old in windows.windows() {
@@ -88,7 +83,6 @@ impl<'a> RangeFunction<'a> {
                 continue;
             }
             ticker.tick(old.buckets.len())?;
-            notes.count(step, old.buckets.len());
             if let Some(value) = old.evaluate(function, series, self.call.source.end_ms(time_ms), column.floats[step]) {
                 column.floats[step] = value;
                 continue;
@@ -222,10 +216,18 @@ impl<'a> RangeFunction<'a> {
         Ok(true)
     }
 
-    /// The exclusive start and inclusive end of each step's window.
+    /// The exclusive start and inclusive end of a step's window.
+    #[inline]
+    fn range_at(&self, step: usize) -> (i64, i64) {
+        let end_ms = self.call.source.end_ms(self.grid.time_ms(step));
+        (end_ms - self.call.source.range_ms(), end_ms)
+    }
+
+    /// [`Self::range_at`] of each step.
     fn ranges(&self) -> impl Iterator<Item = (i64, i64)> {
-        let source = &self.call.source;
-        self.grid.times_ms().map(|time_ms| (source.end_ms(time_ms) - source.range_ms(), source.end_ms(time_ms)))
+        let (first, second) = (self.range_at(0), self.range_at(usize::from(self.grid.steps > 1)));
+        let step_ms = second.1 - first.1;
+        (0..self.grid.steps as i64).map(move |step| (first.0 + step * step_ms, first.1 + step * step_ms))
     }
 
     fn note_quantiles(&self, windows: &[Bounds], quantiles: &[f64], subject: Subject, notes: &mut Notes) {
