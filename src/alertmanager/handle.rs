@@ -34,7 +34,6 @@ use crate::coordination::store;
 use crate::fairness::FairSemaphore;
 use crate::self_metrics::Page;
 use crate::system::blocking::parse_one_at_a_time;
-use crate::system::throttle;
 use crate::version;
 
 /// The limit for requests and responses between nodes.
@@ -273,7 +272,6 @@ impl AlertManager {
             peers: members.map(|member| (member.id.to_string(), member.http.clone())).collect(),
             is_ready: node.hears_majority(),
             revision: version::TERN.to_string(),
-            checkpoint: Some(|| throttle::checkpoint(Instant::now())),
         }
     }
 

@@ -1,7 +1,5 @@
 //! Limits on what one sender can use: room, matching work, and the size of responses and notifications. Other senders must not be affected.
 
-use std::cell::Cell;
-
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{Parameters, Server, Write, read};
 use alerting::manager::config::Config;
@@ -300,18 +298,6 @@ fn a_list_pays_for_the_templates_of_each_group() {
     let groups = world.get("/alerts/groups").1;
     assert_eq!(groups[0]["routeLabels"]["long"], "ok");
     assert!(groups[399]["routeLabels"]["long"].as_str().unwrap().contains("shorten the templates"));
-}
-
-#[test]
-fn a_list_of_alerts_lets_other_requests_run() {
-    thread_local!(static CALLS: Cell<usize> = const { Cell::new(0) });
-    let server = Server { checkpoint: Some(|| CALLS.set(CALLS.get() + 1)), ..Server::default() };
-    let mut world = World::new(CONFIG);
-    post(&mut world, Sender::RULES, numbered(100));
-    for path in ["/alerts", "/alerts/groups"] {
-        read(&world.manager.snapshot(), &server, path, &Parameters::parse(""), START_MS);
-        assert!(CALLS.take() >= 100, "{path}");
-    }
 }
 
 /// A receiver with so many webhooks.

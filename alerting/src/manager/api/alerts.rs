@@ -33,7 +33,6 @@ struct Listing<'a> {
     now_ms: i64,
     /// For each node of the routing tree, whether its receiver matches the request.
     wanted_nodes: Vec<bool>,
-    checkpoint: fn(),
 }
 
 /// An alert as it is listed.
@@ -91,14 +90,14 @@ impl Serialize for Pairs<'_> {
 }
 
 impl<'a> Listing<'a> {
-    fn new(snapshot: &'a Snapshot, parameters: &Parameters, now_ms: i64, checkpoint: fn()) -> Result<Self, Reply> {
+    fn new(snapshot: &'a Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Self, Reply> {
         // An invalid filter is reported before an invalid receiver.
         parameters.filter()?;
         let wanted = parameters.receivers()?;
         let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
         let receivers: BTreeSet<&String> = receivers.map(|receiver| &receiver.name).collect();
         let wanted_nodes = snapshot.tree.nodes().iter().map(|node| receivers.contains(&node.receiver)).collect();
-        Ok(Listing { snapshot, active: snapshot.silences.active(now_ms), now_ms, wanted_nodes, checkpoint })
+        Ok(Listing { snapshot, active: snapshot.silences.active(now_ms), now_ms, wanted_nodes })
     }
 
     /// The firing alerts that match the request, sorted by fingerprint.
@@ -106,7 +105,6 @@ impl<'a> Listing<'a> {
         let [active, silenced, inhibited] = ["active", "silenced", "inhibited"].map(|name| parameters.flag(name));
         let (matchers, mut work, mut found) = (parameters.filter()?, filter_work(), Vec::new());
         for (fingerprint, record) in self.snapshot.alerts.iter().filter(|(_, record)| !record.alert.is_resolved(self.now_ms)) {
-            (self.checkpoint)();
             let is_silenced = self.snapshot.silenced_by(record, &self.active).next().is_some();
             let is_inhibited = self.snapshot.is_inhibited(record, self.now_ms);
             let wanted = (active || is_silenced || is_inhibited) && (silenced || !is_silenced) && (inhibited || !is_inhibited);
@@ -138,7 +136,6 @@ impl Shown<'_> {
 
 impl Serialize for Shown<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (self.listing.checkpoint)();
         let (alert, nodes) = (&self.record.alert, self.listing.snapshot.tree.nodes());
         let receivers: Vec<_> = self.record.routes.iter().map(|node| Receiver { name: &nodes[*node].receiver }).collect();
         let mut map = serializer.serialize_map(None)?;
@@ -156,29 +153,20 @@ impl Serialize for Shown<'_> {
 }
 
 /// `GET /alerts`: all firing alerts, sorted by fingerprint.
-pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64, checkpoint: fn()) -> Result<Reply, Reply> {
-    let listing = Listing::new(snapshot, parameters, now_ms, checkpoint)?;
+pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
+    let listing = Listing::new(snapshot, parameters, now_ms)?;
     Ok(Reply::ok(&listing.alerts(parameters)?))
 }
 
 /// `GET /alerts/groups`: one element per group and receiver, sorted by labels. A firing alert is in the group of each of its routes.
-pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64, checkpoint: fn()) -> Result<Reply, Reply> {
-    let listing = Listing::new(snapshot, parameters, now_ms, checkpoint)?;
-    let (with_muted, nodes) = (parameters.flag("muted"), snapshot.tree.nodes());
+pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
+    let (listing, with_muted, nodes) = (Listing::new(snapshot, parameters, now_ms)?, parameters.flag("muted"), snapshot.tree.nodes());
     let muted_by: Vec<Vec<String>> = (0..nodes.len()).map(|node| snapshot.muted_by(node, now_ms)).collect();
     let is_wanted = |index: &usize| listing.wanted_nodes[*index] && (with_muted || muted_by[*index].is_empty());
-    // Sorted by insertion, which can pause. No two alerts have the same labels.
-    let mut sorted = BTreeMap::new();
-    for alert in listing.alerts(parameters)? {
-        checkpoint();
-        let record = alert.record;
-        sorted.insert(notification_order(&record.alert.labels), alert);
-    }
     let mut groups: BTreeMap<_, Vec<Shown>> = BTreeMap::new();
-    for alert in sorted.into_values() {
+    for alert in listing.alerts(parameters)? {
         let record = alert.record;
         for index in record.routes.iter().copied().filter(is_wanted) {
-            checkpoint();
             let node = &nodes[index];
             let labels = Pairs(record.group_pairs(node).collect());
             let order = (label_set_order(labels.0.iter().copied()), labels, (&node.receiver, &node.key, node.ordinal), index);
@@ -187,7 +175,8 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64, checkpo
     }
     let budget = SharedBudget::for_groups(groups.len());
     let mut found = Vec::new();
-    for ((_, labels, _, index), alerts) in groups {
+    for ((_, labels, _, index), mut alerts) in groups {
+        alerts.sort_by_cached_key(|&Shown { record, .. }| notification_order(&record.alert.labels));
         found.push(ShownGroup { listing: &listing, node: &nodes[index], labels, alerts, budget: &budget });
     }
     Ok(Reply::ok(&found))

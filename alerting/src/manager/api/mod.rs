@@ -35,8 +35,6 @@ pub struct Server {
     pub is_ready: bool,
     /// The server's own version and where it was built from.
     pub revision: String,
-    /// Called often while alerts are listed. It may sleep, to let other requests run.
-    pub checkpoint: Option<fn()>,
 }
 
 /// A call that changes something.
@@ -60,10 +58,9 @@ pub enum Change {
 
 /// Handles a GET. `parameters` is the query string.
 pub fn read(snapshot: &Snapshot, server: &Server, path: &str, parameters: &Parameters, now_ms: i64) -> Reply {
-    let checkpoint = server.checkpoint.unwrap_or(|| ());
     let reply = match path {
-        "/alerts" => alerts::list(snapshot, parameters, now_ms, checkpoint),
-        "/alerts/groups" => alerts::groups(snapshot, parameters, now_ms, checkpoint),
+        "/alerts" => alerts::list(snapshot, parameters, now_ms),
+        "/alerts/groups" => alerts::groups(snapshot, parameters, now_ms),
         "/silences" => silences::list(snapshot, parameters, now_ms),
         "/receivers" => receivers(snapshot, parameters),
         "/status" => Ok(Reply::ok(&status(snapshot, server))),
