@@ -8,7 +8,7 @@ const INLINE_BYTES: usize = 64 * 1024;
 pub enum Stage {
     /// On the current thread.
     Here,
-    /// On a blocking thread, at most one per core at a time.
+    /// On a blocking thread.
     Aside,
 }
 

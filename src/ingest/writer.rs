@@ -45,6 +45,8 @@ const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 const MEDIUM_BYTES_MAX: usize = 4 << 20;
 /// The same for a compressed body that declares no size. The limit on the ratio keeps it below 13 MiB.
 const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
+/// Up to this size such a body does not wait for medium ones either.
+const SMALL_COMPRESSED_BYTES_MAX: usize = 4 << 10;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
@@ -80,6 +82,12 @@ impl RawBody {
         RawBody { claimed_bytes: Some(bytes), ..RawBody::default() }
     }
 
+    /// Whether it queues with the small requests. Only one that declares its size may be parsed inline.
+    fn stage(&self) -> Stage {
+        let is_tiny = self.claimed_bytes.is_none() && self.encoding.is_some() && self.bytes.len() <= SMALL_COMPRESSED_BYTES_MAX;
+        if is_tiny { Stage::Here } else { Stage::of(self.claimed_bytes) }
+    }
+
     fn is_at_most_medium(&self) -> bool {
         match self.claimed_bytes {
             Some(bytes) => bytes <= MEDIUM_BYTES_MAX,
@@ -108,7 +116,7 @@ pub struct Writer {
     large_parsers: Arc<FairSemaphore<Client>>,
     /// The same for medium requests.
     medium_parsers: Arc<FairSemaphore<Client>>,
-    /// The same for small requests, during a `pause`.
+    /// The same for small requests that are not parsed inline.
     small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
@@ -179,8 +187,7 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let stage = Stage::of(body.claimed_bytes);
-        let _slot = self.slot(origins.client(), stage, deadline).await?;
+        let _slot = self.slot(origins.client(), body.stage(), deadline).await?;
         let result = self.write_admitted(&origins, body, rules, parse).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
@@ -230,10 +237,10 @@ impl Writer {
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
         let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
+        let (is_small, begun) = (body.stage() == Stage::Here, Instant::now());
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
-        let (is_small, begun) = (Stage::of(claimed_bytes) == Stage::Here, Instant::now());
-        let is_inline = is_small && !self.pause.is_on(begun);
+        let is_inline = is_small && claimed_bytes.is_some() && !self.pause.is_on(begun);
         let job = move || -> Result<_, WriteFailure> {
             if !is_inline && encoding.is_none() {
                 reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
@@ -359,6 +366,7 @@ mod tests {
         assert!(RawBody::staged(100 << 10).is_at_most_medium() && !RawBody::staged(120 << 20).is_at_most_medium());
         let gzip = |bytes: usize| RawBody { bytes: vec![0u8; bytes].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
         assert!(gzip(20 << 10).is_at_most_medium() && !gzip(600 << 10).is_at_most_medium());
+        assert_eq!((gzip(300).stage(), gzip(20 << 10).stage()), (Stage::Here, Stage::Aside));
         assert!(!RawBody::default().is_at_most_medium(), "its size does not bound its work");
     }
 }

@@ -18,8 +18,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::checkpoint::{Position, Round};
 use super::endpoint::{OutgoingSample, RequestSize};
 
-/// The size of the label cache. It is cleared when it is full. Strings of the index count too: the cache may outlive their series.
-const KNOWN_BYTES_MAX: usize = 512 << 20;
+/// The size of the label cache. Strings of the index count too: the cache may outlive their series.
+const KNOWN_BYTES_MAX: usize = 256 << 20;
+/// A full cache is cleared after so many misses for each entry. Series come in a cycle, so clearing it at once would leave no hits.
+const MISSES_PER_ENTRY: usize = 16;
 /// An entry of the cache without its labels, with the table's empty slots.
 const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.
@@ -42,6 +44,8 @@ pub struct EntryReader {
     relabeling: Relabeling,
     known: HashMap<SeriesId, Outgoing>,
     known_bytes: usize,
+    /// Series that found the cache full.
+    misses: usize,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
     /// Everything before it was read.
@@ -78,7 +82,7 @@ impl Relabeling {
 
 impl EntryReader {
     pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
-        EntryReader { shard, relabeling, known: HashMap::new(), known_bytes: 0, queue: VecDeque::new(), read: from }
+        EntryReader { shard, relabeling, known: HashMap::new(), known_bytes: 0, misses: 0, queue: VecDeque::new(), read: from }
     }
 
     /// Everything before this position has been read.
@@ -144,8 +148,12 @@ impl EntryReader {
         let labels = outgoing.iter().flat_map(|(labels, _)| labels.iter());
         let bytes = KNOWN_ENTRY_BYTES + labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum::<usize>();
         if self.known_bytes + bytes > KNOWN_BYTES_MAX {
+            self.misses += 1;
+            if self.misses <= MISSES_PER_ENTRY * self.known.len() {
+                return outgoing;
+            }
             self.known.clear();
-            self.known_bytes = 0;
+            (self.known_bytes, self.misses) = (0, 0);
         }
         self.known_bytes += bytes;
         self.known.insert(series, outgoing.clone());
@@ -229,6 +237,7 @@ mod tests {
         assert!(Arc::ptr_eq(sent.get_shared("job").expect("a job"), stored.get_shared("job").expect("a job")));
         assert_eq!(reader.known_bytes, KNOWN_ENTRY_BYTES + 3 * size_of::<Label>() + "__name__keptclusterc1joba".len());
         reader.known_bytes = KNOWN_BYTES_MAX;
+        assert!((0..MISSES_PER_ENTRY).all(|_| reader.outgoing(1).is_none()) && reader.known.contains_key(&0));
         assert!(reader.outgoing(1).is_none());
         assert_eq!((reader.known.len(), reader.known_bytes), (1, KNOWN_ENTRY_BYTES));
     }
