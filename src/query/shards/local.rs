@@ -104,7 +104,7 @@ impl LocalCursor {
             timestamps.clear();
             values.clear();
             self.reader.read(id, self.options.range.0, self.options.range.1, timestamps, values).map_err(read_failed)?;
-            let buckets = self.reader.buckets().len();
+            let buckets = self.reader.bucket_count();
             if !timestamps.is_empty() || buckets > 0 {
                 self.samples_read += (timestamps.len() + buckets) as u64;
                 return Ok(Some(id));

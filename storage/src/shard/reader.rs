@@ -207,6 +207,11 @@ impl Reader {
         self.rolled.iter().flat_map(|rolled| rolled.buckets.iter()).collect()
     }
 
+    /// The number of [`Self::buckets`].
+    pub fn bucket_count(&self) -> usize {
+        self.rolled.as_ref().map_or(0, |rolled| rolled.buckets.len())
+    }
+
     /// The parts of the last range, and next to it, in which only some histograms are left.
     pub fn thinned(&self) -> &[Thinned] {
         self.rolled.as_ref().map_or(&[], RolledSamples::thinned)

@@ -119,12 +119,14 @@ impl Frozen {
     }
 
     /// The days that get a day table at once, instead of twelve tables that are merged soon after: those without tables, between two
-    /// days with samples. Such a day is being backfilled, and most likely it is complete.
+    /// days with at least half as many series. Such a day is being backfilled, and most likely it is complete.
     fn whole_days(&self) -> BTreeSet<i64> {
-        let (mut days, list) = (self.state.unsaved.lock().days.clone(), self.state.tables.list());
+        let mut days = self.state.unsaved.lock().days.clone();
+        let list = self.state.tables.list();
         days.retain(|day| list.in_day(*day).next().is_none() && !self.state.db.is_expired(*buckets_of_day(*day).start()));
         let index = self.state.series.index();
-        days.retain(|day| index.active(day - 1).is_some() && index.active(day + 1).is_some());
+        let series_in = |day: i64| index.active(day).map_or(0, |active| active.len());
+        days.retain(|day| 2 * series_in(day - 1).min(series_in(day + 1)) > series_in(*day));
         days
     }
 

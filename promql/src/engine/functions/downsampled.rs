@@ -73,6 +73,9 @@ struct PlainRate {
 }
 
 impl BucketWindows {
+    /// The memory of a step, in numbers of eight bytes.
+    pub const STEP_NUMBERS: usize = 1 + (size_of::<BucketWindow>() + size_of::<PlainRate>()) / 8;
+
     /// Finds the windows of a series. `ranges` gives the exclusive start and inclusive end of each step's window.
     pub fn find(&mut self, series: &SplitSeries, rate: Option<RateKind>, ranges: impl Iterator<Item = (i64, i64)>) {
         let (RollupBuckets { first_ms, last_ms, count, .. }, times) = (&series.buckets, &series.floats.times);
@@ -85,6 +88,10 @@ impl BucketWindows {
         self.windows.clear();
         self.counts.clear();
         self.rates.clear();
+        let steps = ranges.size_hint().0;
+        self.windows.reserve_exact(steps);
+        self.counts.reserve_exact(steps);
+        self.rates.reserve_exact(rate.map_or(0, |_| steps));
         let (mut from, mut to, mut floats) = (EvenSearch::default(), EvenSearch::default(), EvenSearch::default());
         let (mut buckets, mut in_buckets) = (Bounds::default(), 0i64);
         for (step, range @ (start_ms, end_ms)) in ranges.enumerate() {

@@ -70,6 +70,7 @@ impl<'a> RangeFunction<'a> {
     ) -> Result<(), QueryError> {
         // The last two samples are unknown, so `irate` is approximated by `rate`.
         let function = if self.call.function == Function::Irate { Function::Rate } else { self.call.function };
+        let _held = self.budget.hold_numbers(self.grid.steps, BucketWindows::STEP_NUMBERS)?;
         windows.find(series, rate_kind_of(function), self.ranges());
         notes.count_windows(windows.counts(), windows.counts());
         let mut ticker = self.budget.ticker();
