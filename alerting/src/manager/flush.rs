@@ -182,6 +182,7 @@ impl Manager {
         let recipients = recipients(&self.current.setup.config, group).into_iter();
         let wants_ends: BTreeSet<String> = recipients.filter(Recipient::send_resolved).map(|recipient| recipient.name).collect();
         let flushed_ms = group.flushed_ms.max(group.ends_seen_ms).unwrap_or(now_ms);
+        let mut is_unpaid = false;
         for fingerprint in group.members.union(&group.former).copied().collect::<Vec<_>>() {
             let record = self.current.alerts.get(&fingerprint);
             // An alert that resolved after the last flush has not been handled yet.
@@ -201,11 +202,15 @@ impl Manager {
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.left.push(id.to_owned());
                 self.changed.insert(Key::Alert(fingerprint));
+                if let Some(position) = record.paid.iter().position(|(paid, _)| paid.as_str() == id) {
+                    record.paid.swap_remove(position);
+                    self.alert_room.set(fingerprint, record.claim());
+                    is_unpaid = true;
+                }
             }
         }
-        if group.is_empty() {
-            self.groups.remove(id);
-            self.changed.insert(Key::Group(id.to_owned()));
+        if is_unpaid || group.is_empty() {
+            self.charge_or_remove_group(id);
         }
     }
 

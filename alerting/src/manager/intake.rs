@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alert::{Alert, PostedAlert};
-use super::documents::{AlertRecord, Key, ROLE_BYTES, member_bytes};
+use super::documents::{AlertRecord, Key, ROLE_BYTES, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::roles;
 use super::labels::fingerprint;
@@ -20,7 +20,7 @@ const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
 /// Alerts that are routed again may take this much for their inhibition roles and for groups that exist, or a full room would regroup them
-/// and notify them again. They can cost more than before: receivers grow, and only a group's first alert was charged for the group.
+/// and notify them again. Receivers may have grown, and the room is overdrawn when evicted alerts leave their groups to others.
 const KEPT_BYTES_MAX: usize = ALERTS_BYTES_MAX * 3 / 2;
 /// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before. The
 /// gap to [`KEPT_BYTES_MAX`] keeps the groups of the first alerts from taking the room of the last.
@@ -103,14 +103,11 @@ impl Manager {
     }
 
     fn update(&mut self, fingerprint: u64, old: &AlertRecord, mut record: AlertRecord, now_ms: i64) -> Result<(), String> {
-        self.admit(fingerprint, &record, now_ms)?;
         let is_resolved = record.alert.is_resolved(now_ms);
         let is_news = old.alert.is_resolved(now_ms) != is_resolved;
         // An update that only extends the end is stored once half of the time to the stored end has passed.
         let is_stale = record.stored_ends_ms - now_ms <= (record.alert.ends_ms - now_ms) / 2;
-        if is_news || !record.alert.only_extends(&old.alert) || (is_stale && !is_resolved) {
-            self.changed.insert(Key::Alert(fingerprint));
-        }
+        let is_changed = is_news || !record.alert.only_extends(&old.alert) || (is_stale && !is_resolved);
         if is_news {
             record.changed_ms = now_ms;
             if !is_resolved {
@@ -118,7 +115,12 @@ impl Manager {
             }
         }
         let ends_earlier = !is_resolved && record.alert.ends_ms < old.alert.ends_ms;
-        self.put_alert(fingerprint, record);
+        // An alert that fires again returns to the groups that it has left, and they may be gone.
+        let opening_bytes = if record.left.len() < old.left.len() { self.opening_bytes(&record) } else { 0 };
+        self.admit(fingerprint, record, opening_bytes, now_ms)?;
+        if is_changed {
+            self.changed.insert(Key::Alert(fingerprint));
+        }
         if is_news || ends_earlier {
             self.join_groups(fingerprint, now_ms);
         }
@@ -133,18 +135,32 @@ impl Manager {
         if !self.add_roles_and_routes(&mut record, &routes, 0) {
             return Err(NO_ROOM.to_owned());
         }
-        self.admit(fingerprint, &record, now_ms)?;
-        if self.current.alerts.is_empty() {
+        let opening_bytes = self.opening_bytes(&record);
+        self.admit(fingerprint, record, opening_bytes, now_ms)?;
+        if self.current.alerts.len() == 1 {
             self.changed.insert(Key::Clock);
         }
-        self.put_alert(fingerprint, record);
         self.changed.insert(Key::Alert(fingerprint));
         self.join_groups(fingerprint, now_ms);
         Ok(())
     }
 
-    fn admit(&mut self, fingerprint: u64, record: &AlertRecord, now_ms: i64) -> Result<(), String> {
-        for victim in self.alert_room.admit(fingerprint, record.claim(), now_ms).map_err(|_| NO_ROOM)? {
+    /// The bytes of those groups of an alert's routes that do not exist.
+    fn opening_bytes(&self, record: &AlertRecord) -> usize {
+        let bytes = |index: &usize| {
+            let node = &self.current.tree.nodes()[*index];
+            let route = RouteName::of(node);
+            if self.groups.contains_key(&group_id(&route, &record.group_labels(node))) { 0 } else { group_bytes(self.config(), &route) }
+        };
+        record.routes.iter().map(bytes).sum()
+    }
+
+    /// Stores an alert if there is room for it and for the groups that it will open. It is charged for them when it joins them.
+    fn admit(&mut self, fingerprint: u64, record: AlertRecord, opening_bytes: usize, now_ms: i64) -> Result<(), String> {
+        let victims = self.alert_room.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| NO_ROOM)?;
+        // Stored first, because a victim may leave a group to it.
+        self.put_alert(fingerprint, record);
+        for victim in victims {
             self.increments.alerts_dropped += 1;
             self.drop_alert(victim);
         }
@@ -179,14 +195,15 @@ impl Manager {
         } else {
             ALERTS_BYTES_MAX
         };
-        let bytes = member_bytes(&self.current.setup.config, &route, &labels, is_first);
+        let own_bytes = member_bytes(self.config(), &route, &labels);
+        let bytes = own_bytes + if is_first { group_bytes(self.config(), &route) } else { 0 };
         self.steps += (bytes + route.key.len()) as u64 * STEPS_PER_BYTE;
         if *used + bytes > bytes_max {
             return false;
         }
         *used += bytes;
         record.routes.push(index);
-        record.group_bytes += bytes;
+        record.member_bytes += own_bytes;
         true
     }
 
@@ -196,7 +213,8 @@ impl Manager {
         self.current.inhibition = Arc::default();
         for (fingerprint, record) in &mut self.current.alerts {
             let record = Arc::make_mut(record);
-            (record.routes, record.roles, record.group_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
+            (record.routes, record.roles, record.member_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
+            record.paid.clear();
             self.alert_room.set(*fingerprint, record.claim());
         }
         let mut order: Vec<(u64, bool)> = self.current.alerts.keys().map(|fingerprint| (*fingerprint, false)).collect();
@@ -250,12 +268,14 @@ impl Manager {
             let notified: BTreeSet<u64> = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0)).copied().collect();
             for fingerprint in &notified - &group.members {
                 let Some(record) = self.current.record_mut(fingerprint).filter(|record| !record.left.contains(id)) else { continue };
-                let bytes = member_bytes(&config, &group.route, &group.labels, group.is_empty());
-                if self.alert_room.used() + bytes > OVERDRAWN_BYTES_MAX {
+                let bytes = member_bytes(&config, &group.route, &group.labels);
+                let unpaid_bytes = group.is_empty().then(|| group_bytes(&config, &group.route));
+                if self.alert_room.used() + bytes + unpaid_bytes.unwrap_or(0) > OVERDRAWN_BYTES_MAX {
                     lacking.insert(fingerprint);
                     continue;
                 }
-                record.group_bytes += bytes;
+                record.member_bytes += bytes;
+                record.paid.extend(unpaid_bytes.map(|bytes| (id.clone(), bytes)));
                 self.alert_room.set(fingerprint, record.claim());
                 group.former.insert(fingerprint);
             }

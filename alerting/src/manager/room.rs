@@ -50,6 +50,10 @@ impl Claim {
         let duration = DURATIONS_MS.iter().filter(|duration_ms| ends_ms.saturating_sub(updated_ms) > **duration_ms).count();
         Claim { share: [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()])], bytes, ends_ms }
     }
+
+    pub fn plus(self, bytes: usize) -> Claim {
+        Claim { bytes: self.bytes + bytes, ..self }
+    }
 }
 
 /// There is no room, and no other sender holds more than the requester.

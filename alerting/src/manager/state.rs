@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::config::Config;
-use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, load, write_group};
+use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
@@ -136,6 +136,11 @@ impl Manager {
         self.groups.len()
     }
 
+    /// How much of their room the alerts and their groups take, in bytes.
+    pub fn alert_bytes(&self) -> usize {
+        self.alert_room.used()
+    }
+
     /// A snapshot for readers. It copies one pointer per alert.
     pub fn snapshot(&self) -> Snapshot {
         self.current.clone()
@@ -250,18 +255,35 @@ impl Manager {
             let node = &self.current.tree.nodes()[*index];
             let id = group_id(&RouteName::of(node), &record.group_labels(node));
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            // Moved out of `members` to keep the search below short at the next eviction. The next flush removes it.
+            // Moved out of `members` to keep the search for a payer short. The next flush removes it.
             group.former.extend(group.members.take(&fingerprint));
-            if !group.members.iter().chain(&group.former).any(|member| self.current.alerts.contains_key(member)) {
-                self.groups.remove(&id);
-                self.changed.insert(Key::Group(id));
-            }
+        }
+        for (id, _) in &record.paid {
+            self.charge_or_remove_group(id);
+        }
+    }
+
+    /// Charges one of its alerts for a group that nobody pays for, or removes the group if it has none left. This evicts nothing, even if
+    /// the room is full: the next alert that needs room makes up for it. No alert pays more than it would if it were alone.
+    pub(super) fn charge_or_remove_group(&mut self, id: &str) {
+        let Some(group) = self.groups.get(id) else { return };
+        let bytes = group_bytes(self.config(), &group.route);
+        let payer = group.members.iter().chain(&group.former).copied().find(|member| self.current.alerts.contains_key(member));
+        if let Some(payer) = payer
+            && let Some(record) = self.current.record_mut(payer)
+        {
+            record.paid.push((id.to_owned(), bytes));
+            self.alert_room.set(payer, record.claim());
+        } else {
+            self.groups.remove(id);
+            self.changed.insert(Key::Group(id.to_owned()));
         }
     }
 
     /// Adds an alert to the groups of its routes, except those that have already notified its resolution.
     pub(super) fn join_groups(&mut self, fingerprint: u64, now_ms: i64) {
         let Some(record) = self.current.alerts.get(&fingerprint) else { return };
+        let mut unpaid = Vec::new();
         for index in &record.routes {
             let node = &self.current.tree.nodes()[*index];
             let (route, labels) = (RouteName::of(node), record.group_labels(node));
@@ -273,6 +295,9 @@ impl Manager {
                 self.changed.insert(Key::Group(id.clone()));
                 Group::open(node, labels, record.alert.starts_ms, now_ms)
             });
+            if group.is_empty() {
+                unpaid.push(id);
+            }
             group.node = Some(*index);
             group.members.insert(fingerprint);
             group.former.remove(&fingerprint);
@@ -281,6 +306,9 @@ impl Manager {
             if node.resolved_at_once {
                 group.expect_end(record.alert.ends_ms, now_ms);
             }
+        }
+        for id in &unpaid {
+            self.charge_or_remove_group(id);
         }
     }
 

@@ -20,15 +20,15 @@ route: {receiver: hook, group_by: [team], group_wait: 10s, group_interval: 10s, 
 receivers: [{name: hook, webhook_configs: [{url: '${sink}/hook'}]}]
 inhibit_rules: [{source_matchers: [kind=source], target_matchers: [kind=target]}]";
 const FAR_MS: i64 = 70 * 365 * 86_400_000;
-const NEAR_MS: i64 = 600_000;
+pub const NEAR_MS: i64 = 600_000;
 
-fn alert(pairs: &[(&str, &str)], lasts_ms: i64) -> PostedAlert {
+pub fn alert(pairs: &[(&str, &str)], lasts_ms: i64) -> PostedAlert {
     let labels = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     PostedAlert { labels, starts_ms: Some(START_MS), ends_ms: Some(START_MS + lasts_ms), ..PostedAlert::default() }
 }
 
 /// Returns the errors. Nothing is committed.
-fn post(world: &mut World, sender: Sender, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<String> {
+pub fn post(world: &mut World, sender: Sender, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<String> {
     let mut batch = Batch::new(sender, alerts.into_iter().collect());
     while !batch.is_done() {
         world.manager.take_part(&mut batch, world.now_ms);
@@ -47,7 +47,7 @@ fn mute(world: &mut World, matchers: &str) -> (u16, Value) {
 }
 
 /// Posts large alerts until there is no room even for small ones.
-fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, lasts_ms: i64) {
+pub fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, lasts_ms: i64) {
     for (numbers, bytes) in [(0..1800, 60_000), (2000..2400, 0)] {
         let annotations = LabelSet::from([("text".to_owned(), "x".repeat(bytes))]);
         let of = |number: usize| alert(&[("alertname", &name(number)), ("i", &number.to_string())], lasts_ms);
@@ -301,7 +301,7 @@ fn a_list_pays_for_the_templates_of_each_group() {
 }
 
 /// A receiver with so many webhooks.
-fn receiver(name: &str, webhooks: usize) -> String {
+pub fn receiver(name: &str, webhooks: usize) -> String {
     format!("{{name: {name}, webhook_configs: [{}]}}", "{url: 'http://a.test'},".repeat(webhooks))
 }
 

@@ -15,6 +15,7 @@ mod default_text;
 mod fallback;
 mod dead_mans_switch;
 mod bounds;
+mod group_charges;
 mod storage;
 
 use std::path::PathBuf;

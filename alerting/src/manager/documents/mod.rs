@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::group_log::{GroupLog, write_group};
 
 use super::alert::Alert;
-use super::config::Config;
+use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
 use super::labels::{LabelSet, fingerprint, pairs_bytes, value};
@@ -70,7 +70,10 @@ pub(super) struct AlertRecord {
     #[serde(skip)]
     pub bytes: usize,
     #[serde(skip)]
-    pub group_bytes: usize,
+    pub member_bytes: usize,
+    /// The groups that it pays for, with their [`group_bytes`]. Invariant: exactly one of a group's alerts pays for it.
+    #[serde(skip)]
+    pub paid: Vec<(AlertGroupId, usize)>,
     /// The nodes of the routing tree that it reaches; only the first of them if a reload found no room for all.
     #[serde(skip)]
     pub routes: Vec<usize>,
@@ -87,9 +90,9 @@ pub(super) struct AlertRecord {
 impl AlertRecord {
     pub fn new(alert: Alert, sender: Sender, now_ms: i64) -> AlertRecord {
         let (bytes, stored_ends_ms, alert) = (alert.bytes(), alert.ends_ms, Arc::new(alert));
-        let (left, routes, roles) = (Vec::new(), Vec::new(), Vec::new());
-        let (changed_ms, group_bytes, is_ungrouped) = (now_ms, 0, false);
-        AlertRecord { alert, changed_ms, left, sender, stored_ends_ms, bytes, group_bytes, routes, is_ungrouped, roles, silences: None }
+        let (left, paid, routes, roles) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let (changed_ms, member_bytes, is_ungrouped, silences) = (now_ms, 0, false, None);
+        AlertRecord { alert, changed_ms, left, sender, stored_ends_ms, bytes, member_bytes, paid, routes, is_ungrouped, roles, silences }
     }
 
     /// The labels of its group at a node, in the order of the names.
@@ -102,21 +105,27 @@ impl AlertRecord {
     }
 
     pub fn claim(&self) -> Claim {
-        let (alert, bytes) = (&self.alert, self.bytes + self.group_bytes + ROLE_BYTES * self.roles.len());
+        let paid_bytes: usize = self.paid.iter().map(|(_, bytes)| *bytes).sum();
+        let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
         Claim::new(self.sender, value(&alert.labels, "alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }
 }
 
-/// The bytes that an alert adds to a group. The first alert of a group is charged for the group's document.
-pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet, is_first: bool) -> usize {
-    let (mut entries, mut group_bytes) = (0usize, GROUP_BYTES + route.key.len() + route.receiver.len());
-    for receiver in config.line(&route.receiver) {
-        // The entry of an integration with a fallback receiver may also store its error.
-        let more = receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()));
-        entries += more;
-        group_bytes += more * (GROUP_BYTES + receiver.name.len());
-    }
-    MEMBER_BYTES + MEMBER_ENTRY_BYTES * entries.saturating_sub(1) + pairs_bytes(labels) + if is_first { group_bytes } else { 0 }
+/// The bytes that an alert adds to a group.
+pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet) -> usize {
+    let count: usize = config.line(&route.receiver).map(entries).sum();
+    MEMBER_BYTES + MEMBER_ENTRY_BYTES * count.saturating_sub(1) + pairs_bytes(labels)
+}
+
+/// The bytes of a group's document, apart from its labels and alerts.
+pub(super) fn group_bytes(config: &Config, route: &RouteName) -> usize {
+    let log_bytes: usize = config.line(&route.receiver).map(|receiver| entries(receiver) * (GROUP_BYTES + receiver.name.len())).sum();
+    GROUP_BYTES + route.key.len() + route.receiver.len() + log_bytes
+}
+
+/// A receiver's entries in a group's log. One with a fallback receiver counts twice, because it may also store its error.
+fn entries(receiver: &Receiver) -> usize {
+    receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()))
 }
 
 /// The document of an alert, or its removal.
