@@ -48,12 +48,12 @@ struct Arguments {
     #[arg(long, default_value_t = 240)]
     scrapes: usize,
     /// Instead of these scrapes, one a minute for so many days, and questions over a day and twelve days. Meant for few targets. Unless
-    /// --unsealed, the first query of each kind follows a restart.
-    #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u8).range(1..=14))]
-    days: Option<u8>,
+    /// --unsealed, the first query of each kind follows a restart. With --year, the days that have a scrape a minute (default 15).
+    #[arg(long, conflicts_with = "scrapes", value_parser = clap::value_parser!(u16).range(1..=364))]
+    days: Option<u16>,
     /// Likewise, but 364 days, and questions over them; not for Prometheus. Tern rolls up what is older than 15 days. To keep the load
-    /// small, scrapes are 5 minutes apart after 15 days, and 30 minutes after 90.
-    #[arg(long, conflicts_with_all = ["scrapes", "days"])]
+    /// small, scrapes are 5 minutes apart after --days, and 30 minutes after 90.
+    #[arg(long, conflicts_with = "scrapes")]
     year: bool,
     /// In which order the samples are sent.
     #[arg(long, value_enum, default_value_t = Order::Scrapes)]
@@ -103,7 +103,10 @@ impl Arguments {
     fn scrapes(&self) -> Vec<(usize, i64)> {
         let days = |days: usize, minutes: usize| (days * 24 * 60 / minutes, minutes as i64 * 60_000);
         match self.days {
-            _ if self.year => vec![days(15, 1), days(75, 5), days(274, 30)],
+            dense if self.year => {
+                let dense = dense.map_or(15, usize::from);
+                vec![days(dense, 1), days(dense.max(90) - dense, 5), days(364 - dense.max(90), 30)]
+            }
             Some(count) => vec![days(count.into(), 1)],
             None => vec![(self.scrapes, SCRAPE_INTERVAL_MS)],
         }
@@ -137,6 +140,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         }
         return Ok(ExitCode::SUCCESS);
     }
+    anyhow::ensure!(arguments.year || arguments.days <= Some(14), "more than 14 days need --year: Tern rolls up what is older");
     let load = Load::generate(&LoadOptions {
         targets: arguments.targets,
         scrapes: arguments.scrapes(),

@@ -3,7 +3,7 @@
 //! Samples are omitted, never computed: the function runs as always over those that are left, and gives the same bits. That is why
 //! nothing is omitted for sums. Prometheus adds a window's samples one after the other, and partial sums would round differently.
 
-use crate::rollup::RollupBucket;
+use crate::rollup::{RollupBucket, RollupBuckets};
 use crate::simd;
 
 /// So many samples are checked together for one that has to stay.
@@ -61,18 +61,24 @@ impl Needs {
     }
 
     /// Merges consecutive rollup buckets that lie wholly within one window. In a merged bucket only what is needed has a meaning.
-    pub fn merge_buckets(self, buckets: &mut Vec<RollupBucket>) {
-        buckets.dedup_by(|later, merged| {
-            let has_reset = merged.resets > 0 || later.resets > 0 || later.first < merged.last;
-            if self.every_sample() || self == Needs::Resets && has_reset {
-                return false;
+    pub fn merge_buckets(self, buckets: &RollupBuckets) -> Vec<RollupBucket> {
+        let has_resets = |at: usize| buckets.resets.get(at).is_some_and(|resets| *resets > 0);
+        let has_reset = |at: usize| has_resets(at - 1) || has_resets(at) || buckets.first[at] < buckets.last[at - 1];
+        let (mut merged, mut from) = (Vec::new(), 0);
+        while from < buckets.len() {
+            let to = (from + 1..buckets.len()).find(|at| self.every_sample() || self == Needs::Resets && has_reset(*at));
+            let (to, mut bucket) = (to.unwrap_or(buckets.len()), buckets.get(from));
+            (bucket.last_ms, bucket.last) = (buckets.last_ms[to - 1], buckets.last[to - 1]);
+            bucket.count = buckets.count[from..to].iter().sum::<i64>() as u64;
+            if self == Needs::Extremes {
+                let (minima, maxima) = (&buckets.min[from..to], &buckets.max[from..to]);
+                bucket.min = minima[first_best(minima, f64::INFINITY, |value, best| value < best).unwrap_or(0)];
+                bucket.max = maxima[first_best(maxima, f64::NEG_INFINITY, |value, best| value > best).unwrap_or(0)];
             }
-            // Of equal extremes the first counts, as among samples: 0 and -0 are equal.
-            let min = if later.min < merged.min || merged.min.is_nan() { later.min } else { merged.min };
-            let max = if later.max > merged.max || merged.max.is_nan() { later.max } else { merged.max };
-            *merged = RollupBucket { last_ms: later.last_ms, last: later.last, count: merged.count + later.count, min, max, ..*merged };
-            true
-        });
+            merged.push(bucket);
+            from = to;
+        }
+        merged
     }
 }
 

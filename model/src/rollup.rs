@@ -184,10 +184,17 @@ impl Extend<RollupBucket> for RollupBuckets {
         let known = self.len();
         self.fill_up_resets(known);
         [&mut self.sum, &mut self.min, &mut self.max].into_iter().for_each(|column| column.resize(known, 0.0));
-        let (mut integers, mut floats) = self.columns();
-        for RollupBucket { first_ms, last_ms, count, sum, min, max, first, last, increase, resets } in buckets {
-            integers.iter_mut().zip([first_ms, last_ms, count as i64, resets as i64]).for_each(|(column, value)| column.push(value));
-            floats.iter_mut().zip([first, last, sum, min, max, increase]).for_each(|(column, value)| column.push(value));
+        for bucket in buckets {
+            self.first_ms.push(bucket.first_ms);
+            self.last_ms.push(bucket.last_ms);
+            self.count.push(bucket.count as i64);
+            self.first.push(bucket.first);
+            self.last.push(bucket.last);
+            self.sum.push(bucket.sum);
+            self.min.push(bucket.min);
+            self.max.push(bucket.max);
+            self.increase.push(bucket.increase);
+            self.resets.push(bucket.resets as i64);
         }
     }
 }

@@ -34,7 +34,7 @@ impl Encoding {
         for item in listed.flat_map(|value| value.split(',')) {
             let mut parts = item.split(';').map(str::trim);
             let name = parts.next().unwrap_or("");
-            if parts.any(|weight| weight == "q=0") {
+            if parts.any(|weight| weight.strip_prefix("q=").is_some_and(|weight| weight.parse::<f32>() == Ok(0.0))) {
                 continue;
             }
             match name {

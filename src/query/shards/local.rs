@@ -7,7 +7,7 @@ use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use model::needs::Needs;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{RollupBucket, RollupBuckets, Thinned};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
@@ -104,7 +104,7 @@ impl LocalCursor {
             timestamps.clear();
             values.clear();
             self.reader.read(id, self.options.range.0, self.options.range.1, timestamps, values).map_err(read_failed)?;
-            let buckets = self.reader.bucket_count();
+            let buckets = self.reader.bucket_columns().map_or(0, RollupBuckets::len);
             if !timestamps.is_empty() || buckets > 0 {
                 self.samples_read += (timestamps.len() + buckets) as u64;
                 return Ok(Some(id));

@@ -207,9 +207,9 @@ impl Reader {
         self.rolled.iter().flat_map(|rolled| rolled.buckets.iter()).collect()
     }
 
-    /// The number of [`Self::buckets`].
-    pub fn bucket_count(&self) -> usize {
-        self.rolled.as_ref().map_or(0, |rolled| rolled.buckets.len())
+    /// [`Self::buckets`] without a copy; `None` if there are none.
+    pub fn bucket_columns(&self) -> Option<&RollupBuckets> {
+        self.rolled.as_ref().map(|rolled| &rolled.buckets).filter(|buckets| !buckets.is_empty())
     }
 
     /// The parts of the last range, and next to it, in which only some histograms are left.

@@ -122,7 +122,11 @@ impl SummaryReader {
             }
             timestamps.extend_from_slice(&self.timestamps);
             values.extend_from_slice(&self.values);
-            buckets.extend(reader.buckets());
+            if buckets.is_empty() {
+                reader.swap_buckets(buckets);
+            } else if let Some(more) = reader.bucket_columns() {
+                buckets.extend(more.iter());
+            }
         }
         Ok(Some(omitted))
     }
@@ -139,16 +143,15 @@ impl SummaryReader {
         let (key, _) = key.insert(known.unwrap_or_else(|| (key_of(tables, *range, (*needs, *resolution)), Arc::clone(tables))));
         let make = || {
             reader.read_beside_head(series, *range, timestamps, values)?;
-            let mut buckets = reader.buckets();
+            let buckets = reader.bucket_columns().map_or_else(Vec::new, |buckets| needs.merge_buckets(buckets));
             let is_mixed = buckets.last().zip(timestamps.first()).is_some_and(|(bucket, first_ms)| *first_ms <= bucket.last_ms);
             if is_mixed || !reader.histograms().is_empty() {
                 return Ok(None);
             }
             let omitted = needs.omit_samples(timestamps, values);
-            needs.merge_buckets(&mut buckets);
             let samples = timestamps.iter().copied().zip(values.iter().copied());
             let is_small = timestamps.len() + buckets.len() <= KEPT_MAX;
-            Ok(is_small.then(|| Summary { samples: samples.collect(), omitted, buckets: buckets.as_slice().into() }))
+            Ok(is_small.then(|| Summary { samples: samples.collect(), omitted, buckets: buckets.into() }))
         };
         state.db.summary_cache.get_or_make((*key, series), make).map(Some)
     }
