@@ -37,7 +37,7 @@ pub fn latest_now_ms() -> i64 {
     now_ms().max(system_ms())
 }
 
-/// A reading of a clock that the cluster has not confirmed. No sample is stored or refused by it until it is (ARCHITECTURE.md, decision 10).
+/// A clock reading that the cluster has not confirmed. Until then it is not used to store or reject samples (ARCHITECTURE.md, decision 10).
 pub struct Unconfirmed {
     time_ms: i64,
     at: Instant,

@@ -44,7 +44,8 @@ pub async fn open(settings: &Settings, files: OpenFiles, tls: Option<&Arc<NodeTl
     Ok((engine, Arc::new(log)))
 }
 
-/// Opens log and state as they are. The outer error: they cannot be opened, as while the node runs. The inner one: they are damaged.
+/// Opens the log and state databases without repair. Outer error: they cannot be opened, for example while the node runs. Inner error: they
+/// are damaged.
 pub async fn open_without_repair(settings: &Settings, files: OpenFiles) -> anyhow::Result<anyhow::Result<(Arc<Engine>, Arc<LogDb>)>> {
     format_version::claim(&settings.data_dir)?;
     let opened = match open_log(&settings.data_dir, files).await? {

@@ -1,5 +1,5 @@
-//! Counts the large messages that other nodes send, and decodes them on blocking threads. Calls arrive on the threads that carry
-//! heartbeats, and tonic would decode them there.
+//! Accounts for the memory of large messages from other nodes, and decodes them on blocking threads. Otherwise tonic would decode them on
+//! the threads that carry heartbeats.
 
 use std::convert::Infallible;
 use std::sync::Arc;

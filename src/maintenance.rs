@@ -1,4 +1,4 @@
-//! Periodic maintenance: compacts the small tables of seals into those of two hours and of days, and verifies the checksums of all data.
+//! Periodic maintenance: compacts newly sealed tables into two-hour and one-day tables, and verifies the checksums of all data.
 //! Compaction uses one thread, so that it never takes more than one core from writes and queries.
 
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use crate::system::disk_space;
 
 /// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
-/// Soon after the start, because a node that is restarted every minute seals all the same; but after the free space was measured.
+/// Short, so that a node that restarts every minute still compacts, but long enough for the free space to be measured first.
 const FIRST_COMPACTION: Duration = Duration::from_secs(5);
 /// Compaction copies a day, so it skips one that is larger than the free space divided by this.
 const FREE_SHARE_OF_A_DAY: u64 = 4;
@@ -46,7 +46,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
     }
 }
 
-/// One round. Days come first, because their compaction would only rewrite the tables of their buckets.
+/// One round. Days come first: compacting a day rewrites all its two-hour buckets, so compacting those before would be wasted.
 fn compact(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
     // After a backfill a round takes hours, and buckets with too many tables cannot wait that long.
     let yield_to_urgent = || {

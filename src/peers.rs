@@ -28,8 +28,8 @@ pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {
     if bytes <= MESSAGE_BYTES_MAX { Ok(()) } else { Err(tonic::Status::invalid_argument(text())) }
 }
 
-/// The code of a failed call. tonic reports a broken connection as `Unknown`, `Internal` or `Cancelled`, like errors that a retry does not
-/// mend. Only a status that was made on this node, from an error of the transport, has a source.
+/// The code of a failed call. tonic reports a broken connection as `Unknown`, `Internal` or `Cancelled`, which are also the codes of
+/// non-retryable errors. The difference is that only a local transport error has a `source`.
 pub fn code_of(status: &Status) -> Code {
     if std::error::Error::source(status).is_some() { Code::Unavailable } else { status.code() }
 }

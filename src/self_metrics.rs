@@ -158,7 +158,7 @@ pub struct Family {
 
 /// The value for one label set: a number, or a histogram.
 pub struct Metric {
-    /// What stands between the braces, without them; values are escaped.
+    /// The label pairs without braces; values are escaped.
     pub labels: String,
     pub value: MetricValue,
 }
@@ -177,8 +177,7 @@ impl Page {
         self.families.push(Family { name: name.to_string(), kind, help, series: Vec::new() });
     }
 
-    /// A sample of the family begun last, whose name it has. `labels` is what stands between the braces, without them;
-    /// values must already be escaped.
+    /// Adds a sample to the current family. `labels` are the label pairs without braces; values must already be escaped.
     pub fn sample(&mut self, name: &str, labels: &str, value: f64) {
         self.push(name, labels, MetricValue::Number(value));
     }
@@ -198,7 +197,7 @@ impl Page {
         self.histogram_series(name, "", histogram);
     }
 
-    /// A histogram of the family begun last.
+    /// Adds a histogram to the current family.
     pub fn histogram_series(&mut self, name: &str, labels: &str, histogram: &DurationHistogram) {
         let mut cumulative = 0;
         let bounds = DURATION_BOUNDS.into_iter().chain([f64::INFINITY]);

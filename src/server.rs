@@ -214,7 +214,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         .add_service(scrape_service.clone().into_server());
     let node = raft_runtime.spawn(Node::start(config, Arc::clone(&engine), Arc::clone(&log_db), routes)).await??;
     peer_service.attach(Arc::clone(&node));
-    // A wrong clock must not refuse good samples, or hide them.
+    // Use the cluster's time, so that a wrong local clock does not reject or hide valid samples.
     clock::follow(NodeClock(Arc::clone(&node)));
     let alertmanager = AlertManager::new(Arc::clone(&node), settings.alertmanager.clone(), settings.external_url());
     alerting_service.attach(alertmanager.clone());
@@ -413,7 +413,7 @@ mod tests {
     use super::*;
     use crate::config::Manual;
 
-    /// To join through an address at which nobody listens.
+    /// Settings with a `join` address at which nobody listens.
     async fn joining() -> Settings {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");

@@ -2,7 +2,7 @@
 //!
 //! The meta leader deletes each expired UTC day of these series through the logs of all shards. So all replicas drop the same samples, by
 //! the time that the cluster agrees on. The progress is stored in the meta group, because deleting a day again would make every node
-//! rewrite its files. A longer retention than the general one is not possible: raise that, and shorten the others.
+//! rewrite its files. A selector cannot extend the global retention: raise that instead, and shorten it for the other series.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -148,7 +148,8 @@ impl FailureDetector {
             let since = self.nodes.remove(id).and_then(|node| node.can_scrape_since).unwrap_or(now);
             if work.started && !work.stopping {
                 let can_scrape_since = (!work.targets_unreachable).then_some(since);
-                // The previous leader may have removed the node for lagging, so require the first commit index that this leader saw.
+                // The previous leader may have removed the node for lagging. It must then reach the first commit index that this leader
+                // saw.
                 let was_removed = !listed.evaluators.is_empty() && !listed.evaluators.contains(id);
                 let due_index = self.due_index.unwrap_or_else(|| if was_removed { self.committed[0].1 } else { 0 });
                 let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= due_index);
@@ -164,7 +165,7 @@ impl FailureDetector {
             if nodes.is_empty() { listed.clone() } else { nodes }
         };
         Members {
-            // No node is ready while shards elect leaders, so a listed one need not be.
+            // No node is ready while shards elect leaders, so a listed node stays listed even if it is not ready.
             evaluators: select(&listed.evaluators, &|node, is_listed| is_listed || node.is_ready),
             scrapers: select(&listed.scrapers, &|node, is_listed| {
                 node.can_scrape_since.is_some_and(|since| is_listed || listed.scrapers.is_empty() || now.duration_since(since) >= PROBATION)

@@ -32,7 +32,7 @@ impl Epoch {
         &self.0.key
     }
 
-    /// Holds until the epoch ends.
+    /// A transaction condition that holds until the epoch ends.
     pub fn condition(&self) -> KvCondition {
         self.0.clone()
     }
@@ -42,8 +42,8 @@ impl Epoch {
         self.0.expect = Expect::Version(version);
     }
 
-    /// Whether no other node has written the key in `kv`. One of the owner's writes that got no answer may have been applied; then this
-    /// moves to its version. `unanswered` has the [`hash`] of each of their values.
+    /// Whether no other node has written the key in `kv`. `unanswered` has the [`hash`] of each value whose write by the owner got no
+    /// response. If one of them was applied, the epoch moves to its version.
     pub fn holds(&mut self, kv: &Kv, unanswered: &[u64]) -> bool {
         if let Some(entry) = kv.get(self.key()).filter(|entry| unanswered.contains(&hash(&entry.value))) {
             self.set_version(entry.version);

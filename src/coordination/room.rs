@@ -13,7 +13,7 @@ pub const RULE_STATES: &str = "tern/eval/";
 /// Keys with these prefixes are never refused here: their owners limit them.
 const RESERVED: [&str; 4] = [ALERTMANAGER, MEMBERS, REMOTE_WRITE, SHORT_RETENTION];
 
-/// What a key takes in memory besides its text and its value.
+/// The memory overhead of an entry, besides its key and value.
 const ENTRY_BYTES: usize = 200;
 /// For all other keys together.
 const SHARED_BYTES: usize = 96 << 20;

@@ -1,7 +1,7 @@
 //! A memory limit that many senders inside a node share: scrape targets, or rule groups. The sender that uses most is refused first.
 //!
 //! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nothing blocks. Two rules keep room for the others:
-//! - a sender may hold three times what it leaves free, so one alone gets three quarters of the budget;
+//! - a sender may hold three times the bytes that remain free, so a single sender gets at most three quarters of the budget;
 //! - the last eighth is for senders that hold little.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A semaphore with a queue for each client.
 //!
-//! A free permit goes to the waiting client that holds the fewest, and among equals to each in turn. Work that holds a permit may run for
-//! minutes, so a quarter more permits are reserved for clients that hold none: they need not wait for another client's work to end.
+//! A free permit goes to the waiting client that holds the fewest; ties are served round-robin. Work may hold a permit for minutes, so an
+//! extra 25% of permits is reserved for clients that hold none: they need not wait for another client's work to end.
 //!
 //! Where work is usually short, the holder reports the time that it took ([`Permit::charge`]). After long work a client has a lower
 //! priority for a multiple of that time, and gets no reserved permit. So clients with long work cannot take all permits, however many they
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 /// One permit is reserved per this many, rounded up.
 const PERMITS_PER_RESERVED: usize = 4;
-/// A client may have this many times as many requests in the queue as there is room left in it, and always one.
+/// A client may fill this multiple of the queue's free places, and may always queue one request.
 const QUEUE_MULTIPLE: usize = 3;
 /// Work that takes longer than this lowers its client's priority.
 const TURN: Duration = Duration::from_millis(100);

@@ -10,9 +10,9 @@ use std::collections::HashMap;
 
 use super::client::Client;
 
-/// How many times the free bytes a client may hold.
+/// A client may hold this multiple of the free bytes.
 const MULTIPLE: usize = 3;
-/// The same for small requests, so that they pass beside large ones of the same client: all users of a Grafana are one client.
+/// The same for small requests, so that a client's large requests do not block its small ones: all users of a Grafana are one client.
 const MULTIPLE_FOR_SMALL: usize = 15;
 const SMALL_BYTES: usize = 64 << 10;
 /// A sixteenth of the budget, divided by the number of clients, is a client's minimum.

@@ -10,7 +10,7 @@ use storage::histogram::Encoded;
 use storage::histogram::chunk::{self as histogram_chunk, HistogramSample};
 use storage::{Engine, varint};
 
-/// From this length on a chunk has two bytes of its checksum, else one.
+/// Chunks of at least this length have a two-byte checksum, shorter ones a one-byte checksum.
 const LONG_CHUNK_BYTES: usize = 48;
 
 /// A chunk of floats that decodes must survive a round trip, and so must a block of times.
@@ -74,7 +74,7 @@ fn histograms_again(samples: &[HistogramSample]) {
     assert_eq!(forms(samples), forms(&again));
 }
 
-/// What `apply` receives: a join of batches, or one batch with its checksum put right.
+/// The input of `apply`: joined batches, or one batch with a corrected checksum.
 pub fn batch(bytes: &[u8]) {
     if let Ok(parts) = batch::parts(bytes) {
         parts.for_each(|part| drop(BatchReader::parse(part)));
@@ -109,9 +109,9 @@ fn batch_again(reader: &BatchReader, columns: &Columns) {
     assert!(columns.values.iter().map(|value| value.to_bits()).eq(again.values.iter().map(|value| value.to_bits())));
 }
 
-/// A snapshot on its way into a shard of `engine`: the frames of a real one with some bytes changed (four bytes a change: which
-/// frame, where in it in two, what), or frames of the input's own (each after its length in two bytes) when the first byte is odd.
-/// What is taken must be readable.
+/// Installs a snapshot into a shard of `engine`; if it is accepted, it must be readable. If the first byte is odd, the input is a list of
+/// frames, each after a two-byte length. Otherwise it is a list of changes to a real snapshot, four bytes each: frame, offset (two bytes),
+/// value.
 pub fn snapshot(engine: &Arc<Engine>, bytes: &[u8]) {
     let Some((&way, rest)) = bytes.split_first() else { return };
     let frames = if way % 2 == 0 { changed_frames(engine, rest) } else { Ok(own_frames(rest)) };

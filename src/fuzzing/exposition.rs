@@ -6,7 +6,7 @@ use scraping::exposition::Format;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// The text format, or OpenMetrics when the first byte is odd; with labels of the address when its second bit is set.
+/// Imports the text format, or OpenMetrics if the first byte is odd. Its second bit adds labels as if from the URL.
 pub fn exposition(bytes: &[u8]) {
     let Some((way, body)) = bytes.split_first() else { return };
     let mut columns = SampleColumns::default();

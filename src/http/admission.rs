@@ -41,7 +41,7 @@ const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 
-/// How long the response of an attempt may wait for room in the read budget.
+/// How long the response of an attempt may wait for memory in the read budget.
 const ATTEMPT_DELIVERY_TIME: Duration = Duration::from_secs(5);
 
 /// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
@@ -56,7 +56,7 @@ pub enum Lane {
     Metadata,
     /// Exports of whole series, which may take an hour.
     BulkRead,
-    /// Reads of whole series too, but a Prometheus that federates waits only seconds.
+    /// `/federate`. Separate from exports, because a federating Prometheus waits only seconds.
     Federation,
     /// Lists that grow with the cluster's contents: alerts, rules, targets, dashboards.
     List,

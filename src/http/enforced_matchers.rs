@@ -69,7 +69,7 @@ pub fn is_restricted(params: &Params) -> bool {
     params.iter().any(|(name, _)| PARAMETERS.contains(&name))
 }
 
-/// Fails if the URL has enforced matchers. The request's memory is not accounted for yet, so only one name at a time is decoded.
+/// Fails if the URL has enforced matchers. Decodes one parameter name at a time, because the request's memory is not counted yet.
 pub fn refuse_enforced(uri: &Uri) -> Result<(), Failure> {
     let mut names = uri.query().unwrap_or("").split('&').filter_map(|field| field.split('=').next());
     match names.find(|name| is_restricted(&Params::from_query(name))) {

@@ -80,7 +80,7 @@ pub struct App {
     pub alertmanager: AlertManager,
     /// `None`: authentication is disabled.
     pub accounts: Option<Arc<Authenticator>>,
-    /// For the expiry of certificates.
+    /// Used to report when certificates expire.
     pub trust: crate::trust::Trust,
     /// Rate-limits log messages about wrong credentials.
     pub wrong_credentials: RateLimitedLog,
@@ -99,7 +99,7 @@ impl App {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// The last reading of the scrape and rule files, as one: Prometheus has them in one configuration.
+    /// The combined result of the last reloads of scrape and rule files, which are one configuration in Prometheus.
     pub fn last_reload(&self) -> Reload {
         let (rules, scraping) = (self.rules.last_reload(), self.scraper.last_reload());
         Reload { error: rules.error.or(scraping.error), succeeded_ms: rules.succeeded_ms.max(scraping.succeeded_ms) }

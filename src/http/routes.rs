@@ -179,7 +179,7 @@ fn targets() -> Routes {
         .route("/api/v1/status/config", get(node_status::config))
 }
 
-/// What all users send, ask and are alerted of.
+/// Status endpoints that reveal the writes, queries and alerts of all users.
 fn activity() -> Routes {
     Router::new()
         .route("/api/v1/status/refused_samples", get(refused_samples::list))

@@ -20,7 +20,7 @@ pub struct ByteBudget {
 #[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
 pub struct OverBudget(usize);
 
-/// Reserved bytes. They never exceed the client's share of the budget, unless no other reservation holds bytes.
+/// Reserved bytes. They may exceed the client's share of the budget only if no other reservation holds bytes.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<ByteBudget>,

@@ -88,7 +88,7 @@ impl Router {
     ) -> Result<Routed, WriteFailure> {
         let (start, body_bytes) = (Instant::now(), body.len());
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
-        // This gives back what the decoder held beside the columns, and fails if it was refused any memory.
+        // Releases the decoder's temporary memory. Fails if the decoder was refused any memory.
         memory.resize(needed(&columns))?;
         let dedup = Some(&self.settings.dedup).filter(|dedup| has_pairs && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));

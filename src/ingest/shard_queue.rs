@@ -4,8 +4,7 @@
 //! than the first attempt. With a fixed deadline, all writes of a backlog time out after most of their work, and the node stays busy with
 //! retries for ever. Overload is refused earlier, where a write waits for a slot.
 //!
-//! The time counts from a batch's arrival here. What its request has spent before, in parsing or on other batches, says nothing about the
-//! shard.
+//! The timeout starts when a batch arrives here: time that its request spent earlier says nothing about the shard.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -43,9 +43,9 @@ const WAITING_FACTOR: usize = 14;
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 /// Requests up to this size, uncompressed, do not wait for larger ones, which may hold a parser for many seconds.
 const MEDIUM_BYTES_MAX: usize = 4 << 20;
-/// The same for a compressed body that declares no size. The limit on the ratio keeps it below 13 MiB.
+/// The same for a compressed body that declares no size. The limit on the compression ratio keeps it below 13 MiB uncompressed.
 const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
-/// Up to this size such a body does not wait for medium ones either.
+/// A compressed body of up to this size that declares no size does not wait for medium requests either.
 const SMALL_COMPRESSED_BYTES_MAX: usize = 4 << 10;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
@@ -72,12 +72,12 @@ pub struct RawBody {
     pub encoding: Option<String>,
     /// The uncompressed size, if the body declares it.
     pub claimed_bytes: Option<usize>,
-    /// What the request holds of the budget already. The writer enlarges it, because only a single reservation may exceed a share.
+    /// The memory already reserved for the request. The writer grows this reservation, because only a single one may exceed a share.
     pub reservation: Option<Reservation>,
 }
 
 impl RawBody {
-    /// No body: the parser has the samples, which take about `bytes`.
+    /// For samples that are already decoded and take about `bytes` of memory. There is no body.
     pub fn staged(bytes: usize) -> RawBody {
         RawBody { claimed_bytes: Some(bytes), ..RawBody::default() }
     }
@@ -135,7 +135,7 @@ impl Writer {
     ) -> Writer {
         let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        // A decoder asks the budget between entries, so each may hold a copy of one entry uncounted: a body at worst.
+        // A decoder checks the budget only between entries, so it may hold one uncounted entry, at worst as large as a body.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
@@ -250,7 +250,7 @@ impl Writer {
             let memory = WriteMemory::new(reservation, body.len());
             let decoded = writer.decode(body, &memory, parse).inspect(|_| writer.metrics.ingest.parse.observe_since(start));
             let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, part_starts, rules.has_pairs, &memory));
-            // Whatever a decoder made of a lack of memory, the sender is to try again.
+            // If memory was refused, return a retryable error, whatever the decoder returned.
             memory.check()?;
             Ok((routed?, memory))
         };

@@ -32,7 +32,7 @@ const CONCURRENCY: usize = 16;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
 const LOCKS: usize = 256;
-/// The maximum wait for this node's clock to reach a push's timestamp, which is ahead if another node's clock dated an earlier write.
+/// The maximum wait for this node's clock to reach a push's timestamp, which may be ahead because of another node's clock.
 const CLOCK_WAIT_MS_MAX: i64 = 1000;
 /// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;

@@ -1,4 +1,4 @@
-//! One group of pushed series: its changes, its encoding and its samples. Time is an argument.
+//! One group of pushed series: its changes, its encoding and its samples. This module reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -20,9 +20,9 @@ use super::endpoint::{OutgoingSample, RequestSize};
 
 /// The size of the label cache. Strings of the index count too: the cache may outlive their series.
 const KNOWN_BYTES_MAX: usize = 256 << 20;
-/// A full cache is cleared after so many misses for each entry. Series come in a cycle, so clearing it at once would leave no hits.
+/// A full cache is cleared after this many misses per entry. Series recur cyclically, so clearing it at once would give no hits.
 const MISSES_PER_ENTRY: usize = 16;
-/// An entry of the cache without its labels, with the table's empty slots.
+/// The overhead of a cache entry, including the hash table's empty slots.
 const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.
 const QUEUED_MAX: usize = 1 << 17;
@@ -44,7 +44,7 @@ pub struct EntryReader {
     relabeling: Relabeling,
     known: HashMap<SeriesId, Outgoing>,
     known_bytes: usize,
-    /// Series that found the cache full.
+    /// The number of series that were not cached because the cache was full.
     misses: usize,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
@@ -62,7 +62,7 @@ impl Relabeling {
         floats.chain(histograms.map(|(time_ms, histogram)| sample(time_ms, 0.0, Some(Box::new(histogram))))).collect()
     }
 
-    /// Unchanged labels keep the strings of the index. It has a long value once, however many series have it.
+    /// Unchanged labels share their strings with the index, so a long value is in memory once, however many series have it.
     fn apply_to_stored(&self, stored: &Labels) -> Outgoing {
         let (labels, hash) = self.apply(stored.iter().map(|label| (&*label.name, &*label.value)))?;
         let stored = stored.as_slice();

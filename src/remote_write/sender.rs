@@ -35,7 +35,7 @@ const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
 /// Prometheus and Mimir reject samples that are an hour older than their newest one. So during a backlog, a round spans at most this many
 /// milliseconds, and no shard runs further ahead of another.
 const LEAD_MS_MAX: i64 = 600_000;
-/// Without a log, samples are sent in spans of this many milliseconds. With [`LEAD_MS_MAX`] it is less than that hour.
+/// Without a log, samples are sent in spans of this many milliseconds. This plus [`LEAD_MS_MAX`] must be less than an hour.
 const SPAN_MS: i64 = 1_800_000;
 /// The pause before a span is selected again, if exports have taken the memory for its labels.
 const MEMORY_PAUSE: Duration = Duration::from_secs(10);

@@ -35,11 +35,11 @@ use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 
-/// A node adds no further target to the metadata for one request once it has this size.
+/// A node stops adding targets to a metadata response once it has this size.
 pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
 /// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a new leader waits to have applied the meta log, before it tries again.
+/// The timeout for a new leader to catch up with the meta log; then it retries.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The scrape manager. Each node has one.

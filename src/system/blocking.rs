@@ -1,8 +1,8 @@
 //! Starts work on tokio's blocking threads without making the threads that answer HTTP wait for it.
 //!
-//! Tokio guards its pool with one mutex, and holds it while it wakes or starts a thread. Blocking threads take that mutex too, and they have
-//! a lower priority ([`super::priority`]): under load, one that is preempted with it waits behind all the others, and so would
-//! `/-/healthy`. Therefore the threads that answer HTTP hand their work to one thread that does the waiting.
+//! Tokio guards its pool with one mutex, and holds it while it wakes or starts a thread. Blocking threads take that mutex too, and have a
+//! lower priority ([`super::priority`]). Under load, one that is preempted while holding it would stall `/-/healthy` (priority inversion).
+//! So the HTTP threads hand their work to a dedicated thread, which waits for the mutex instead.
 
 use std::cell::Cell;
 use std::pin::Pin;

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::time::{Duration, Instant};
 
-/// Reading the CPU time is a system call, so up to here the wall clock is used.
+/// Reading the CPU time is a system call, so shorter durations are measured by the wall clock.
 const RESOLUTION: Duration = Duration::from_millis(1);
 
 /// A stopwatch for the thread that has started it.
@@ -18,7 +18,7 @@ impl CpuTimer {
         CpuTimer { wall: Instant::now(), cpu: thread_cpu_time(), _not_send: PhantomData }
     }
 
-    /// The CPU time since the start, up to a millisecond too much.
+    /// The CPU time since the start, overestimated by up to a millisecond.
     pub fn elapsed(&self) -> Duration {
         let wall = self.wall.elapsed();
         self.cpu.filter(|_| wall > RESOLUTION).and_then(|start| thread_cpu_time()?.checked_sub(start)).unwrap_or(wall)

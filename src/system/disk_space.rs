@@ -20,16 +20,16 @@ use crate::config::SpaceSettings;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const RESERVE_FILE: &str = "reserve";
-/// The default minimum: this fraction of the disk, within these bounds.
+/// The default minimum of free space is the disk size divided by this, within the bounds below.
 const FREE_PART: u64 = 20;
 const FREE_BYTES_LEAST: u64 = 1 << 30;
 const FREE_BYTES_MOST: u64 = 10 << 30;
-/// But never more than this part of a small disk.
+/// The default minimum never exceeds the disk size divided by this.
 const FREE_PART_OF_SMALL: u64 = 4;
 /// See [`log_part_bytes`].
 const LOG_PART: u64 = 64;
 
-/// Asks the file system that `path` is on.
+/// The free and total bytes of the file system that `path` is on.
 pub fn room(path: &Path) -> io::Result<Room> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut answer = std::mem::MaybeUninit::<libc::statvfs>::uninit();
@@ -43,8 +43,7 @@ pub fn room(path: &Path) -> io::Result<Room> {
     Ok(Room { free: answer.f_bavail * answer.f_frsize, total: answer.f_blocks * answer.f_frsize })
 }
 
-/// Bytes that one part of the Raft log may take on the disk of `folder`: a memtable, or what one shard retains. The usual sizes would fill a
-/// small disk with no samples on it.
+/// The size limit for a memtable of the Raft log, and for the log that one shard retains. The usual sizes alone would fill a small disk.
 pub fn log_part_bytes(folder: &Path) -> u64 {
     room(folder).ok().filter(|room| room.total > 0).map_or(u64::MAX, |room| room.total / LOG_PART)
 }
@@ -73,7 +72,7 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
     }
 }
 
-/// The level for this room. Logs a change.
+/// The level for this much free space. Logs a change of level.
 fn judge(settings: SpaceSettings, before: Space, room: Room) -> Space {
     let least = free_bytes_min(settings.free_bytes_min, room.total);
     let now = level(before, room.free, least);
@@ -105,7 +104,7 @@ fn keep_reserve(folder: &Path, settings: SpaceSettings, space: Space, room: Room
     }
 }
 
-/// The room below which writes are refused, from `storage.free_bytes_min` and the size of the disk.
+/// The free space below which writes are refused, from `storage.free_bytes_min` and the size of the disk.
 pub fn free_bytes_min(setting: u64, total: u64) -> u64 {
     match setting {
         0 => (total / FREE_PART).clamp(FREE_BYTES_LEAST, FREE_BYTES_MOST).min(total / FREE_PART_OF_SMALL),

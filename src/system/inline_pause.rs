@@ -1,15 +1,15 @@
 //! Bounds the time that async workers lose to work that was expected to be quick and was not.
 //!
-//! Small writes, scrapes and queries run inline, because a switch of threads costs more than they do. But neither the size of a request nor its last
-//! run bounds its work, and a client can choose both. So after a slow one, all of its kind go to blocking threads for a while.
+//! Small writes, scrapes and queries run inline, because switching threads costs more than they do. But neither a request's size nor its
+//! last run bounds its cost. So after a slow one, all work of its kind goes to blocking threads for a while (a *pause*).
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Work that takes longer begins a pause,
+/// Inline work that takes longer than this starts a pause.
 const INLINE_TIME_MAX: Duration = Duration::from_millis(20);
-/// which is this many times as long as the work.
+/// A pause lasts this many times as long as the work that started it.
 const PAUSE_FACTOR: u32 = 100;
 
 #[derive(Default)]

@@ -15,8 +15,8 @@ const PEERS_SHARE: u64 = 8;
 /// More open tables of a database take memory and save little.
 const TABLES_MAX: i32 = 512;
 
-/// Whether a new descriptor is in the last quarter of the limit. The kernel hands out the lowest free number, so whoever gives such
-/// descriptors back leaves that quarter to others.
+/// Whether a new descriptor is in the last quarter of the limit. The kernel assigns the lowest free number, so a caller that closes such
+/// descriptors leaves that quarter to others.
 pub fn is_in_reserve(descriptor: &impl AsRawFd) -> bool {
     static LIMIT: LazyLock<u64> = LazyLock::new(|| OpenFiles::raise().limit);
     descriptor.as_raw_fd() as u64 >= *LIMIT / 4 * 3

@@ -1,6 +1,6 @@
 //! The scheduling priority of threads.
 
-/// Such a thread gets a third of the processor time of another one, and only when they compete.
+/// A thread with this niceness gets a third of the CPU time of a normal thread when they compete.
 const NICENESS: libc::c_int = 5;
 /// Its time slice. Since Linux 6.12 a thread that wakes up runs before those with longer slices (sched_setattr(2)); older kernels ignore it.
 const SLICE_NS: u64 = 6_000_000;
@@ -27,7 +27,7 @@ pub fn is_lowered() -> bool {
     niceness(0) > niceness(std::process::id())
 }
 
-/// Of a thread; 0 is the calling one.
+/// The niceness of a thread; 0 means the calling thread.
 fn niceness(thread: u32) -> libc::c_int {
     // SAFETY: the call takes plain numbers.
     unsafe { libc::getpriority(libc::PRIO_PROCESS, thread) }

@@ -1,10 +1,10 @@
 //! Keeps the number of running queries near the number of cores: the others sleep until their turn.
 //!
 //! A node admits dozens of reads at once, because most of them wait for a disk, a peer or their client. When all of them compute, a low
-//! priority is not enough. Linux lets a thread that wakes up wait for every thread that is behind its share, so each of the six waits of
-//! one `fdatasync` took 40 ms. And a preempted thread keeps its locks while all others run.
+//! priority is not enough. Linux makes a waking thread wait for every thread that has had less than its share of CPU time, so each of the
+//! six waits in one `fdatasync` took 40 ms. And a preempted thread keeps its locks while all others run.
 //!
-//! Turns are reserved in advance and end by the clock, so nothing has to be given back, and a thread that blocks delays nobody for long.
+//! A *turn* is a time slice that is reserved in advance and expires by itself, so a thread that blocks delays nobody for long.
 
 use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
@@ -18,11 +18,11 @@ use super::priority;
 const TURN: Duration = Duration::from_millis(4);
 /// Work that is shorter never waits.
 const FIRST_TURN: Duration = Duration::from_millis(8);
-/// A thread that has computed for less since its last turn mostly waits, and needs no new one.
+/// A thread that has used less CPU time than this in its turn is mostly waiting, and needs no new turn.
 const COMPUTED_MIN: Duration = Duration::from_micros(500);
 /// More than one, so that no core idles when a turn is not used up.
 const THREADS_PER_CORE: usize = 2;
-/// So many calls of [`step`] make one checkpoint, which reads the clock.
+/// One in this many calls of [`step`] is a checkpoint, which reads the clock.
 const STEPS_PER_CHECKPOINT: u32 = 256;
 
 static SCHEDULE: LazyLock<Mutex<Schedule>> = LazyLock::new(|| {
@@ -77,13 +77,14 @@ pub fn checkpoint(now: Instant) {
         }
         let wait = SCHEDULE.lock().reserve(now);
         std::thread::sleep(wait);
-        // Not from the time of waking: on a machine that is busy with other work, threads would come faster than they get their CPU time.
+        // Count from the scheduled start, not from the wakeup: on a busy machine, threads would otherwise start faster than they get CPU
+        // time.
         *turn = Turn { end: now + wait + TURN, computed: CpuTimer::start() };
     });
 }
 
-/// A [`checkpoint`] for steps of about a microsecond, such as the comparisons of a sort. Turns end by the clock, so threads that go
-/// without one for milliseconds all run at once.
+/// A [`checkpoint`] for steps of about a microsecond, such as the comparisons of a sort. A thread that passes no checkpoint keeps running
+/// after its turn has expired.
 #[inline]
 pub fn step() {
     if STEPS.replace(STEPS.get().wrapping_add(1)).is_multiple_of(STEPS_PER_CHECKPOINT) {

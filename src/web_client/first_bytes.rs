@@ -60,7 +60,7 @@ impl FirstBytes {
         (state.head_bytes, state.long_head) = (None, None);
     }
 
-    /// Fails if more has to be read of long headers, and too many connections do so.
+    /// Fails if the headers are long and incomplete, and too many other connections are reading long headers.
     fn check_head(&self) -> io::Result<()> {
         let mut state = self.0.lock();
         if state.head_bytes > Some(LONG_HEAD_BYTES) && state.long_head.is_none() {

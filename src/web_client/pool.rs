@@ -26,7 +26,7 @@ pub struct Key {
     pub tls_generation: Option<u64>,
 }
 
-/// A connection is put back as soon as the head of its answer has come, and is ready again when the body has been read.
+/// A connection is returned as soon as the response headers arrive, and is ready again when the body has been read.
 #[derive(Default)]
 pub struct Pool(Arc<Mutex<Kept>>);
 

@@ -44,9 +44,9 @@ fn location(response: &Response) -> Option<String> {
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
 }
 
-/// The allowed destinations for `next`, after redirects by these `servers`. The configured host is allowed wherever it is; but a name that
-/// led to an ordinary address must not resolve to a link-local or metadata address later. Once another machine has had a say, only the
-/// configured port keeps that right.
+/// The allowed destinations for `next`, after redirects by these `servers`. The configured host may have any address, but a name that first
+/// resolved to an ordinary address must not resolve to a link-local or metadata address later. After a redirect by another machine, this
+/// applies only to the configured port.
 fn destinations(configured: &Origin, servers: &[Option<IpAddr>], next: &Origin) -> Destinations {
     let server = servers.first().copied().flatten();
     if next != configured && servers.iter().any(|later| *later != server && !later.is_some_and(is_this_machine)) {

@@ -11,7 +11,7 @@ use crate::system::blocking::spawn_blocking;
 /// Size limit for a secret or a certificate bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// What the file holds if one is named, else the text.
+/// The contents of `file` if it is set, otherwise `text`.
 pub async fn text_or_file(text: &str, file: &FilePath) -> Result<String, String> {
     if file.is_zero() {
         return Ok(text.to_owned());

@@ -45,7 +45,7 @@ pub struct DiskUse {
     copies: Vec<String>,
 }
 
-/// Keeps the store up to date, until it is dropped.
+/// Keeps the store up to date until the future is dropped.
 pub async fn publish_node_facts(app: Arc<App>) {
     loop {
         let mut facts = NodeFacts { certificates: app.trust.certificates(), disk_use: None };

@@ -41,7 +41,7 @@ pub async fn delete_series(
     params: Params,
 ) -> Result<Response, Failure> {
     permit(&app, peer)?;
-    // A bound or a filter that is skipped would delete more.
+    // Ignoring an unreadable time bound or filter would delete too much.
     params.all_readable()?;
     if params.all("match[]").next().is_none() {
         return Err(Failure::bad_data("no match[] parameter provided"));

@@ -30,7 +30,7 @@ pub enum Kind {
     Internal,
     /// No quorum, or overload; retry later.
     Unavailable,
-    /// The same in the search API; see [`Failure::for_search`].
+    /// `Unavailable` in the search API; see [`Failure::for_search`].
     SearchUnavailable,
     /// The body is too large, before or after decompression.
     TooLarge,

@@ -64,7 +64,7 @@ pub async fn write(
     let value = body
         .at_most(VALUE_BYTES_MAX)
         .map_err(|error| Failure::bad_data(format!("the value, of at most {VALUE_BYTES_MAX} bytes: {error}")))?;
-    // One at a time, or writes would pass the limit together.
+    // One write at a time, or concurrent writes could together exceed the limit.
     let _checked_alone = WRITING.lock().await;
     kv::catch_up(&app).await?;
     let others = app

@@ -28,7 +28,7 @@ use crate::query::progress::Progress;
 use crate::query::runner::{Query, Times};
 use crate::system::blocking::spawn_blocking;
 
-/// Printing a query takes time and memory for its length times its depth.
+/// The cost of formatting a query is proportional to its length times its depth.
 const PRINTED_BYTES_MAX: usize = 64 << 10;
 
 /// `GET`, `POST /api/v1/query`

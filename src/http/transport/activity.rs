@@ -35,7 +35,7 @@ struct State {
 }
 
 impl State {
-    /// Since when an HTTP/2 client has read none of the responses that wait for it. Its flow control window stops them, not the socket.
+    /// Since when an HTTP/2 client has read none of its pending responses. They are blocked by flow control, not by the socket.
     fn unread_since(&self) -> Option<Instant> {
         (self.unsent.0 > 0).then_some(self.unsent.1)
     }

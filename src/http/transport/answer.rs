@@ -32,7 +32,7 @@ use crate::system::throttle;
 const PIECE_BYTES: usize = 32 << 10;
 /// The largest response that is sent with a `Content-Length` instead of being streamed.
 pub const WHOLE_BYTES_MAX: usize = 128 << 10;
-/// The largest body that a handler's slot pays for while it waits for room, so that `/metrics` is served when the budget is full.
+/// Up to this size a body may wait for the budget uncounted, holding its slot, so that `/metrics` is served when the budget is full.
 const SLOT_BYTES_MAX: usize = 1 << 20;
 /// After the first piece, how long the headers are held back in case the response ends.
 const END_WAIT: Duration = Duration::from_millis(50);
@@ -92,7 +92,7 @@ impl Write for Pieces {
         match std::mem::take(&mut self.buffer) {
             piece if piece.is_empty() => Ok(()),
             piece => self.sender.send(piece, self.deadline).map_err(|failure| {
-                // The piece is lost, and this is the cause, whatever a serializer makes of the error.
+                // Report this failure directly, because a serializer may replace or ignore the I/O error.
                 self.sender.end(Err(failure.clone()));
                 io::Error::other(failure)
             }),
@@ -162,9 +162,9 @@ mod without_raw_value {
 #[derive(Clone)]
 struct Counted;
 
-/// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. The slot `slot` is held while a large
-/// response waits for budget, so that the number of slots limits how many are in memory. One above `SLOT_BYTES_MAX` is counted whole
-/// meanwhile, or refused at once.
+/// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. `slot` is held while a large response
+/// waits for budget, so that the number of slots limits how many are in memory. A body above `SLOT_BYTES_MAX` must fit into the budget as a
+/// whole, or is refused at once.
 pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send + 'static) -> Response {
     if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
         return response;

@@ -193,7 +193,7 @@ impl AnswerSender {
                 answer.pieces.push_back(Bytes::from(piece));
                 shares.add(&answer.client, length);
                 let reader = answer.reader.take();
-                // The thread that is woken may take this one's core, and would then wait for the lock.
+                // Unlock first: the woken thread may preempt this one, and would then block on the lock.
                 drop(state);
                 reader.into_iter().for_each(Waker::wake);
                 return Ok(());

@@ -84,7 +84,7 @@ where
     }
 }
 
-/// A response body that marks its request as running, and keeps the room `R` for its stream, until it is sent or dropped.
+/// A response body that marks its request as running, and holds its stream's reservation `R`, until it is sent or dropped.
 pub struct RunningBody<R> {
     body: Body,
     running: (Running, R),

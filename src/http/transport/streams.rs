@@ -1,11 +1,11 @@
 //! Limits the resources of HTTP/2 streams: an HTTP/1 connection has one request and one response at a time, an HTTP/2 connection a hundred.
 //!
 //! Each stream is a task, and tasks run in the order in which they became ready. So a connection needs a permit to start streams, or a
-//! health check would wait behind the streams of all connections. A turn reads only a few frames, because some take long to decode and
-//! start no stream.
+//! health check would wait behind the streams of all connections. With one permit (a *turn*) it reads only a few frames, because some take
+//! long to decode and start no stream.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
-//! A few responses of each connection need no room, so that clients that never read cannot shut out others.
+//! A few responses per connection are exempt, so that clients that never read cannot shut out others.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -52,7 +52,7 @@ pub async fn take_turns<F: Future>(
     loop {
         let permit = turns.acquire(address).await;
         if activity.is_turn_over() {
-            // With the permit, so that the runtime runs out of tasks and looks at the other sockets.
+            // Yield while holding the permit, so that the runtime runs out of tasks and polls the other sockets.
             tokio::task::yield_now().await;
         }
         activity.begin_turn(TURN_BYTES);
@@ -67,8 +67,7 @@ pub async fn take_turns<F: Future>(
     }
 }
 
-/// The turns of TLS handshakes: one for each worker thread. Each step of another connection waits for the handshakes that have a turn, and
-/// more turns would not sign faster.
+/// Permits for TLS handshakes: one per worker thread. More would not sign faster, and would delay other connections.
 pub fn handshake_turns() -> Arc<FairSemaphore<IpAddr>> {
     FairSemaphore::new(Handle::current().metrics().num_workers(), usize::MAX)
 }
@@ -78,7 +77,7 @@ pub async fn handshake_in_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, a
     let mut handshake = pin!(handshake);
     loop {
         let permit = turns.acquire(address).await;
-        // As in `take_turns`. After the poll, it would swallow the handshake's wakeup.
+        // Yield as in `take_turns`, but before the poll: afterwards it would swallow the handshake's wakeup.
         tokio::task::yield_now().await;
         let polled = futures::poll!(&mut handshake);
         drop(permit);

@@ -28,7 +28,7 @@ static COPIES: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(64 <
 pub const WINDOW_BYTES: u32 = 1 << 20;
 /// A buffer may be half empty: it is replaced when the next frame does not fit.
 const BUFFER_FACTOR: usize = 2;
-/// Copying opens the window. The interval is two windows, so that what arrives in return does not cause the next copy.
+/// Copying reopens the flow control window. The limit is two windows, so that the data this lets in does not trigger the next copy.
 const BUFFER_BYTES_MAX: usize = BUFFER_FACTOR * 2 * WINDOW_BYTES as usize;
 /// Memory overhead of a copy.
 const COPY_BYTES: usize = 256;

@@ -28,7 +28,7 @@ use crate::http::transport::answer;
 use crate::query::failure::QueryFailure;
 use crate::query::whole_series::SeriesStream;
 
-/// A digest is silent for about this long at most. A large day takes many minutes, and `tern backup` and proxies give up sooner.
+/// The keep-alive interval of a digest response. A large day takes many minutes, and `tern backup` and proxies time out sooner.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// `match[]`, `start`, `end`, `max_rows_per_line`. (`reduce_mem_usage` changes nothing: memory is always bounded.)

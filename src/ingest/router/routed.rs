@@ -372,7 +372,7 @@ impl Routed {
             // A rejected series has a shard number beyond the last.
             let Some(encoder) = encoders.get_mut(location.shard as usize) else { continue };
             let samples = self.columns.samples(series);
-            // What Prometheus and scrapes send nearly always.
+            // Fast path: Prometheus and scrapes nearly always send one float sample of a known series.
             if is_plain && !is_resolved && samples.len() == 1 {
                 encoder.push(location.series, self.columns.timestamps[samples.start], self.columns.values[samples.start]);
                 continue;

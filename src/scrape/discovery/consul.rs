@@ -72,7 +72,7 @@ fn conditions(config: &ConsulSd) -> String {
     text
 }
 
-/// Empty without a value.
+/// A URL query parameter; empty if `value` is empty.
 fn parameter(name: &str, value: &str) -> String {
     if value.is_empty() { String::new() } else { format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)) }
 }

@@ -30,7 +30,7 @@ pub struct Discoverer {
 }
 
 impl Discoverer {
-    /// `known` stays until its sources have answered. `bytes_max` is the setting `scraping.discovery_bytes_max`.
+    /// The `known` targets are kept until their sources respond. `bytes_max` is the setting `scraping.discovery_bytes_max`.
     pub fn begin(provider: Provider, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>, bytes_max: usize) -> Discoverer {
         let factor = if matches!(provider, Provider::Kubernetes(_)) { KUBERNETES_FACTOR } else { 1 };
         let room = DiscoveryBudget::new(bytes_max.saturating_mul(factor));

@@ -48,7 +48,7 @@ pub async fn look(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults
     Err(format!("EC2 answers with more than {PAGES_MAX} pages; name filters"))
 }
 
-/// The zone ids of the last targets. A target whose label went missing would begin new series.
+/// The zone ids from the last result. Without its zone id label, a target would start new series.
 fn known_zones(results: &DiscoveryResults) -> HashMap<String, String> {
     let (groups, mut zones) = (results.groups().unwrap_or_default(), HashMap::new());
     for target in groups.iter().flat_map(|group| &group.targets) {

@@ -34,7 +34,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 const STOPPED: &str = "the node stopped before these samples were acknowledged";
 
-/// Conflicts that are further apart have different causes.
+/// Conflicts further apart than this count as unrelated.
 const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
 
 /// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see [`Outbox::record_conflicts`].
@@ -220,8 +220,8 @@ impl Outbox {
         self.record_conflicts(&samples, &reports).await;
     }
 
-    /// Records the conflicts in the `reports` of these samples, if two targets write one series. A scrape that another node also
-    /// did is not recorded: there the generated series `scrape_duration_seconds` conflicts too, which writing it again detects.
+    /// Records the conflicts in `reports` if two targets write the same series, but not if two nodes did the same scrape. In that case the
+    /// generated series `scrape_duration_seconds` conflicts too, which is detected by writing the generated series again.
     async fn record_conflicts(&self, samples: &[Part], reports: &[WriteReport]) {
         let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
         let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
@@ -238,7 +238,7 @@ impl Outbox {
         }
     }
 
-    /// Returns whether conflicts, including this one, have lasted longer than a handover, where each node may write first on some shards.
+    /// Notes a conflict, and returns whether conflicts have lasted longer than a handover, during which they are expected.
     fn conflicts_persist(&self) -> bool {
         let (now, mut recent) = (Instant::now(), self.conflicts.lock());
         let first = recent.filter(|(_, last)| now - *last < CONFLICT_GAP_MAX).map_or(now, |(first, _)| first);

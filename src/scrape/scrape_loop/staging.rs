@@ -85,7 +85,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
     for (mut floats, is_own) in [(generated, true), (exposed, false)] {
         writes.close();
         writes.open.reserve(floats.len().min(RESERVED_SERIES_MAX));
-        // Exemptions and exemplars refer to the last series.
+        // Limit exemptions and exemplars apply to the series staged last, so they need one series per step.
         let step = if is_own || !batch.exemplars.is_empty() { 1 } else { STEP_SERIES_MAX };
         while let Some(&(series, time_ms, _)) = floats.first() {
             let columns = writes.next();

@@ -38,7 +38,7 @@ const WITHHELD_MAX: usize = 4;
 /// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
 const HAND_OVER_MS: i64 = 1000;
 
-/// A scrape that would begin earlier than this before its time is planned again.
+/// If the timer fires more than this before a scrape's time, the scrape is rescheduled.
 const EARLY_MS_MAX: i64 = 1000;
 
 /// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.

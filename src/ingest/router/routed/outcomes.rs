@@ -46,7 +46,7 @@ impl Routed {
             });
         }
         if let Some(metric) = &outcome.metadata_without_room {
-            // Metadata belongs to no series. In a combined write, a series of the metric shows which target has sent it.
+            // Metadata belongs to no series. In a combined write, attribute it to a target that sent a series of that metric.
             let is_of_metric = |series: &usize| self.columns.describe_series(&self.body, *series).starts_with(&**metric);
             let series = refusals.has_parts().then(|| (0..self.columns.series_count()).find(is_of_metric)).flatten();
             refusals.add(RefusalCause::Warning, series.unwrap_or(0), 0, || {
