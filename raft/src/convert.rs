@@ -285,7 +285,7 @@ pub fn digest_to_proto(digest: Digest, took_ms: u64) -> wire::DigestAnswer {
     wire::DigestAnswer { parts: digest.parts.map(part).into(), pending_days: digest.pending_days.into_iter().collect(), took_ms }
 }
 
-/// `None` when it has other parts than this build knows.
+/// `None` if the digest's parts differ from those that this version knows.
 pub fn digest_from_proto(answer: wire::DigestAnswer) -> Option<Digest> {
     let day = |wire::digest_answer::Day { day, series, count, hash }| (day, DayDigest { series, count, hash });
     let part = |part: wire::digest_answer::Part| DigestPart {

@@ -313,7 +313,7 @@ impl Node {
         self.context.groups.get(META_GROUP).is_some_and(|meta| meta.leads())
     }
 
-    /// Returns when [`Self::leads_meta`] is as `leads` says.
+    /// Waits until [`Self::leads_meta`] equals `leads`.
     pub async fn wait_until_leads_meta(&self, leads: bool) {
         self.context.groups.wait_until_leads(META_GROUP, leads).await;
     }
@@ -343,12 +343,13 @@ impl Node {
         self.context.common.peers.channel(node, Lane::Application)
     }
 
-    /// Has gRPC addresses tried for members that do not answer at their present ones.
+    /// Supplies gRPC addresses to try for members that do not answer at their known ones.
     pub fn suggest_addresses(&self, addresses: BTreeMap<NodeId, String>) {
         addresses.into_iter().for_each(|(node, address)| self.context.common.peers.suggest(node, address));
     }
 
-    /// Returns, with a message for the operator, when the node learns that `tern recover` has left it behind. It must be stopped then.
+    /// Waits until the node learns that `tern recover` created a new cluster without it, and returns a message for the operator. The caller
+    /// must then stop the node.
     pub async fn left_behind(&self) -> String {
         let mut reason = self.context.left_behind.subscribe();
         reason.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
@@ -474,7 +475,7 @@ async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<w
             return Err(NodeError::ForeignDirectory { found, expected });
         }
         Bootstrap::Join { members } if identity.node_id == 0 => {
-            // Before asking: the token must be the same when the answer is lost and the process starts again.
+            // Saved before asking to join, so that the token stays the same if the response is lost and the process restarts.
             identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
             let joining =
                 JoiningNode { grpc: &config.grpc_address, http: &config.http_address, directory_id: identity.directory_id, replaces: None };

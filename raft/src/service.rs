@@ -36,13 +36,13 @@ const ANSWERS_MAX: usize = 4096;
 /// Heartbeats of one peer that are handled concurrently, and the timeout of each.
 const HEARTBEATS_AT_ONCE: usize = 1024;
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for read barriers.
+/// Read barrier requests that are handled concurrently, and the timeout of each.
 const VIEWS_AT_ONCE: usize = 1024;
 const VIEWS_TIMEOUT: Duration = Duration::from_secs(1);
 /// An operator's command may wait for a leader this long.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A reader asks for the groups it holds; a node holds far fewer.
+/// Limit on the groups in one read barrier request. A node holds far fewer.
 const GROUPS_ASKED_MAX: usize = 10_000;
 
 /// The largest append request that a follower accepts without room on its disk or in its head: enough for deletions and membership changes.

@@ -97,10 +97,10 @@ pub struct LogLine {
     pub hash: u32,
 }
 
-/// What applying one batch of an entry answers.
+/// The result of applying one batch of an entry.
 pub type PartAnswer = Result<Proposed, Forgotten>;
 
-/// What applying an entry answers to its proposer.
+/// The result of applying an entry, for its proposer.
 #[derive(Debug, Clone)]
 pub enum ApplyResult {
     /// Blank and membership entries.

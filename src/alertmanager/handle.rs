@@ -51,7 +51,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a call waits for a node that still leads.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// By this time a call has ended by itself: it may wait for a leader, and then for its response.
+/// The longest that a call can take: the wait for a leader, and then for its response.
 pub const CALL_TIME_MAX: Duration = LEADER_WAIT.saturating_add(ATTEMPT_TIMEOUT).saturating_add(LEADER_CHECK_INTERVAL);
 
 /// A handle to the cluster's alert manager. Cheap to clone.
@@ -222,7 +222,7 @@ impl AlertManager {
         self.0.node.status().groups.iter().find(|group| group.group == META_GROUP)?.leader
     }
 
-    /// The leadership of this node, if it has one.
+    /// This node's leadership, if it runs the manager.
     fn here(&self) -> Option<Arc<Leadership>> {
         self.0.leading.load_full().filter(|leadership| !leadership.has_ended())
     }

@@ -45,7 +45,8 @@ impl AlertingService {
     }
 }
 
-/// Runs `work` until it ends or its caller has gone. A request counts only while its caller waits, so abandoned ones must leave the queues.
+/// Runs `work` until it ends or its caller disconnects. Limits count a request only while its caller waits, so abandoned ones are
+/// cancelled.
 async fn run_on<T, F>(workers: &Handle, work: F) -> Result<T, Status>
 where
     T: Send + 'static,

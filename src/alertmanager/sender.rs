@@ -76,13 +76,14 @@ impl Sender {
         loop {
             let turn = if is_large { self.large_rendering.acquire().await.ok() } else { None };
             let Some(next) = next_step(notification, &answers, &files, is_large).await else {
-                // It must not keep a slot from small ones while it waits among the large ones.
+                // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
                 is_large = true;
                 slots = self.take_slots(&notification.receiver, is_large).await?;
                 continue;
             };
-            // Taken within the turn, so that only one message at a time is not counted. Those that hold memory do not wait for a turn.
+            // Reserved while holding `large_rendering`, so that at most one rendered message is not accounted for. This cannot deadlock: no
+            // task waits for `large_rendering` while it holds memory.
             let kib = u32::try_from((SENT_COPIES * next.bytes()) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
             let _memory = if is_large { self.memory_kib.acquire_many(kib).await.ok() } else { None };
             drop(turn);
@@ -156,7 +157,7 @@ impl Sender {
     }
 }
 
-/// Runs on a blocking thread, because it renders templates and reads secrets. `None` if it turns out to be large.
+/// Runs on a blocking thread, because it renders templates and reads secrets. `None` if the message is too large to count as small.
 async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles, is_large: bool) -> Option<Step> {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
     let rendered = spawn_blocking(move || match is_large {

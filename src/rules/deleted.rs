@@ -29,7 +29,7 @@ use crate::system::blocking::{run_in_slot, spawn_blocking};
 /// The longest wait, whatever the group's interval.
 const WAIT_MS_MAX: i64 = 300_000;
 
-/// Not the slots of living groups, whose alerts must not wait for deleted ones.
+/// Separate from the slots of existing groups, whose alerts must not wait for deleted ones.
 static DECODING: Semaphore = Semaphore::const_new(1);
 /// Separate slots, because stale markers wait for every shard, and alerts only for the meta group.
 static RESOLVING: Semaphore = Semaphore::const_new(2);
@@ -100,7 +100,7 @@ fn wait_ms(interval_ms: i64) -> i64 {
     interval_ms.saturating_mul(2).min(WAIT_MS_MAX)
 }
 
-/// Decodes the state and parses its rules. Only what `keep` returns leaves the slot.
+/// Decodes the state and parses its rules while holding [`DECODING`]. Only what `keep` returns stays in memory afterwards.
 async fn read<T: Send + 'static>(
     committed: &Committed,
     catalog: &Arc<Catalog>,
@@ -116,8 +116,8 @@ async fn read<T: Send + 'static>(
     run_in_slot(&DECODING, work).await.map_err(|error| error.to_string())?
 }
 
-/// A state at the last iteration that an owner may have completed without a commit before it died. That iteration may have had other
-/// series.
+/// An empty state at the last iteration that a failed owner may have evaluated without committing. That iteration may have written other
+/// series than the committed one.
 fn uncommitted_state(group: &Group, committed: &GroupState, deleted_ms: i64) -> Option<GroupState> {
     let done_ms = committed.done_ms?;
     let eval_ms = group.schedule().at_or_before(deleted_ms.min(done_ms + WRITE_INTERVAL_MS - 1));

@@ -1,5 +1,5 @@
 //! Loads the committed state of a group for its owner. A decoded state is far larger than its stored value, so few are decoded at a time,
-//! and none leaves its slot before it is charged to `rules.memory_bytes`.
+//! and each is charged to `rules.memory_bytes` before the next may start.
 
 use std::sync::Arc;
 
@@ -44,9 +44,9 @@ pub enum LoadError {
 /// The rules that a decoded state belongs to.
 enum StoredRules {
     Same,
-    /// With their memory. They are needed to restore the series that they wrote.
+    /// The previous rules and their memory reservation. They are needed to restore the series that they wrote.
     Former(Group, Lease),
-    /// The new rules have taken it over, and series that the former ones wrote get no stale markers.
+    /// The state was moved to the new rules. Series that the previous ones wrote get no stale markers.
     New,
 }
 
@@ -59,7 +59,7 @@ impl Committed {
         (Committed { id: id.clone(), entry, last_eval: Arc::clone(last_eval) }, epoch)
     }
 
-    /// Blocks, and charges nothing.
+    /// Decodes the state without charging its memory. Blocks.
     pub fn decode(&self) -> StoredState {
         let Some(entry) = &self.entry else { return StoredState::default() };
         let mut stored = StoredState::decode(&entry.value).unwrap_or_else(|error| {

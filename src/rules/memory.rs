@@ -10,16 +10,16 @@ use model::labels::{Label, Labels};
 
 use crate::fairness::{FairBudget, Lease, NoRoom, Share};
 
-/// On a busy node, late alerts are better than none.
+/// The minimum evaluation timeout: on a busy node, late alerts are better than none.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
-/// An error of this size is not charged: its parsed rule is larger, and those are limited.
+/// Errors up to this size are not charged: the parsed rule is larger, and rules have their own limit.
 const SHORT_ERROR_BYTES: usize = 256;
-/// How many longer errors a group keeps whole, so that they leave room for alerts.
+/// How many longer errors a group keeps untruncated. The limit leaves memory for alerts.
 const LONG_ERRORS_MAX: usize = 16;
 /// In place of a rule index, for [`GroupState::ended_series`].
 const ENDED_SERIES: usize = usize::MAX;
-/// The memory of a loaded alert, and of each label or annotation beside its text. An evaluation charges more for both, so a state that
-/// fitted on its former owner fits into the same room.
+/// The memory of a loaded alert, and the overhead of each label or annotation. An evaluation charges more for both, so a state that fitted
+/// on its previous owner fits on a new one with as much free memory.
 const ALERT_BYTES: usize = 512;
 const PAIR_BYTES: usize = 128;
 

@@ -265,7 +265,7 @@ impl Owner {
             Err(error) => Err(error),
         };
         match confirmed {
-            // The first iteration is older than this task, and what a former owner said about it may still be on its way.
+            // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
             Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), outcome.alerts).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {

@@ -48,7 +48,7 @@ impl Unwritten {
 
     pub fn may_be_read_by(&self, rule: &Rule) -> bool {
         let may_select = |selector: &VectorSelector| {
-            // Only one name can be looked up. To assume a match for any other selector costs only an earlier write.
+            // Any selector without an exact metric name is assumed to match. At worst, the samples are written earlier than needed.
             let of_name = selector.matchers.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
             of_name.is_none_or(|matcher| self.names.contains(&*matcher.value))
         };

@@ -29,7 +29,7 @@ pub struct GroupView {
 /// A cache of decoded states.
 pub struct Views {
     decoded: HashMap<RuleGroupId, Decoded>,
-    /// Not the budget of evaluations, so that a request takes no room from alerts.
+    /// Separate from the budget of evaluations, so that API requests take no memory from alerts.
     budget: Arc<FairBudget>,
 }
 

@@ -17,13 +17,13 @@ use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// No attempt starts while all in-flight attempts hold this much memory; see [`may_start`]. They keep even evicted alerts in memory.
+/// The memory limit for all attempts in flight; see [`may_start`]. An attempt keeps its alerts in memory even if they are evicted.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
 /// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 8 << 10;
-/// How long an attempt is postponed at most before its full queue is checked again.
+/// The longest delay before an attempt that was postponed for lack of memory is considered again.
 const POSTPONED_MS: i64 = 100;
 
 /// The result of a notification attempt.
@@ -260,7 +260,7 @@ impl Manager {
         notifications
     }
 
-    /// The memory of the notifications that still exist.
+    /// The memory held by notifications in flight, by queue.
     fn in_flight_bytes(&mut self) -> BTreeMap<SendQueue, usize> {
         self.in_flight.values_mut().for_each(|sizes| sizes.retain(|size| size.strong_count() > 0));
         self.in_flight.retain(|_, sizes| !sizes.is_empty());
@@ -374,9 +374,9 @@ impl Manager {
     }
 }
 
-/// Whether an attempt may start, given the bytes that its queue, its receiver and all attempts hold. A queue gets a quarter of the room
-/// that the others leave, and a receiver half, so one that hangs never takes all. For the same reason a receiver gets three quarters for
-/// the first attempts of its queues.
+/// Whether an attempt may start, given the bytes held by its queue, its receiver and all attempts. So that a receiver that hangs cannot
+/// block others, a queue may use a quarter of the memory that other queues leave, and a receiver half of what other receivers leave (three
+/// quarters if the queue has nothing in flight).
 fn may_start(of_queue: usize, of_receiver: usize, total: usize) -> bool {
     let free = IN_FLIGHT_BYTES_MAX.saturating_sub(total);
     if of_queue == 0 { of_receiver < 3 * free } else { 3 * of_queue < free && of_receiver < free }

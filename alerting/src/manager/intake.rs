@@ -15,15 +15,16 @@ use super::state::{ALERTS_BYTES_MAX, Manager};
 const PART_STEPS: u64 = 16_000_000;
 /// What it costs to route, keep and store one byte of an alert, in steps.
 const STEPS_PER_BYTE: u64 = 8;
-/// The same to parse one byte of its text.
+/// The cost of parsing one byte of an alert's JSON, in steps.
 const STEPS_PER_TEXT_BYTE: u64 = 16;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
-/// Alerts that are routed again may take this much for their inhibition roles and for groups that exist, or a full room would regroup them
-/// and notify them again. Receivers may have grown, and the room is overdrawn when evicted alerts leave their groups to others.
+/// The memory limit for inhibition roles and existing groups when alerts are routed again. It is above the normal limit, so that a reload
+/// does not regroup alerts and repeat their notifications. Usage can exceed the normal limit when receivers gain integrations, or when the
+/// groups of evicted alerts are charged to other alerts.
 const KEPT_BYTES_MAX: usize = ALERTS_BYTES_MAX * 3 / 2;
-/// After a reload, alerts may take this much so that each is notified at all, and its resolution where it was notified before. The
-/// gap to [`KEPT_BYTES_MAX`] keeps the groups of the first alerts from taking the room of the last.
+/// The memory limit, when alerts are routed again, for giving each alert at least one group, and for keeping it in former groups that must
+/// send its resolution. It is above [`KEPT_BYTES_MAX`], so that the alerts routed first leave memory for those routed last.
 const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 
 const NO_ROOM: &str = "too many alerts; the alert manager has no room for more of this sender with this name; send fewer or smaller ones";
@@ -145,7 +146,7 @@ impl Manager {
         Ok(())
     }
 
-    /// The bytes of those groups of an alert's routes that do not exist.
+    /// The bytes of the groups that would have to be created for this alert.
     fn opening_bytes(&self, record: &AlertRecord) -> usize {
         let bytes = |index: &usize| {
             let node = &self.current.tree.nodes()[*index];
@@ -155,10 +156,10 @@ impl Manager {
         record.routes.iter().map(bytes).sum()
     }
 
-    /// Stores an alert if there is room for it and for the groups that it will open. It is charged for them when it joins them.
+    /// Stores an alert if it fits into the quota together with the groups that it will create. Those are charged when it joins them.
     fn admit(&mut self, fingerprint: u64, record: AlertRecord, opening_bytes: usize, now_ms: i64) -> Result<(), String> {
         let victims = self.alert_room.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| NO_ROOM)?;
-        // Stored first, because a victim may leave a group to it.
+        // Stored first, because the group of an evicted alert may be charged to it.
         self.put_alert(fingerprint, record);
         for victim in victims {
             self.increments.alerts_dropped += 1;
@@ -167,7 +168,7 @@ impl Manager {
         Ok(())
     }
 
-    /// Gives an alert its inhibition roles, and then these routes, as far as they fit beside `used` bytes. Returns whether all did.
+    /// Adds inhibition roles and then routes to an alert while they fit; `used` bytes are already in use. Returns whether all were added.
     fn add_roles_and_routes(&mut self, record: &mut AlertRecord, routes: &[usize], mut used: usize) -> bool {
         let found = roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps);
         let bytes = ROLE_BYTES * found.len();
@@ -185,7 +186,7 @@ impl Manager {
         let node = &self.current.tree.nodes()[index];
         let (route, labels) = (RouteName::of(node), record.group_labels(node));
         let id = group_id(&route, &labels);
-        // It does not open a group that it has left.
+        // A group that has already sent this alert's resolution is not created again.
         let (group, has_left) = (self.groups.get(&id), record.left.contains(&id));
         let is_first = !has_left && group.is_none_or(Group::is_empty);
         let bytes_max = if record.is_ungrouped && record.routes.is_empty() {
@@ -207,8 +208,8 @@ impl Manager {
         true
     }
 
-    /// Puts all alerts into the emptied groups, as far as there is room, and evicts none. Every alert gets its first route before any gets
-    /// more. Firing alerts and small shares come first.
+    /// Routes all alerts into the emptied groups, within the memory limits and without evicting any. Every alert gets its first route
+    /// before any gets a second. Firing alerts go first, then those whose share of the quota is smallest.
     pub(super) fn route_again(&mut self, now_ms: i64) {
         self.current.inhibition = Arc::default();
         for (fingerprint, record) in &mut self.current.alerts {
@@ -236,7 +237,7 @@ impl Manager {
         let mut lacking = BTreeSet::new();
         for (fingerprint, has_more) in order {
             let Some(mut record) = self.current.alerts.remove(&fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            // Found again, because the routes of all alerts together may not fit.
+            // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
             let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
             let more = routes.get(record.routes.len()..).unwrap_or_default();
             let used = self.alert_room.used();

@@ -8,7 +8,7 @@
 //! ```
 //! use std::sync::Arc;
 //! use alerting::manager::{Manager, Setup, alert::PostedAlert, config::Config, default_templates, labels::LabelSet, receivers};
-//! use receivers::exchange::{Answer, HttpAnswer, Step};
+//! use receivers::exchange::{HttpResponse, ReceiverResponse, Step};
 //!
 //! let config = "route: {receiver: a, group_wait: 5s}\nreceivers: [{name: a, webhook_configs: [{url: 'http://hooks.test'}]}]";
 //! let setup = Setup {
@@ -27,8 +27,8 @@
 //!     let mut answers = Vec::new();
 //!     let outcome = loop {
 //!         match receivers::step(&notification, &answers, &|file| std::fs::read_to_string(file).map_err(|error| error.to_string())) {
-//!             Step::Request(_request) => answers.push(Answer::Http(HttpAnswer { status: 200, ..HttpAnswer::default() })),
-//!             Step::Mail(_mail) => answers.push(Answer::MailTaken),
+//!             Step::Request(_request) => answers.push(ReceiverResponse::Http(HttpResponse { status: 200, ..Default::default() })),
+//!             Step::Mail(_mail) => answers.push(ReceiverResponse::MailTaken),
 //!             Step::DefaultText(fault) => (notification, answers) = (notification.with_default_text(fault), Vec::new()),
 //!             Step::End(outcome) => break outcome,
 //!         }

@@ -214,8 +214,8 @@ impl NotificationLogEntry {
         }
     }
 
-    /// Call before these alerts are notified. One that fires again after an unconfirmed resolution needs new keys, also for its next
-    /// resolution. Its new firing is not confirmed yet, so it is only owed.
+    /// Call before these alerts are notified. One that fires again after an unconfirmed resolution needs new idempotency keys, for this
+    /// notification and for its next resolution. It is in `owed` until its new firing is delivered.
     pub fn note_firing(&mut self, firing: &Fingerprints) {
         let again: Vec<u64> = self.ended.0.intersection(&firing.0).copied().collect();
         self.count += u64::from(!again.is_empty());

@@ -1,9 +1,9 @@
-//! A size limit with fair shares per sender. While there is room, any sender may use it. When it is full, the sender that holds the most is
-//! rejected, and its alerts are evicted in favour of senders that hold less. Silences are never evicted, because nobody resends them;
-//! instead their senders are rejected before the room is full.
+//! A memory quota with fair shares per sender. Any sender may use what is free. When the quota is full, new alerts of the sender that holds
+//! the most are rejected, and its alerts are evicted in favour of senders that hold less. Silences are never evicted, because nobody
+//! resends them; instead, a sender's new silences are rejected before the quota is full.
 //!
 //! Shares form a tree of four levels: the cluster's own rules or the API; the sender; the remaining duration; the alert name or the
-//! silence's author. So a flood competes with itself first, and never takes more than an equal part from its neighbours.
+//! silence's author. So a flood of alerts evicts others only until it holds as much as they do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ const LEVELS: usize = 4;
 /// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
-/// The multiple of the free room that a share may hold, by tree depth: a sender, its items of one duration, and those of one name.
+/// Pairs of tree depth and factor: a share may hold at most that factor times the free bytes. The depths are a sender, its items of one
+/// duration, and those of one name.
 const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (4, 3)];
 
 /// The sender of an alert or a silence. The default is for documents from versions that did not record it.
@@ -56,7 +57,7 @@ impl Claim {
     }
 }
 
-/// There is no room, and no other sender holds more than the requester.
+/// The quota is full, and nothing can be evicted for this item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaExceeded;
 
@@ -89,7 +90,7 @@ impl<Id: Clone + Ord> Quota<Id> {
         self.bytes_of((0, [0; LEVELS]))
     }
 
-    /// What the share of a claim holds at each level of the tree. The larger share has the larger result.
+    /// The bytes held by the claim's share at each level of the tree, from the top. Sorting by it puts small shares first.
     pub fn held(&self, claim: Claim) -> [usize; LEVELS] {
         std::array::from_fn(|depth| self.bytes_of(node(claim.share, depth + 1)))
     }

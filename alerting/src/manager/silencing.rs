@@ -13,7 +13,7 @@ use super::matcher::{TooMuchWork, Work, all_match_within};
 use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceSet, SilenceState, uuid};
 use super::state::Manager;
 
-/// The step limit for one new alert. Even with the room for silences full, it suffices for label values of 900 bytes.
+/// The step limit for one new alert. Even with the quota for silences full, it suffices for label values of 900 bytes.
 const ALERT_STEPS_MAX: usize = 10_000_000;
 /// The step limit for matching one new silence against all alerts.
 const SILENCE_STEPS_MAX: usize = 100_000_000;

@@ -15,7 +15,7 @@ use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
 
-/// The room for all alerts, in bytes: about 130 000 typical ones.
+/// The memory limit for all alerts: about 130 000 typical ones.
 pub(super) const ALERTS_BYTES_MAX: usize = 96 << 20;
 /// The size of all documents, which the driver's store must have room for.
 pub const STORED_BYTES_MAX: usize = ALERTS_BYTES_MAX + SILENCES_STORED_BYTES_MAX;
@@ -34,7 +34,7 @@ pub struct Manager {
     pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_room: Quota<u64>,
-    /// Some alerts lack routes or roles, and get them when others have made room.
+    /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
     pub(super) is_partly_routed: bool,
     pub(super) silence_room: Quota<String>,
     /// The `held_bytes` of started notifications.
@@ -136,7 +136,7 @@ impl Manager {
         self.groups.len()
     }
 
-    /// How much of their room the alerts and their groups take, in bytes.
+    /// The bytes of the quota that alerts and their groups use.
     pub fn alert_bytes(&self) -> usize {
         self.alert_room.used()
     }
@@ -247,7 +247,7 @@ impl Manager {
         self.changed.insert(Key::Alert(fingerprint));
     }
 
-    /// Evicts an alert for lack of room, along with the groups in which it was the last alert: it was charged for their labels.
+    /// Evicts an alert. Each group that was charged to it is charged to another of its alerts, or removed if there is none.
     pub(super) fn drop_alert(&mut self, fingerprint: u64) {
         let Some(record) = self.current.alerts.get(&fingerprint).cloned() else { return };
         self.remove_alert(fingerprint);
@@ -255,7 +255,7 @@ impl Manager {
             let node = &self.current.tree.nodes()[*index];
             let id = group_id(&RouteName::of(node), &record.group_labels(node));
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            // Moved out of `members` to keep the search for a payer short. The next flush removes it.
+            // Moved out of `members`, so that `charge_or_remove_group` finds a remaining alert quickly. The next flush removes it.
             group.former.extend(group.members.take(&fingerprint));
         }
         for (id, _) in &record.paid {
@@ -263,8 +263,8 @@ impl Manager {
         }
     }
 
-    /// Charges one of its alerts for a group that nobody pays for, or removes the group if it has none left. This evicts nothing, even if
-    /// the room is full: the next alert that needs room makes up for it. No alert pays more than it would if it were alone.
+    /// Charges a group to one of its remaining alerts, or removes it if there is none. This may exceed the quota; the next alert that needs
+    /// memory then evicts more. No alert is charged more than if it were alone in its groups.
     pub(super) fn charge_or_remove_group(&mut self, id: &str) {
         let Some(group) = self.groups.get(id) else { return };
         let bytes = group_bytes(self.config(), &group.route);

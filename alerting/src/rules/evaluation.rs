@@ -41,8 +41,8 @@ impl Rule {
         alerting::outgoing(self, &mut state.alerts, iteration)
     }
 
-    /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not in the log. An error
-    /// after `done_ms`, the last completed iteration, is that of an outage and says nothing about the series of that iteration.
+    /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not stored. An error after
+    /// `done_ms`, the last completed iteration, comes from an outage, so that iteration may still have written series.
     pub fn has_forgotten_series(&self, state: &RuleState, done_ms: i64) -> bool {
         let has_written = state.evaluated_ms.is_some_and(|evaluated_ms| state.error.is_none() || evaluated_ms > done_ms);
         !self.definition.is_alert() && state.series.is_none() && has_written

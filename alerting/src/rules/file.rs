@@ -17,7 +17,7 @@ use crate::duration::duration_ms;
 /// Limit on the total bytes that a group's rules inherit from it, and the overhead of each label.
 const COMMON_BYTES_MAX: usize = 16 << 20;
 const LABEL_BYTES: usize = 256;
-/// Every error has copies of its group's and rule's names. Beyond about so many bytes of them, only a rule's first error is reported.
+/// Each error copies its group's and rule's names. Once errors total about this size, only each rule's first error is reported.
 const PROBLEMS_BYTES_MAX: usize = 1 << 20;
 /// Keys that are valid at some level of a rule file: fields, and the usual label and annotations.
 const KNOWN_KEYS: &str =

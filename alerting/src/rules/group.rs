@@ -54,7 +54,7 @@ pub struct Rule {
     pub(super) link: String,
 }
 
-/// By name and text. Rules share what they inherit from their group, because a template takes a hundred times its text.
+/// Parsed templates by name and text. Rules share those of their group's labels, because parsing multiplies the size by a hundred.
 type ParsedTemplates = HashMap<(String, String), Result<Template, String>>;
 
 impl Group {

@@ -22,8 +22,8 @@ const DOWN: &str = "its target cannot be scraped, so it is not known whether thi
 const REPLACED: &str = "its target is gone, and it is not known yet whether this is over at the targets that took its place";
 const UNKNOWN: &str = "the state of its target could not be read, so it is not known whether this is over";
 
-/// A target counts if it was scraped within this time before the alert lost its condition: a `rate` outlasts its series. This is also the
-/// longest scrape interval at which two consecutive scrapes are found.
+/// A target counts if it was scraped within this time before the alert's condition became false, because `rate` still returns a value after
+/// its series has ended. This is also the longest scrape interval at which two consecutive scrapes are found.
 const LOOKBACK_MS: i64 = 15 * 60_000;
 
 /// Every state of a target implies those before it.
@@ -48,7 +48,7 @@ struct Job {
     worst: Option<Health>,
 }
 
-/// The targets of the alerts that have lost their condition, at one iteration.
+/// The targets of the firing alerts that the query no longer returns, at one iteration.
 pub(super) struct Targets {
     /// `None` if a query has failed.
     jobs: Option<BTreeMap<Arc<str>, Job>>,

@@ -83,23 +83,23 @@ impl Default for Limits {
     }
 }
 
-/// What the renderings for one message, or for one response, may take together. Without it, their number would multiply [`Limits`].
+/// A budget for all renderings of one message or API response. [`Limits`] alone applies to each rendering separately.
 pub struct SharedBudget {
     steps_left: Cell<usize>,
     /// For the texts, and for what is made of them.
     bytes_left: Cell<usize>,
-    /// A small budget refuses everything once it is exceeded, because the message is then made again.
+    /// Once a small budget is exceeded it refuses everything, because the message is rendered again with a large one.
     is_small: bool,
     is_exceeded: Cell<bool>,
 }
 
-/// The memory for making a message. Many small ones are made at once, large ones one at a time.
+/// The memory limits for rendering a message. Small ones are rendered concurrently, large ones one at a time.
 const SMALL_MESSAGE_BYTES: usize = 4 << 20;
 const LARGE_MESSAGE_BYTES: usize = 256 << 20;
-/// A text takes its place in the message, and is held as it is, as a copy, and escaped.
+/// The fixed overhead of a text in a message, and a factor on its length for its plain and escaped copies.
 const TEXT_BYTES: usize = 512;
 const TEXT_COPIES: usize = 8;
-/// What a byte of a template may take once it is parsed.
+/// The memory of a parsed template per byte of its source.
 const PARSED_BYTES_PER_BYTE: usize = 128;
 
 /// Five renderings at their limit. A message has two or three texts that list all of its alerts.
@@ -112,7 +112,7 @@ const GROUP_BYTES: usize = 4 << 10;
 const OWN_STEPS_PER_BYTE: usize = 10;
 
 impl SharedBudget {
-    /// The budget for the templates of so many alert groups.
+    /// The budget for the route labels of this many alert groups.
     pub fn for_groups(groups: usize) -> SharedBudget {
         let steps_left = Cell::new(SHARED_STEPS + GROUP_STEPS * groups);
         let bytes_left = Cell::new(LARGE_MESSAGE_BYTES + GROUP_BYTES * groups);
@@ -163,7 +163,7 @@ impl SharedBudget {
         self.is_exceeded.set(self.is_small);
     }
 
-    /// Runs the rendering of a template of `bytes` within what is left, and charges for it. The outer error is that of the budget.
+    /// Renders a template of `bytes` bytes within the remaining budget, and charges it. The outer error means that the budget ran out.
     pub(super) fn run<E>(
         &self,
         bytes: usize,
@@ -173,13 +173,13 @@ impl SharedBudget {
         let allowed = self.steps_left.get() + OWN_STEPS_PER_BYTE * bytes;
         let mut limits = Limits { steps_max: limits.steps_max.min(allowed), ..limits };
         if self.is_small {
-            // Steps bound the values that a template makes on its way.
+            // Limiting steps also limits the memory of intermediate values.
             limits.steps_max = limits.steps_max.min(SMALL_MESSAGE_BYTES / COPIED_BYTES_PER_STEP);
             limits.output_bytes_max = limits.output_bytes_max.min(SMALL_MESSAGE_BYTES / TEXT_COPIES);
         }
         let work = Work::new(limits);
         let rendered = render(&work);
-        // Work that was refused was not done. The output counts, because the caller keeps all of it in memory.
+        // Steps beyond the limit were not run, so they are not charged. The output is, because the caller keeps it in memory.
         let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;
         self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps)));
         if steps > allowed {
@@ -198,11 +198,11 @@ pub struct Work {
 
 /// A compiled expression costs as much time as this many steps, and a byte of it as a few more.
 const EXPRESSION_STEPS: usize = 500;
-/// Of a compiled expression, and of [`SearchRegex::search_cost`].
+/// Bytes per step for a compiled expression, and for [`SearchRegex::search_cost`].
 const BYTES_PER_STEP: usize = 16;
-/// Of a text that is copied or compared.
+/// Bytes per step for text that is copied or compared.
 const COPIED_BYTES_PER_STEP: usize = 64;
-/// Of a text that is converted or parsed character by character.
+/// Bytes per step for text that is converted or parsed character by character.
 const SCANNED_BYTES_PER_STEP: usize = 4;
 /// The cost of printing a time, and a number of usual magnitude.
 const TIME_STEPS: usize = 8;

@@ -28,7 +28,7 @@ impl Templates {
         Evaluator { templates: self, template, context, data, work, depth, levels }.run(variables)
     }
 
-    /// Reads and renders in one go.
+    /// Parses and renders a text.
     pub fn expand(&self, name: &str, text: &str, data: &Value, context: &Context<'_>) -> Result<String, TemplateError> {
         self.render(&self.parse(name, text)?, data, context)
     }

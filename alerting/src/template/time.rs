@@ -127,7 +127,7 @@ impl Time {
         self.zone.rules.to_offset_info(self.moment).abbreviation().to_owned()
     }
 
-    /// The time as `layout` has it.
+    /// Formats the time with a Go layout.
     pub fn format(&self, layout: &str) -> String {
         let civil = self.civil();
         let mut out = String::new();

@@ -29,7 +29,7 @@ pub struct NodeContext {
     pub ready: AtomicBool,
     /// Why the node must stop; set when `tern recover` has created a new cluster without it.
     pub left_behind: watch::Sender<Option<String>>,
-    /// By this node's clock, in milliseconds since 1970.
+    /// When the node started, in Unix milliseconds by its own clock.
     pub started_ms: i64,
     pub time: ClusterTime,
     pub probes: Probes,

@@ -90,12 +90,12 @@ impl OpenGroups {
         self.changes.subscribe()
     }
 
-    /// Returns when whether this node leads a group is as `leads` says. It does not lead a group that is closed.
+    /// Waits until this node leads the group, or until it does not if `leads` is false. A closed group counts as not led.
     pub async fn wait_until_leads(&self, id: GroupId, leads: bool) {
         let mut opened_or_closed = self.watch();
         loop {
             let group = self.get(id);
-            // Before the check, so that no change is missed.
+            // Subscribe before the check, so that no change is missed.
             let view = group.as_ref().map(|group| group.watch_view());
             if group.is_some_and(|group| group.leads()) == leads {
                 return;
@@ -104,7 +104,7 @@ impl OpenGroups {
                 let Some(mut view) = view else { return false };
                 view.changed().await.is_ok()
             };
-            // Without a group, or with one whose Raft has stopped, only the second can happen.
+            // If the group is closed or its Raft has stopped, only the second branch can complete.
             tokio::select! {
                 true = view_changed => {}
                 _ = opened_or_closed.changed() => {}

@@ -170,7 +170,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
             is_full || shard.head_bytes() >= settings.seal_bytes_of(&shard) || is_backfill && has_paused
         }
-        // The image is the whole store. Small writes must not write a large one again and again.
+        // The meta group's image is its whole store, so a few small writes must not cause a large image to be rewritten.
         None => {
             let is_worth_it = || log_bytes >= context.meta.borrow().kv.bytes() as u64 / 2;
             group.id == META_GROUP && entries_after_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()

@@ -26,7 +26,7 @@ struct Record {
     /// Only its marker is set.
     #[prost(message, optional, tag = "1")]
     head: Option<wire::SnapshotHead>,
-    /// What follows the parts.
+    /// The image's last bytes, after the parts.
     #[prost(bytes = "bytes", tag = "2")]
     rest: Bytes,
     /// Numbers only grow, so a reader never mixes the parts of two images.

@@ -178,7 +178,7 @@ struct AppendStream<S> {
     requests: Option<mpsc::Sender<wire::AppendRequest>>,
     answers: tonic::Streaming<wire::AppendAnswer>,
     unanswered: usize,
-    /// When the oldest unanswered request became the oldest.
+    /// Since when the stream has been waiting for its next response.
     waiting_since: Instant,
     ended: bool,
 }

@@ -108,7 +108,7 @@ impl<'a> Listing<'a> {
             let is_silenced = self.snapshot.silenced_by(record, &self.active).next().is_some();
             let is_inhibited = self.snapshot.is_inhibited(record, self.now_ms);
             let wanted = (active || is_silenced || is_inhibited) && (silenced || !is_silenced) && (inhibited || !is_inhibited);
-            // An alert that waits for room has no route, and is not hidden.
+            // An alert that has no route yet because of the memory limit is always listed.
             let is_routed = record.routes.is_empty() || record.routes.iter().any(|node| self.wanted_nodes[*node]);
             if wanted && is_routed && all_match_within(matchers, &record.alert.labels, &mut work)? {
                 found.push(Shown { listing: self, fingerprint: *fingerprint, record, muted_by: &[] });
@@ -188,7 +188,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
         return node.labels.clone();
     }
     for text in node.labels.values() {
-        // Each group parses the templates again. One that cannot be paid for is not parsed either, and gets that error as its value.
+        // Charged per group, because each parses the templates again. Once the budget is used up, a label's value is that error.
         budget.hold_text(text).ok();
     }
     let (setup, now_ms) = (&listing.snapshot.setup, listing.now_ms);

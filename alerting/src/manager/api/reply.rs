@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{PatternBudget, TooMuchWork, Work, all_match, new_matcher, parse_matcher};
 
-/// Limit on the size of a reply. The alerts of a full manager fit, unless each is in several groups.
+/// Limit on the size of a reply. As many alerts as the manager can hold fit, unless each is in several groups.
 const BODY_BYTES_MAX: usize = 160 << 20;
 /// Limit on the matching steps for the filters of one call.
 const FILTER_STEPS_MAX: usize = 200_000_000;

@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 128 << 20;
 pub const VALUE_BYTES: usize = 64;
 /// A control character is printed as an escape, or followed by indentation.
 const CONTROL_BYTES: usize = 16;
-/// What is written is held several times: as a setting, in the routing tree, printed, or in an error about an unknown field.
+/// Each value is held several times: as a setting, in the routing tree, printed, or in an error about an unknown field.
 const COPIES: usize = 4;
 /// An integration with its defaults, and a node of the routing tree.
 const INTEGRATION_BYTES: usize = 4 << 10;
@@ -26,7 +26,7 @@ const PATTERN_BYTES_MIN: usize = 8 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Budget {
     spent: usize,
-    /// What patterns may come to keep from their searches. It has the same limit, apart from the rest, because few patterns use it.
+    /// The most that the search caches of patterns may grow to. Counted separately against the same limit, because few patterns fill them.
     search_bytes: usize,
     /// The most that an integration inherits.
     global_bytes: usize,
@@ -73,7 +73,7 @@ impl Budget {
         Ok(matcher)
     }
 
-    /// What is kept once all matchers are read. It is cheap to clone.
+    /// The budget without its cache of compiled patterns, which makes it cheap to clone.
     pub fn without_patterns(self) -> Budget {
         Budget { compiled: HashMap::new(), ..self }
     }
@@ -82,7 +82,7 @@ impl Budget {
         self.compiled.contains_key(pattern)
     }
 
-    /// Charges memory of matchers. Once it has failed, it fails for 0 too.
+    /// Charges memory of matchers. After one failure every call fails, even for 0 bytes.
     pub fn matcher_bytes(&mut self, bytes: usize) -> Result<(), String> {
         self.spend(bytes, "use fewer matchers, or simpler regular expressions")
     }

@@ -123,7 +123,7 @@ pub struct Integration {
     pub bytes: usize,
 }
 
-/// The size depends on how the settings are written.
+/// Ignores `bytes`, which depends on how the settings are written.
 impl PartialEq for Integration {
     fn eq(&self, other: &Self) -> bool {
         self.index == other.index && self.settings == other.settings

@@ -44,9 +44,9 @@ const OWN_FIELDS: [&str; 3] = ["fallback_receiver", "fallback_after", "resolved_
 const FALLBACK_AFTER_MS: i64 = 60_000;
 /// The maximum length of a receiver's chain of fallback receivers.
 const FALLBACKS_MAX: usize = 4;
-/// Limit on a receiver's name. Each of its groups may have it in the entry of every integration.
+/// Limit on a receiver's name, which a group may store once per integration.
 const NAME_BYTES_MAX: usize = 1 << 10;
-/// This limits time, not memory: each attempt and each outcome goes through all integrations of the receiver, on the manager's thread.
+/// Limit on a receiver's integrations. Each attempt and each outcome scans all of them on the manager's thread.
 const INTEGRATIONS_MAX: usize = 100;
 /// Limit on the address of a direct receiver.
 const ADDRESS_BYTES_MAX: usize = 4 << 10;
@@ -130,7 +130,7 @@ impl Config {
         if self.receiver(&name).is_some() { Ok(()) } else { self.read_direct(&name, address).map(drop) }
     }
 
-    /// The receiver for an address, and the budget with it.
+    /// Builds the receiver for an address. Also returns a copy of the budget with that receiver charged.
     fn read_direct(&self, name: &str, address: &str) -> Result<(Receiver, Budget), String> {
         if address.len() > ADDRESS_BYTES_MAX {
             return Err(format!("the address is longer than {ADDRESS_BYTES_MAX} bytes; name a receiver of the configuration instead"));
@@ -232,7 +232,7 @@ fn is_mistake(name: &str) -> bool {
         || NEVER_LEFT_OUT.split(' ').chain(integration::LISTS.iter().copied()).any(|known| known == name)
 }
 
-/// Collects the unknown fields that are no mistake. `http_config` reports them in the same words as the other sections.
+/// A context that collects unknown fields, unless `is_mistake` makes them errors. `http_config` words them like the other sections.
 fn reading_context(is_mistake: fn(&str) -> bool) -> Context {
     let unknown_message =
         |name: &str, known: &[&str]| format!("field {name} not found in this section; known fields: {}", known.join(", "));

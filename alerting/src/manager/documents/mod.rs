@@ -26,9 +26,9 @@ pub const SILENCES: &str = "silence/";
 pub const GROUP_UPDATES: &str = "group-update/";
 /// Approximate bytes that an alert adds to each of its groups, apart from the group's labels.
 const MEMBER_BYTES: usize = 128;
-/// The same for each integration after the first: the alert is in the log entry and the pending notification, and again in updates of both.
+/// Approximate bytes that an alert adds per integration after the first: in the log entry, the pending notification, and updates of both.
 const MEMBER_ENTRY_BYTES: usize = 48;
-/// The same for a group, and for each of its integrations.
+/// Approximate fixed bytes of a group, and of each integration's entry in it.
 const GROUP_BYTES: usize = 320;
 /// Approximate bytes of an alert's role in an inhibition rule.
 pub(super) const ROLE_BYTES: usize = 64;
@@ -71,13 +71,13 @@ pub(super) struct AlertRecord {
     pub bytes: usize,
     #[serde(skip)]
     pub member_bytes: usize,
-    /// The groups that it pays for, with their [`group_bytes`]. Invariant: exactly one of a group's alerts pays for it.
+    /// The groups whose [`group_bytes`] are charged to this alert. Invariant: each group is charged to exactly one of its alerts.
     #[serde(skip)]
     pub paid: Vec<(AlertGroupId, usize)>,
-    /// The nodes of the routing tree that it reaches; only the first of them if a reload found no room for all.
+    /// The nodes of the routing tree that it matches. After a reload, only as many as fit into the memory limit.
     #[serde(skip)]
     pub routes: Vec<usize>,
-    /// A reload found no room for its group, so it is in the group without labels.
+    /// Its group did not fit into the memory limit after a reload, so it is in its route's group without labels.
     #[serde(skip)]
     pub is_ungrouped: bool,
     #[serde(skip)]
@@ -123,7 +123,8 @@ pub(super) fn group_bytes(config: &Config, route: &RouteName) -> usize {
     GROUP_BYTES + route.key.len() + route.receiver.len() + log_bytes
 }
 
-/// A receiver's entries in a group's log. One with a fallback receiver counts twice, because it may also store its error.
+/// The number of entries that a receiver has in a group's notification log. With a fallback receiver each counts twice, because it may also
+/// store an error.
 fn entries(receiver: &Receiver) -> usize {
     receiver.integrations.len() * (1 + usize::from(receiver.fallback_receiver.is_some()))
 }

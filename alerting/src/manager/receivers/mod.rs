@@ -39,7 +39,7 @@ use self::texts::{ReadFile, TEMPLATE_FAILED, Texts};
 const OUTCOME_BYTES_MAX: usize = 2 << 10;
 const ID_BYTES_MAX: usize = 128;
 
-/// Gives the budget for one try at a message.
+/// Creates the budget for one attempt to render a message.
 type NewBudget<'a> = &'a dyn Fn() -> Rc<SharedBudget>;
 
 /// The next step of a notification, given the responses to the previous steps.
@@ -50,7 +50,7 @@ pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file
     step_within(notification, answers, read_file, &|| Rc::new(SharedBudget::for_large_message()))
 }
 
-/// The same as [`step`], or `None` if its texts take more than a few MiB to make.
+/// Like [`step`], but `None` if rendering needs more than a few MiB.
 pub fn small_step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Option<Step> {
     let budget = Rc::new(SharedBudget::for_small_message());
     let next_step = step_within(notification, answers, read_file, &|| Rc::clone(&budget));

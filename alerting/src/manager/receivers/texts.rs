@@ -18,7 +18,7 @@ use super::exchange::refused;
 /// The prefix of the error when a template fails.
 pub const TEMPLATE_FAILED: &str = "template: ";
 
-/// What the parts of a JSON tree take, with the copy that is made when it is put into a body.
+/// The memory of the parts of a JSON tree, including their copy in the request body.
 const OBJECT_BYTES: usize = 1280;
 const ARRAY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 96;

@@ -22,10 +22,10 @@ const MATCHER_BYTES: usize = 64;
 /// The same for a silence: its key, id, times and field names.
 const SILENCE_BYTES: usize = 288;
 
-/// The room for all silences, in bytes of memory. A silence is charged the same fraction of it as the largest fraction that it uses
-/// of this or any limit below.
+/// The memory quota for all silences. The limits below count against it too: a silence that uses 1 % of any of them is charged at least 1 %
+/// of this quota.
 pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
-/// Bytes in the store.
+/// Limit on the size of all silences in the store.
 pub(super) const SILENCES_STORED_BYTES_MAX: usize = 16 << 20;
 /// Limit on unexpired silences. An alert keeps one bit for each.
 const UNEXPIRED_MAX: usize = 10_000;
@@ -83,7 +83,7 @@ pub enum SilenceError {
     /// Matching it against the current alerts would take too long.
     #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
     TooMuchWork,
-    /// This sender has used up its share of the room for silences.
+    /// This sender has used up its share of the quota for silences.
     #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
     NoRoom,
 }
