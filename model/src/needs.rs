@@ -1,14 +1,14 @@
-//! What a function needs to know of the floats in a window, so that storage can leave out the rest (ARCHITECTURE.md, decision 13).
+//! Which float samples of a window a function needs, so that storage can omit the rest (ARCHITECTURE.md, decision 13).
 //!
-//! Samples are omitted, never computed: the function runs as always over those that are left, and gives the same bits. That is why
-//! nothing is omitted for sums. Prometheus adds a window's samples one after the other, and partial sums would round differently.
+//! Samples are only omitted, never combined: the function runs unchanged over the rest, and its result is bit-identical. Nothing is omitted
+//! for sums: Prometheus adds a window's samples in order, and partial sums would round differently.
 
 use crate::rollup::{RollupBucket, RollupBuckets};
 use crate::simd;
 
-/// So many samples are checked together for one that has to stay.
+/// Samples are scanned in blocks of this size, so that a block without a needed sample is skipped quickly.
 const BLOCK: usize = 64;
-/// The most samples that are worth picking out.
+/// If more samples than this are needed, none are omitted.
 pub const KEPT_MAX: usize = 4096;
 
 /// What the result of a function depends on, besides the number of samples and the first and the last of them.
@@ -28,13 +28,13 @@ pub enum Needs {
 }
 
 impl Needs {
-    /// Whether no sample may be omitted, and no buckets merged.
+    /// Whether every sample is needed. Then no buckets may be merged either.
     pub fn every_sample(self) -> bool {
         matches!(self, Needs::Sums | Needs::All)
     }
 
-    /// Removes the samples that are not needed from a part of one window, and returns how many those were. A NaN stays with its
-    /// neighbours, because it may be a staleness marker, and hides a reset if it is not. If thousands are needed, all stay.
+    /// Removes the unneeded samples from a part of one window, and returns their number. A NaN is kept with both neighbours: it may be a
+    /// staleness marker, and any other NaN hides a counter reset. Removes nothing if NaNs and resets need more than [`KEPT_MAX`] samples.
     pub fn omit_samples(self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> u64 {
         if self.every_sample() || values.is_empty() {
             return 0;
@@ -60,7 +60,7 @@ impl Needs {
         omitted as u64
     }
 
-    /// Merges consecutive rollup buckets that lie wholly within one window. In a merged bucket only what is needed has a meaning.
+    /// Merges consecutive rollup buckets that lie wholly within one window. Only the needed aggregates of a merged bucket are valid.
     pub fn merge_buckets(self, buckets: &RollupBuckets) -> Vec<RollupBucket> {
         let has_resets = |at: usize| buckets.resets.get(at).is_some_and(|resets| *resets > 0);
         let has_reset = |at: usize| has_resets(at - 1) || has_resets(at) || buckets.first[at] < buckets.last[at - 1];
@@ -97,7 +97,7 @@ fn pairs_where(values: &[f64], holds: impl Fn(f64, f64) -> bool) -> Option<Vec<u
     Some(positions)
 }
 
-/// The position of the first of the best values; `None` if all are NaN.
+/// The position of the first minimum or maximum, as `is_better` defines it; `None` if all values are NaN.
 fn first_best(values: &[f64], worst: f64, is_better: impl Fn(f64, f64) -> bool) -> Option<usize> {
     let (mut best, mut position) = (worst, None);
     for (number, block) in values.chunks(BLOCK).enumerate() {

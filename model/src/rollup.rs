@@ -1,4 +1,4 @@
-//! What replaces old samples: aggregates of floats, and a few of the histograms (ARCHITECTURE.md, decision 14).
+//! Rollups, which replace old samples: aggregates of floats, and downsampled histograms (ARCHITECTURE.md, decision 14).
 
 use crate::kahan::KahanSum;
 use crate::sample::is_stale;
@@ -10,7 +10,7 @@ pub struct Thinned {
     pub from_ms: i64,
     /// Exclusive.
     pub until_ms: i64,
-    /// The maximum interval between them.
+    /// The maximum interval between the remaining samples.
     pub distance_ms: i64,
 }
 
@@ -46,16 +46,16 @@ pub struct RollupBucket {
     pub first: f64,
     /// The last value.
     pub last: f64,
-    /// How much a counter grew between first and last: `last - first`, plus the value before each reset. Where there are resets, a
-    /// `first` or `last` that is not finite counts as 0, so that they are not lost with it.
+    /// How much a counter grew between first and last: `last - first`, plus the value before each reset. If there are resets, a non-finite
+    /// `first` or `last` counts as 0, so that the values before the resets can still be recovered.
     pub increase: f64,
-    /// Times a value was smaller than the one before.
+    /// The number of counter resets: values smaller than the previous one.
     pub resets: u64,
 }
 
 impl RollupBucket {
-    /// Folds samples in time order; `None` when there is nothing but stale markers. Sums are compensated, so that those of decimals are
-    /// decimals again.
+    /// Aggregates samples that are in time order; `None` if all are stale markers. Uses Kahan summation, so that a sum of decimals stays
+    /// close to a decimal and compresses well.
     pub fn of(timestamps: &[i64], values: &[f64]) -> Option<Self> {
         let mut samples = timestamps.iter().copied().zip(values.iter().copied()).filter(|(_, value)| !is_stale(*value));
         let (first_ms, first) = samples.next()?;
@@ -136,19 +136,19 @@ impl RollupBuckets {
         (0..self.len()).map(|at| self.get(at))
     }
 
-    /// Fills up `increase` and `resets` for the first `count` buckets, so that those of the next can be appended.
+    /// Pads `increase` and `resets` to `count` entries, so that those of the next bucket can be appended.
     pub fn fill_up_resets(&mut self, count: usize) {
         self.increase.extend((self.increase.len()..count).map(|at| self.last[at] - self.first[at]));
         self.resets.resize(count, 0);
     }
 
-    /// Makes room for so many more buckets in the first five columns.
+    /// Reserves capacity for `count` more buckets in the first five columns.
     pub fn reserve(&mut self, count: usize) {
         [&mut self.first_ms, &mut self.last_ms, &mut self.count].into_iter().for_each(|column| column.reserve_exact(count));
         [&mut self.first, &mut self.last].into_iter().for_each(|column| column.reserve_exact(count));
     }
 
-    /// Keeps the first `count` buckets, and the memory of all.
+    /// Keeps the first `count` buckets. The capacity is unchanged.
     pub fn truncate(&mut self, count: usize) {
         let (integers, floats) = self.columns();
         integers.into_iter().for_each(|column| column.truncate(count));
@@ -160,7 +160,7 @@ impl RollupBuckets {
         self.truncate(0);
     }
 
-    /// Of the buckets from position `from` on, keeps those that `stays` accepts by the times of their first and last sample.
+    /// Keeps the buckets before position `from`, and the later ones for which `stays(first_ms, last_ms)` is true.
     pub fn retain_from(&mut self, from: usize, mut stays: impl FnMut(i64, i64) -> bool) {
         fn keep<T: Copy>(column: &mut Vec<T>, from: usize, kept: &[usize]) {
             let kept = &kept[..kept.partition_point(|at| *at < column.len())];

@@ -33,7 +33,7 @@ pub fn has_fma() -> bool {
     cfg!(target_arch = "aarch64")
 }
 
-/// Whether `is_it` holds for any value. It looks at all without a branch, which is faster where the answer is nearly always no.
+/// Whether `is_it` holds for any value. It does not exit early, which is faster when the answer is nearly always no.
 #[inline(always)]
 pub fn any(values: &[f64], is_it: impl Fn(f64) -> bool) -> bool {
     // As wide as a float, so that the comparisons' masks need no packing.

@@ -17,7 +17,7 @@ use crate::system::throttle;
 const WAITING_FACTOR: usize = 500;
 /// How many reads may hold much memory at once. One more is reserved for a client that has none.
 const LARGE_READS: usize = 2;
-/// How often a slot is taken from a stalled client while reads are queued.
+/// While reads are queued, a slot is taken from a stalled client at this interval.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a read that waits checks whether its client has disconnected.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);

@@ -38,9 +38,9 @@ use crate::system::throttle;
 
 /// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
-/// The memory of a query on an async worker, and of one series in it. This bounds the work between two checks of its deadline.
+/// The memory limit of a query that runs on an async worker. It bounds the work between two checks of its deadline.
 const INLINE_BYTES_MAX: usize = 16 << 20;
-/// The same for one series. Reading one cannot be interrupted, nor can an operation on one histogram.
+/// The limit for one series of such a query. Reading a series cannot be interrupted, nor can an operation on one histogram.
 const INLINE_SERIES_BYTES_MAX: usize = 1 << 20;
 
 /// A query that has been parsed.

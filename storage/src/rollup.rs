@@ -40,7 +40,8 @@ const CHECKSUM_BYTES: usize = 2;
 const LAYOUT_PLAIN: u8 = 31;
 const LAYOUT_LISTED: u8 = 1 << 5;
 
-/// A sum that is more steps away from a decimal is not near it. An increase may be: it is the difference of much larger values.
+/// A sum that is more steps than this from a decimal does not count as one. Increases have no such limit: they are differences of much
+/// larger values.
 const SUM_STEPS_MAX: u64 = 1 << 12;
 
 /// How much time the buckets of a stored rollup cover.
@@ -147,7 +148,7 @@ fn plain_columns(bucket: &RollupBucket) -> [f64; 5] {
 const COLUMNS: usize = 8;
 const VALUE_COLUMNS: usize = 6;
 
-/// A bucket's values as mantissas, with the steps that sum and increase are off.
+/// A bucket's values as mantissas, with the rounding errors of sum and increase in steps.
 #[derive(Clone, Copy)]
 struct Decimals {
     min: i64,
@@ -308,8 +309,8 @@ impl Decoder {
     }
 }
 
-/// Reads the values of the plain layout, and returns what is needed of this record. Only here can an end be NaN: to interpolate within such
-/// a bucket, every function needs its extremes and resets.
+/// Reads the values of the plain layout, and returns `needs`, raised to `All` if a first or last value is not finite. Only this layout can
+/// hold such values. Interpolating within such a bucket takes its extremes and resets, whatever the function.
 fn take_plain(cursor: &mut Cursor<'_>, count: usize, needs: Needs, buckets: &mut RollupBuckets) -> Result<Needs> {
     let (from, mut aggregates) = (buckets.first.len(), *cursor);
     (0..3).try_for_each(|_| skip_values(cursor, count))?;
@@ -331,7 +332,7 @@ fn take_plain(cursor: &mut Cursor<'_>, count: usize, needs: Needs, buckets: &mut
     Ok(needs)
 }
 
-/// Puts decimals into a column from position `from` on.
+/// Writes decimals into a column, starting at position `from`.
 #[inline(always)]
 fn append_exact(column: &mut Vec<f64>, from: usize, mantissas: &[i64], power: f64) {
     column.resize(from + mantissas.len(), 0.0);

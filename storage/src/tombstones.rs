@@ -44,8 +44,8 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    /// Adds one under the next number. It absorbs the last one if only their series differ, as with the selectors of one call: readers
-    /// check every tombstone for each series.
+    /// Adds a tombstone with the next number. It is merged with the previous one if only their series differ, as with the selectors of one
+    /// request, because readers check every tombstone for each series.
     pub fn add(&mut self, mut series: SeriesSet, start_ms: i64, end_ms: i64, bound: u64) {
         if let Some(last) = self.list.pop_if(|last| (last.start_ms, last.end_ms, last.bound) == (start_ms, end_ms, bound)) {
             series.unite_with(&last.series);
@@ -162,7 +162,7 @@ impl DeletedIntervals {
         if self.is_empty() {
             return 0;
         }
-        // By their starts, each with the latest end so far.
+        // The hidden intervals, sorted by start. Each end is then raised to the running maximum, for a binary search.
         let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
         hidden.sort_unstable();
         (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));

@@ -24,7 +24,7 @@ const EXECUTION: &str = QueryError::EXECUTION;
 const ALLOCATED_FACTOR: usize = 2;
 /// And this much more, for what does not depend on the budget: automata of regular expressions, buffers of the source.
 const ALLOCATED_EXTRA_BYTES: usize = 32 << 20;
-/// A thread reports no smaller changes, so that threads do not contend for the counter.
+/// A thread reports only changes of at least this size, so that threads do not contend for the counter.
 const REPORT_BYTES_MIN: usize = 64 << 10;
 
 thread_local! {

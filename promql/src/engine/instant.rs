@@ -137,7 +137,7 @@ pub fn smoothed_values(
             let value = match neighbours {
                 Neighbours::At(position) => Some(histograms.values[position].as_ref().clone()),
                 Neighbours::Before(position) => {
-                    // The hint is about the sample before, not about the value.
+                    // The hint describes the stored sample, not its repetition at this step.
                     let mut histogram = histograms.values[position].as_ref().clone();
                     histogram.counter_reset_hint = CounterResetHint::Unknown;
                     Some(histogram)

@@ -33,7 +33,7 @@ impl Notes {
         self.annotations.push(kind, position);
     }
 
-    /// Counts samples looked at for a step and no other.
+    /// Counts samples that only this step looks at.
     #[inline]
     pub fn count(&mut self, step: usize, samples: usize) {
         self.samples_per_step[step] += samples as u64;

@@ -19,7 +19,7 @@ use crate::self_metrics::SelfMetrics;
 
 /// For ranges of at least this length (or steps, without a range), downsampled data is read from the one-hour aggregates.
 const HOURS_SUFFICE_MS: i64 = 12 * 3_600_000;
-/// The memory of one series in the range of a query, 16 million samples. The engine counts a series only after it was read.
+/// The memory limit for one series within a query's range: 16 million samples. The engine accounts for a series only after it was read.
 pub const SERIES_BYTES_MAX: usize = 256 << 20;
 
 /// Reads the selected series in disk order.
@@ -82,7 +82,7 @@ impl LocalCursor {
         LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics }
     }
 
-    /// Reads a series into an empty buffer, all but its labels.
+    /// Reads a series, without its labels, into an empty buffer.
     fn read(&mut self, id: SeriesId, buffer: &mut SeriesBuffer) -> Result<(), StorageError> {
         if let Some(summaries) = &mut self.summaries
             && let Some(omitted) = summaries.read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets)?

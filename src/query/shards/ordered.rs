@@ -35,9 +35,9 @@ const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 2048;
 
-/// For the labels of all cursors: those of clients, of other nodes and of remote write. It grows with the machine, as the limit on series
-/// does, because a backup selects all series. A cursor that does not fit fails. If it waited, reads that hold memory on several nodes could
-/// wait for each other.
+/// The memory budget for the labels of all cursors: those of clients, of other nodes and of remote write. Like the series limit it scales
+/// with the machine, because a backup selects all series. A cursor that does not fit fails instead of waiting: reads that hold memory on
+/// several nodes could deadlock.
 static LABEL_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| {
     let bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 4);
     FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use for labels")
@@ -198,7 +198,7 @@ impl OrderedCursor {
 }
 
 impl Drop for OrderedCursor {
-    /// Counts once, so that cores do not contend for the counter.
+    /// Updates the metric once, to avoid contention on the counter.
     fn drop(&mut self) {
         self.metrics.query.samples_read.add(self.samples_read);
     }
@@ -314,7 +314,7 @@ mod tests {
             Ok::<(), SourceError>(())
         };
         OrderedCursor::open_counted(&shard, &selectors, (time_ms, time_ms), &deadline, Arc::default(), count).unwrap();
-        // The name is held once, and each number.
+        // The label `__name__` is counted once, `number` once per series.
         let label_bytes = size_of::<(Arc<str>, Arc<str>)>();
         let series_bytes = size_of::<usize>() + size_of::<SeriesId>() + 2 * size_of::<u32>() + label_bytes;
         assert_eq!(counted, [(LABELS_AT_ONCE + 1) * size_of::<u32>(), LABELS_AT_ONCE * series_bytes + label_bytes, series_bytes]);

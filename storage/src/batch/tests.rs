@@ -1,4 +1,4 @@
-//! Batches against the plain list of samples they were built from, and against hostile bytes.
+//! Checks that batches decode to the samples they were built from, and that malformed bytes cause no panic.
 
 use bytes::Bytes;
 use model::matcher::{MatchOp, Matcher};
@@ -224,7 +224,7 @@ fn a_scrape_is_small() {
     assert!(bytes.len() < 3000, "{} bytes", bytes.len());
 }
 
-/// Logs outlive builds: a change of the format needs a new version, not a new expectation here.
+/// Later releases replay this format: if this fails, add a format version instead of changing the expected bytes.
 #[test]
 fn the_format_is_what_it_was() {
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);

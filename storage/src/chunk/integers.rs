@@ -182,7 +182,7 @@ fn gcd(mut left: u64, mut right: u64) -> u64 {
     left << shift
 }
 
-/// The slope that leads to `sum` after `steps`, or 0 when it is out of reach.
+/// The fixed-point slope that reaches `sum` after `steps`, or 0 when `sum` is too large.
 fn slope_to(sum: i64, steps: usize) -> i64 {
     if sum.unsigned_abs() < SLOPE_REACH as u64 { (sum << SLOPE_BITS) / steps as i64 } else { 0 }
 }

@@ -47,7 +47,7 @@ const VERSION: u8 = 0;
 const VERSION_MASK: u8 = 3;
 const KIND_SHIFT: u8 = 2;
 const HEAD_USED: u8 = 0x0f;
-/// From this length of the body on the checksum has two bytes.
+/// A body of at least this length has a two-byte checksum.
 const LONG_BODY_BYTES: usize = 48;
 
 /// Whether `timestamps` are equally far apart, so that they take a few bytes inline and need not be shared.
@@ -133,7 +133,7 @@ impl Encoder {
         integers::put_column(&mut self.integers, integers, out);
     }
 
-    /// Like [`Self::put_integers`], for one of very many columns: a short one is not worth a search for its smallest form.
+    /// Like [`Self::put_integers`], but faster for short columns: it does not search for their smallest encoding.
     pub(crate) fn put_counts(&mut self, counts: &[i64], out: &mut Vec<u8>) {
         if counts.len() <= integers::SHORT_COLUMN_MAX { integers::put_short_column(counts, out) } else { self.put_integers(counts, out) }
     }

@@ -1,4 +1,4 @@
-//! Chunks against the plain columns they were encoded from, and against hostile bytes.
+//! Checks that chunks decode to the columns they were encoded from, and that malformed bytes cause no panic.
 
 use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
@@ -221,7 +221,7 @@ proptest! {
     }
 }
 
-/// A short checksum misses some damage, so this is no property of all chunks but of this one.
+/// A short checksum misses some damage, so this holds for this chunk, not for all.
 #[test]
 fn a_flipped_bit_is_refused() {
     let timestamps: Vec<i64> = (0..120).map(|index| index * 15_000 + index % 7).collect();
@@ -289,7 +289,7 @@ fn a_newer_version_is_named() {
     assert!(matches!(ChunkView::parse(&sealed(&body), 0), Err(Error::Unsupported { what: "chunk version", .. })));
 }
 
-/// The bytes on disk are a promise: a change of the format needs a new version, not a new expectation here.
+/// The format on disk is stable: if this fails, add a format version instead of changing the expected bytes.
 #[test]
 fn the_format_is_what_it_was() {
     let values: Vec<f64> = (0..70).map(|index| f64::from(index * index % 17) / 4.0).collect();

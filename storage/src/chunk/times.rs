@@ -149,7 +149,7 @@ impl<'a> Times<'a> {
     }
 
     fn push_regular(&self, interval_ms: i64, positions: Range<usize>, timestamps: &mut Vec<i64>) {
-        // By additions: products of 64 bits do not compile to vector instructions.
+        // Uses additions, because 64-bit multiplications are not vectorized.
         let mut next_ms = self.first_ms.wrapping_add(interval_ms.wrapping_mul(positions.start as i64));
         vectorized!(timestamps.extend(positions.map(move |_| {
             let time_ms = next_ms;

@@ -80,7 +80,7 @@ pub fn unpack(bytes: &[u8], width: u32, count: usize, values: &mut [u64; BLOCK])
 fn unpack_narrow<const PER_WORD: usize>(bytes: &[u8], width: usize, values: &mut [u64]) {
     let mask = mask(width as u32);
     let byte_of = |index: usize| index / PER_WORD * PER_WORD * width / 8;
-    // Where the compiler sees how the shifts are computed, it uses no vector instructions for them.
+    // `black_box`, because the compiler does not vectorize the shifts if it sees how they are computed.
     let shifts: [u64; 8] = std::hint::black_box(std::array::from_fn(|index| (index * width - 8 * byte_of(index)) as u64));
     for (group, values) in values.as_chunks_mut::<8>().0.iter_mut().enumerate() {
         let bytes = &bytes[group * width..][..width + 8];

@@ -31,7 +31,7 @@ pub fn integer(value: f64) -> Option<i64> {
     ((mantissa as f64).to_bits() == value.to_bits()).then_some(mantissa)
 }
 
-/// The mantissa of `value` at an exponent given as its power of ten above 1.
+/// The mantissa of `value` for a nonzero exponent, which is passed as `10^exponent`.
 #[inline]
 pub fn mantissa(value: f64, power: f64) -> Option<i64> {
     let scaled = value * power;
@@ -40,8 +40,8 @@ pub fn mantissa(value: f64, power: f64) -> Option<i64> {
     exact.then_some(mantissa)
 }
 
-/// The mantissa nearest to `value`, and by how many steps between neighbouring doubles `value` is off. For sums of
-/// decimals, which are decimals but for rounding. None when the mantissa is too large.
+/// The mantissa nearest to `value`, and the error in units in the last place (ULPs). For sums of decimals, which are decimals except for
+/// rounding. `None` when the mantissa is too large.
 pub fn nearest(value: f64, power: f64) -> Option<(i64, i64)> {
     let scaled = value * power;
     if scaled.is_nan() || scaled.abs() >= MANTISSA_LIMIT {
@@ -78,8 +78,8 @@ pub fn small_to_double(integer: i64) -> f64 {
     f64::from_bits((integer as u64).wrapping_add(ROUNDER.to_bits())) - ROUNDER
 }
 
-/// `mantissa / power` to the last bit, where `inverse` is `1 / power`: a product, corrected by its exact remainder (Brisebarre, Muller and
-/// Raina, IEEE Transactions on Computers 53, 2004). Four times as fast as vectors of divisions, given [`model::simd::has_fma`].
+/// Exactly `mantissa / power`, where `inverse` is `1 / power`: a product, corrected by its exact remainder (Brisebarre, Muller and Raina,
+/// IEEE Transactions on Computers 53, 2004). With [`model::simd::has_fma`] it is four times as fast as vectorized division.
 #[inline(always)]
 pub fn divide_by_fma(mantissa: f64, power: f64, inverse: f64) -> f64 {
     let quotient = mantissa * inverse;

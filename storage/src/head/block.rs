@@ -4,8 +4,8 @@
 //! to the next (`encoding::decimal`), and most scrapes come at regular intervals. So a sample takes one or two bytes, and a constant series
 //! almost none. Other values are stored bit for bit. The format on disk is smaller, but needs a whole chunk at once.
 //!
-//! The bytes begin with an exponent, then come the codes of the samples. From the end on backwards each byte has the kinds of four samples, two bits
-//! each, the first in the lowest. So a reader knows where four codes are without looking at them (Lemire et al., "Stream VByte", 2018).
+//! The bytes begin with an exponent, followed by the samples' codes. Their kinds are stored backwards from the end, four per byte, the
+//! first in the lowest two bits. So a reader can locate four codes without reading them (Lemire et al., "Stream VByte", 2018).
 //!
 //! | kind | code |
 //! |---|---|
@@ -19,8 +19,8 @@
 //! | 9 | another exponent, one byte, and the whole mantissa, eight |
 //! | 10 | the value's bits, eight bytes |
 //!
-//! Its upper four bits say by how much the distance to the sample before changed (zigzag); with 15 that comes last, as a varint. The first
-//! distance is not stored; it is derived from the last.
+//! Its upper four bits hold the delta-of-delta of the timestamp (zigzag); 15 means that it follows the value, as a varint. The first delta
+//! is not stored; it is derived from the last.
 
 use model::simd;
 
@@ -37,7 +37,7 @@ pub(crate) const BLOCK_BYTES: usize = size_of::<Block>();
 const OTHER: usize = 3;
 const EXPONENT: u8 = 9;
 const RAW: u8 = 10;
-/// From here on a change of the distance does not fit into its four bits.
+/// A delta-of-delta of at least this does not fit into its four bits.
 const DISTANCE_FOLLOWS: u64 = 15;
 /// The bits of the codes of each kind but the last.
 const MASKS: [u64; 4] = [0, 0xff, 0xffff, 0];
@@ -233,9 +233,9 @@ impl Block {
         }
     }
 
-    /// The bits of the value at exactly this time. Every sample of a write that is retried is looked up so.
+    /// The bits of the value at exactly this time. This runs for every sample of a retried write.
     pub fn find(&self, timestamp_ms: i64) -> Option<u64> {
-        // Clearing the buffers takes as long as decoding.
+        // Use the smallest buffers that suffice: zeroing them takes as long as decoding.
         match self.count {
             0..=16 => self.find_among::<16>(timestamp_ms),
             17..=64 => self.find_among::<64>(timestamp_ms),

@@ -135,8 +135,8 @@ impl Stripe {
         entries.for_each(|entry| self.open.arena.prefetch(&entry.chain));
     }
 
-    /// Appends samples from `from` on while the fast path applies: floats of `series`, in order, whose series already has a sample of
-    /// `today`. Returns their number.
+    /// The fast path: appends samples starting at `from`, as long as they are in-order floats of a series in `series` that already has a
+    /// sample in `today`. Returns their number.
     #[inline(always)]
     pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, today: Range<i64>) -> usize {
         let (entries, arena) = (&mut self.entries[..series.len()], &mut self.open.arena);

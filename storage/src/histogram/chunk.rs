@@ -29,12 +29,12 @@ const FORMAT: &str = "histogram chunk";
 const VERSION: u8 = 0;
 const CHECKSUM_BYTES: usize = 4;
 const HAS_LAYOUT: u8 = 1 << 2;
-/// Numbers in the columns of a chunk of several samples, so that a reader's memory is bounded.
+/// The most cells (columns × samples) in a chunk of several samples. This bounds a reader's memory.
 const CELLS_MAX: usize = 1 << 20;
-/// A chunk ends when its columns are more than twice those of its largest layout and this many.
+/// A chunk ends before its columns exceed twice the buckets of its largest layout, plus this many.
 const SPARE_COLUMNS: usize = 32;
-/// It also ends when it has more than this many numbers for each bucket that its samples have, and for [`SPARE_COLUMNS`] more a sample.
-/// Absent buckets take no room in the head, but are encoded and decoded like the others.
+/// It also ends before its cells exceed this many times the buckets that its samples have, counting [`SPARE_COLUMNS`] extra per sample.
+/// Absent buckets take no memory in the head, but are encoded and decoded like the others.
 const CELLS_PER_BUCKET_MAX: usize = 4;
 
 /// A histogram and its time.

@@ -15,7 +15,7 @@ use crate::error::Result;
 
 /// A batch ends when its histograms take this much memory.
 const BATCH_BYTES: usize = 16 << 20;
-/// Decoded chunks that overlap in time are held until they take this much memory. Samples of further ones may take as much again.
+/// The memory limit for decoded chunks that overlap in time. Samples decoded ahead from further chunks may take as much again.
 const OPEN_BYTES_MAX: usize = 32 << 20;
 
 /// Histograms of one series.
@@ -116,7 +116,7 @@ impl EncodedSamples {
                 open.push((row.chunk, decoded));
                 return Ok((row.time_ms, histogram));
             }
-            // So many of the next rows fit together, whichever chunks they are in.
+            // Look ahead only as many rows as fit into the limit, whichever chunks they are in.
             let next = self.rows.iter().enumerate().skip(position + 1).take(OPEN_BYTES_MAX / histogram.memory_bytes());
             for (position, later) in next.take_while(|(_, it)| it.time_ms <= chunk.last_ms).filter(|(_, it)| it.chunk == row.chunk) {
                 if ahead_bytes >= OPEN_BYTES_MAX {

@@ -70,8 +70,8 @@ pub fn marker_of(encoded: &[u8]) -> u64 {
     MARKER_PREFIX << 48 | xxh3_64(encoded) >> 16
 }
 
-/// The marker by which `apply` compares histograms. Its highest bits are the [`size_class`], so a sealed histogram of a larger class differs
-/// without being decoded, and a replica that still has it in the head decides the same, even if the hashes were made to collide.
+/// The marker by which `apply` compares histograms. The top bits of its hash are the [`size_class`], so a sealed histogram of a larger
+/// class is known to differ without being decoded. A replica that still has it in the head decides the same, even if the hashes collide.
 pub(crate) fn sized_marker_of(encoded: &[u8]) -> f64 {
     f64::from_bits(MARKER_PREFIX << 48 | size_class(encoded.len()) << 44 | xxh3_64(encoded) >> 20)
 }

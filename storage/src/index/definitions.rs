@@ -27,7 +27,7 @@ pub(crate) struct SegmentBuilder {
     /// The labels of the previous series: where each begins in its bytes, and its position in the segment.
     before: Vec<(usize, u16)>,
     before_bytes: Vec<u8>,
-    /// A buffer that takes turns with `before`.
+    /// A spare buffer that is swapped with `before`.
     spare: Vec<(usize, u16)>,
     counts: Vec<u16>,
     series_labels: Vec<u16>,

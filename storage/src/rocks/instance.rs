@@ -32,8 +32,8 @@ const LOG_FILES_UNMERGED: i32 = 32;
 
 /// An open RocksDB instance.
 pub(crate) struct Instance {
-    /// The crate `rocksdb` locks its own list while it creates or drops a family. That takes several syncs, and every read would wait: for
-    /// twenty seconds when the days of an imported year were dropped. Declared first, so that the handles are freed before the database.
+    /// Cached because the crate `rocksdb` locks its own list while it creates or drops a column family. That takes several syncs and blocks
+    /// all reads, for twenty seconds when a year of days is dropped. Declared first, so that the handles are freed before the database.
     handles: RwLock<HashMap<String, Arc<BoundColumnFamily<'static>>>>,
     database: RocksDb,
     path: PathBuf,
@@ -391,8 +391,8 @@ fn failed_in(what: &'static str, action: &'static str, error: rocksdb::Error) ->
     classify(what, action, error.kind(), error.into_string())
 }
 
-/// A shard's table with a bad sector is damaged like one with a wrong checksum. Elsewhere an I/O error is no damage: it may pass, and that
-/// repair gives up a whole database.
+/// An I/O error in a shard's table (a bad sector) counts as corruption, like a wrong checksum. Other I/O errors do not: they may be
+/// transient, and repairing them would discard a whole database.
 fn classify(what: &'static str, action: &'static str, kind: rocksdb::ErrorKind, reason: String) -> StorageError {
     if kind == rocksdb::ErrorKind::Corruption || (what == TABLE_FILE && reason.contains("Input/output error")) {
         return StorageError::corrupt(what, format!("{action}: {reason}"));

@@ -1,4 +1,4 @@
-//! Records against the buckets they were made of, and buckets against their samples.
+//! Checks that records decode to the buckets they were made from, and that buckets match their samples.
 
 use model::sample::STALE_MARKER_BITS;
 use proptest::prelude::*;
@@ -161,7 +161,7 @@ fn a_large_counter_of_hundredths_is_stored_as_decimals() {
     assert!(bytes.len() < 60 && same(&decode(&bytes, 0).unwrap(), &buckets), "{} bytes", bytes.len());
 }
 
-/// The bytes on disk are a promise: a change of the format needs a new version, not a new expectation here.
+/// The format on disk is stable: if this fails, add a format version instead of changing the expected bytes.
 #[test]
 fn the_format_is_what_it_was() {
     let timestamps: Vec<i64> = (0..80).map(|index| index * 15_000).collect();

@@ -38,17 +38,17 @@ use crate::tombstones::Tombstones;
 const SETTLED_MS: i64 = 15 * 60 * 1000;
 /// A day is merged when it is this long past, so that dashboards of the last hours never read chunks of a whole day.
 const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
-/// A day that is kept for less than this from now on is not worth merging.
+/// A day that expires sooner than this is not worth merging.
 const DAY_LIFE_MS_MIN: i64 = DAY_MS;
 /// A day is not merged if one series has more samples in it: they are held in memory, 16 bytes a sample.
 const DAY_SERIES_SAMPLES_MAX: usize = 4 << 20;
-/// Tables are merged when all but the largest make up at least one in this many of their total bytes,
+/// Tables are merged when all but the largest make up at least `1 / NEW_SHARE_MIN` of their total bytes.
 const NEW_SHARE_MIN: u64 = 4;
-/// or when a bucket has more than this: a reader visits each of them.
+/// A past bucket with more tables than this is merged too: a reader visits each of them.
 const TABLES_MAX: usize = 12;
-/// That also holds for a bucket that is not past, if its tables are smaller than this on average: then rewriting them costs little.
+/// [`TABLES_MAX`] also applies to a bucket that is not past, if its tables average less than this: rewriting them costs little.
 const SMALL_TABLE_BYTES: u64 = 4 << 20;
-/// With more tables than this it is merged at any size. Those of three shards fit among the 512 files that RocksDB keeps open.
+/// A bucket with more tables than this is always merged, so that those of three shards fit into the 512 files that RocksDB keeps open.
 const LARGE_TABLES_MAX: usize = 160;
 /// With more tombstones than this, tables are rewritten to remove them, since every reader checks them all.
 const TOMBSTONES_MAX: usize = 64;
@@ -289,12 +289,12 @@ impl<'a> MergedTables<'a> {
                 let here = from..samples.timestamps.len();
                 deleted.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
             }
-            // Any number of tables may have the same times.
+            // Deduplicate early: any number of tables may have the same timestamps.
             if samples.timestamps.len() > from.max(DAY_SERIES_SAMPLES_MAX) {
                 merge(&mut samples.timestamps, &mut samples.values);
             }
         }
-        // Decoded timestamps of a whole day can be more than tables may hold.
+        // The decoded timestamps of a whole day can exceed the memory limit for tables.
         self.state.limit_table_memory();
         samples.merge();
         Ok(true)

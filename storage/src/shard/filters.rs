@@ -1,4 +1,4 @@
-//! Filters samples that are stored or not depending on their neighbours: those of HA pairs, and stale markers.
+//! Filters the samples whose acceptance depends on their neighbours: those of HA pairs, and stale markers.
 //!
 //! Both are compared with the samples that a query would see, which are the same on all replicas. That is done series by series, wherever a
 //! sample is in its batch.

@@ -160,8 +160,7 @@ impl Shard {
         self.state().tables.list().rolled.days_between(time_ms, i64::MAX).next().is_some()
     }
 
-    /// Whether the next entry is likely to block: entries since the last call needed lookups on disk for late samples, or it may have to
-    /// wait for a rollup.
+    /// Whether applying the next entry is likely to block: late samples needed disk lookups since the last call, or a rollup is pending.
     pub fn take_looked_up(&self) -> bool {
         std::mem::take(&mut self.scratch.lock().looked_up) || !self.state().series.applied().pending_days.is_empty()
     }
@@ -251,7 +250,7 @@ impl Shard {
         Reader::new(self.state(), self.skips_damage)
     }
 
-    /// A reader of one window (both ends inclusive), with rollups, in at most `bytes_max` a series. `None` if no part of it can be summarized.
+    /// A reader of one window (both ends inclusive), with rollups; `bytes_max` limits each series. `None` if no part can be summarized.
     pub fn summary_reader(&self, range: (i64, i64), needs: Needs, resolution: Resolution, bytes_max: usize) -> Option<SummaryReader> {
         SummaryReader::new(self.state(), range, needs, resolution, bytes_max).filter(|_| !self.skips_damage)
     }

@@ -30,7 +30,7 @@ use crate::tombstones::DeletedIntervals;
 /// The memory of a sample in the columns.
 const SAMPLE_BYTES: usize = 16;
 
-/// The histograms of the present series, in any order and including replaced ones; the values refer to them by position.
+/// The histograms of the current series, in any order and including replaced ones; the values refer to them by position.
 #[derive(Default)]
 struct Found {
     histograms: Vec<Option<Histogram>>,
@@ -151,14 +151,14 @@ impl Reader {
         self
     }
 
-    /// With [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` has a float for it. Those that do not change take
-    /// next to nothing on disk, and could take seconds to decode.
+    /// With [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` returns a float for it. Unchanging histograms are tiny
+    /// on disk, but can take seconds to decode.
     pub(super) fn outlines_as(mut self, value_of: Box<OutlineValue>) -> Self {
         self.found.of_outline = Some(value_of);
         self
     }
 
-    /// Makes `read` fail before a series takes much more memory than this. Samples that do not change take next to nothing on disk.
+    /// Makes `read` fail before a series takes much more memory than this. Size on disk is no bound: constant samples take almost none.
     pub fn at_most(mut self, bytes: usize) -> Self {
         self.set_bytes_max(bytes);
         self
@@ -190,13 +190,13 @@ impl Reader {
         self
     }
 
-    /// After [`Self::with_rollups`]: the aggregates that are not needed are not decoded, and have no meaning in the buckets.
+    /// After [`Self::with_rollups`]: decodes only the needed aggregates. The other fields of the buckets are unspecified.
     pub fn needing(mut self, needs: Needs) -> Self {
         self.rolled.iter_mut().for_each(|rolled| rolled.needs = needs);
         self
     }
 
-    /// Puts [`Self::buckets`] into `buckets` without a copy, and keeps their memory for the next `read`.
+    /// Swaps [`Self::buckets`] with `buckets`, whose memory the next `read` reuses.
     pub fn swap_buckets(&mut self, buckets: &mut RollupBuckets) {
         buckets.clear();
         self.rolled.iter_mut().for_each(|rolled| std::mem::swap(&mut rolled.buckets, buckets));
@@ -212,7 +212,7 @@ impl Reader {
         self.rolled.as_ref().map(|rolled| &rolled.buckets).filter(|buckets| !buckets.is_empty())
     }
 
-    /// The parts of the last range, and next to it, in which only some histograms are left.
+    /// The time ranges, in or next to the range of the last `read`, in which histograms were downsampled.
     pub fn thinned(&self) -> &[Thinned] {
         self.rolled.as_ref().map_or(&[], RolledSamples::thinned)
     }
@@ -255,7 +255,7 @@ impl Reader {
         values: &mut Vec<f64>,
     ) -> Result<()> {
         let read = self.merge_all(series, range.0, range.1, times, values);
-        // Timestamps that were decoded stay for the next series.
+        // Decoded timestamps stay cached for the next series, so enforce the cache's limit.
         self.state.limit_table_memory();
         self.state.record_damage(read)
     }
@@ -430,7 +430,7 @@ impl Source {
     }
 }
 
-/// Raw samples that arrived after their day was rolled up count only where there is no bucket.
+/// Drops raw floats that a rollup bucket covers. These arrived after their day was rolled up.
 fn leave_out_covered(rolled: &RolledSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
     let old = timestamps.partition_point(|time| Some(day_of(*time)) <= rolled.last_day());
     let mut kept = 0;
@@ -446,7 +446,7 @@ fn leave_out_covered(rolled: &RolledSamples, timestamps: &mut Vec<i64>, values: 
     }
 }
 
-/// Makes room for samples at the same distance up to this time. Otherwise the columns would be copied several times as they grow.
+/// Reserves capacity for samples up to `end_ms`, assuming the same interval as so far, so that the columns are not reallocated repeatedly.
 fn reserve_until(end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
     const SAMPLES_MAX: i64 = 1 << 17;
     if let [first_ms, .., last_ms] = timestamps[..] {

@@ -152,7 +152,7 @@ impl ShardState {
             days.0.insert(day, RolledDay { kept, sealed, cleaned: number });
             self.write_rolled_days(&days)?;
         } else if order.finest != Some(Resolution::FiveMinutes) {
-            // The tables are too young to expire. Without this record, those that a crash leaves would be read again.
+            // The tables are within the retention. Without this record, any that survive a crash would be read again.
             days.0.insert(day, RolledDay { kept: before.map_or(NONE, |before| before.kept), sealed, cleaned: number });
             self.write_rolled_days(&days)?;
         }

@@ -33,11 +33,11 @@ pub(super) struct RolledSamples {
     /// For each of them, the records of floats and of histograms.
     windows: Vec<[Window; 2]>,
     decoder: rollup::Decoder,
-    /// The same ranges in milliseconds.
+    /// The time range of each of `stretches`, in milliseconds.
     thinned: Vec<Thinned>,
     /// The buckets of the last series that overlap the range.
     pub buckets: RollupBuckets,
-    /// The first times of buckets that do not, but whose intervals do.
+    /// The first timestamps of buckets whose interval overlaps the range, but whose samples all lie outside it.
     beside_ms: Vec<i64>,
     /// The histograms of the last series, including those next to the range.
     pub histograms: EncodedSamples,
@@ -77,8 +77,8 @@ impl RolledSamples {
         neighbours.any(|first_ms| first_ms.div_euclid(DAY_MS) == day && interval_of(*first_ms) == interval_of(time_ms))
     }
 
-    /// The ranges in which only some histograms are left. They depend neither on the series nor on the queried range, so a range query and
-    /// an instant query agree at every step.
+    /// The ranges in which histograms were downsampled. They depend neither on the series nor on the queried range, so a range query and an
+    /// instant query agree at every step.
     pub fn thinned(&self) -> &[Thinned] {
         &self.thinned
     }
@@ -118,7 +118,7 @@ impl RolledSamples {
             let place = |day: i64| ChunkPosition { metric, series, part: (day - month.first_day()) as u16 };
             of_floats.each(disk, &records(RollupKind::Buckets), (place(first), place(last)), |place, record| {
                 let day = month.first_day() + i64::from(place.part);
-                // The neighbouring days are read for their histograms.
+                // Days outside the range are included only for their histograms; skip their floats.
                 let Some(cleaned) = cleaned(day).filter(|_| (day_of(start_ms)..=day_of(end_ms)).contains(&day)) else { return Ok(()) };
                 let from = self.buckets.len();
                 if from == 0 {
@@ -145,7 +145,7 @@ impl RolledSamples {
                 let day = month.first_day() + i64::from(place.part);
                 let Some(cleaned) = cleaned(day) else { return Ok(()) };
                 let from = self.histograms.rows.len();
-                // Include the neighbours of the range: a reader may interpolate between the few that are left.
+                // Include histograms just outside the range: the engine may interpolate between downsampled ones.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(self.reach_ms), end_ms.saturating_add(self.reach_ms));
                 self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
                 self.histograms.rows.extract_if(from.., |row| deleted.touches(cleaned, row.time_ms, row.time_ms)).for_each(drop);

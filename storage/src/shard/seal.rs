@@ -2,9 +2,9 @@
 //!
 //! The steps, in order:
 //! 1. `freeze` (between two applies, cheap): the open generation becomes frozen. Readers still see it.
-//! 2. `persist` (any thread): series by series, samples are sorted, cut at bucket borders, encoded, and
-//!    written as one sorted file a bucket, which RocksDB ingests; then definitions, newest times and
-//!    activity are written and flushed. A backfilled day becomes one file (`Frozen::whole_days`). Everything is durable and readable from both places.
+//! 2. `persist` (any thread): series by series, samples are sorted, cut at bucket borders, encoded, and written as one SST file per bucket,
+//!    which RocksDB ingests. A backfilled day becomes one file (`Frozen::whole_days`). Then definitions, newest times and activity are
+//!    written and flushed. Everything is now durable, and readable from both memory and disk.
 //! 3. The caller records durably up to which log entry this image reaches.
 //! 4. `release`: the frozen generation is dropped.
 //!
@@ -118,8 +118,8 @@ impl Frozen {
         self.state.forget_tombstones();
     }
 
-    /// The days that get a day table at once, instead of twelve tables that are merged soon after: those without tables, between two
-    /// days with at least half as many series. Such a day is being backfilled, and most likely it is complete.
+    /// The days that are written directly as a day table, instead of twelve tables that would soon be merged. Such a day has no tables yet,
+    /// and both adjacent days have more than half as many series: it is being backfilled, and is most likely complete.
     fn whole_days(&self) -> BTreeSet<i64> {
         let mut days = self.state.unsaved.lock().days.clone();
         let list = self.state.tables.list();
@@ -130,7 +130,7 @@ impl Frozen {
         days
     }
 
-    /// Encodes the tables that begin in `buckets`, whose end is lowered if they make too many chunks.
+    /// Encodes the tables that begin in `buckets`. Lowers `buckets.end` if they would have too many chunks.
     fn encode(
         &self,
         head: &FrozenHead,
@@ -143,7 +143,7 @@ impl Frozen {
             let day = day_of_bucket(key.bucket);
             if whole_days.contains(&day) { TableKey { bucket: *buckets_of_day(day).start(), level: LEVEL_DAY, ..key } } else { key }
         };
-        // By whether it is for a day table. The chunks of other tables are encoded again when those are merged.
+        // The second is for day tables. Other tables get the fast one, because compaction encodes their chunks again.
         let mut encoders = [Encoder::fast(), Encoder::new()];
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
         // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.

@@ -55,7 +55,7 @@ pub(crate) struct ShardState {
     pub(super) rollup_rewrites: AtomicU64,
     /// Days that were measured because the disk is full. No other lock is taken while this one is held.
     pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
-    /// Whether another content has replaced it. Damage that its last readers find is then not reported for the shard.
+    /// Whether a newer state has replaced this one. Damage that its remaining readers find is then not reported for the shard.
     is_replaced: AtomicBool,
 }
 
@@ -250,12 +250,12 @@ impl ShardState {
 /// How many series are checked for activity at once.
 const TIMES_AT_ONCE: SeriesId = 4096;
 
-/// Sets the newest time of each series. A deletion may have removed its activity on that day, and the next sample there must restore it. So
-/// that sample marks the series again; if the day has no activity, the newest time is set to the day's end.
+/// Restores the newest timestamp of each series. A deletion may have removed the series from that day's active set, so its next sample must
+/// add it again. If the day has no active set at all, the timestamp is set to the day's end instead.
 fn restore_times_max(head: &mut Head, index: &Index, times_max: &[i64]) {
     for (number, times_max) in (0..).zip(times_max.chunks(TIMES_AT_ONCE as usize)) {
         let first = number * TIMES_AT_ONCE;
-        // Most have the same day, and all are active in it.
+        // Cached, because most series share the day of their newest sample and are all active on it.
         let mut known: Option<(Range<i64>, Option<&SeriesSet>, bool)> = None;
         for (series, &time_max) in (first..).zip(times_max).filter(|(_, time_max)| **time_max != i64::MIN) {
             let (day, active, is_all_active) = known.take().filter(|(day, ..)| day.contains(&time_max)).unwrap_or_else(|| {

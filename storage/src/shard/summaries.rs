@@ -1,10 +1,11 @@
 //! Reads one long window, such as that of `increase(x[30d])` in a rule, from cached summaries (ARCHITECTURE.md, decision 13).
 //!
-//! The window is cut into parts. Two of them are summarized: the whole days that are merged or rolled up, which change a few times a day,
-//! and the whole two-hour buckets after them. The parts before and after these are read in full. A summary is made by an ordinary
-//! [`Reader`], and cached under a hash of all that this reader could see, so late samples, deletions and compactions need no handling here.
+//! A *summary* holds only the samples and rollup buckets that a function [`Needs`]. The window is cut into parts, of which up to two are
+//! summarized: the whole days that are compacted or rolled up, and the whole two-hour buckets after them. The rest is read in full. A
+//! summary is made by an ordinary [`Reader`]. Its cache key is a hash of the tables, tombstones and rollups that it depends on, so late
+//! samples, deletions and compactions need no explicit invalidation.
 //!
-//! Summaries are not stored. They would make every chunk larger, and only the first query gains from that.
+//! Summaries are not stored on disk: that would make every chunk larger, and speed up only the first query.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -23,9 +24,9 @@ use crate::state_db::cache::{CacheId, Summary};
 use crate::state_db::keys::{BUCKET_MS, bucket_start};
 use crate::state_db::sorted_table::TableList;
 
-/// A shorter part is decoded about as fast as its summary is found.
+/// Shorter parts are not summarized: decoding them is about as fast as a cache lookup.
 const SUMMARIZED_MS_MIN: i64 = 6 * 3_600_000;
-/// Three parts that are read in full and the samples of one summary can be in memory together.
+/// The memory limit is divided by this: three parts that are read in full and the input of one summary can be in memory at once.
 const PARTS_HELD: usize = 4;
 
 /// Reads what a function needs of one window, series after series.
@@ -33,7 +34,7 @@ pub struct SummaryReader {
     state: Arc<ShardState>,
     needs: Needs,
     resolution: Resolution,
-    /// The rolled-up days for which the parts were cut.
+    /// Identifies the set of rolled-up days at the time the window was cut into parts.
     rolled_id: CacheId,
     /// In the order of time, without gaps.
     parts: Vec<Part>,
@@ -46,7 +47,7 @@ struct Part {
     range: (i64, i64),
     reader: Reader,
     is_summarized: bool,
-    /// The key of its summaries, and the tables that it was computed for.
+    /// The cache key of its summaries, and the table list that the key was computed from.
     key: Option<(u128, Arc<TableList>)>,
 }
 
@@ -75,9 +76,9 @@ impl SummaryReader {
         })
     }
 
-    /// Replaces the columns and `buckets` by what is needed of a series, and returns how many samples were omitted. With `None` their
-    /// content is unspecified, and a [`Reader`] has to read the series: it has histograms, late samples that are not merged yet,
-    /// or too many samples.
+    /// Replaces the columns and `buckets` with the needed data of a series, and returns how many samples were omitted. Returns `None` if
+    /// the series has histograms, late samples that are not compacted yet, or too many samples. Then the output is unspecified, and the
+    /// caller must use a [`Reader`].
     ///
     /// Errors: those of [`Reader::read`].
     pub fn read(
@@ -89,7 +90,7 @@ impl SummaryReader {
     ) -> Result<Option<u64>> {
         match self.read_parts(series, timestamps, values, buckets) {
             Err(StorageError::SeriesTooLarge(_)) => Ok(None),
-            // A day that was rolled up meanwhile may have a bucket in two parts.
+            // If a day was rolled up meanwhile, two parts may have returned the same rollup bucket.
             read => Ok(read?.filter(|_| self.parts.iter().all(|part| part.reader.tables().rolled_id == self.rolled_id))),
         }
     }
@@ -131,7 +132,7 @@ impl SummaryReader {
         Ok(Some(omitted))
     }
 
-    /// `None` if the head has samples in the part.
+    /// The summary of a part, cached or new. `None` if the head has samples in the part; an inner `None` if it cannot be summarized.
     fn summary(&mut self, at: usize, series: SeriesId) -> Result<Option<Arc<Option<Summary>>>> {
         let Self { state, needs, resolution, parts, timestamps, values, .. } = self;
         let Part { range, reader, key, .. } = &mut parts[at];

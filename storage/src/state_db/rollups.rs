@@ -29,7 +29,7 @@ const MONTH_DAYS: i64 = 32;
 /// Days are counted from this far before 1970, so that their numbers are not negative.
 const DAY_BIAS: i64 = 1 << 31;
 const KEY_BYTES: usize = 8 + 2 + 4 + 12;
-/// About what a key takes in a file, where it shares its beginning with the one before.
+/// The approximate size of a key on disk, after prefix compression.
 const STORED_KEY_BYTES: usize = 16;
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -148,7 +148,7 @@ fn biased(number: i64) -> [u8; 4] {
 /// A day whose raw samples were rolled up. If no resolution is kept, its rollup has only begun, or it has no aggregates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RolledDay {
-    /// Which resolutions are kept, by the finest first.
+    /// Which resolutions are kept, finest first.
     pub kept: [bool; 2],
     /// It includes the raw tables of this seal and earlier ones.
     pub sealed: u32,

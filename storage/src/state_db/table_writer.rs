@@ -22,7 +22,7 @@ use crate::rocks::Rocks;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, TableKey, bucket_of, bucket_start};
 use crate::state_db::sorted_table::{ChunkTable, RecentChunks, SortedTable, TableMemory};
 
-/// Sharing is given up for a table when this many blocks of timestamps are used less than twice on average.
+/// A table stops sharing timestamps if, after this many blocks, they are used less than twice on average.
 const TIMES_TRIED: usize = 256;
 /// Timestamps in the shared blocks of a table, which are in memory while it is written: 128 MiB.
 const SHARED_TIMES_MAX: usize = 16 << 20;

@@ -5,10 +5,10 @@ use model::{kahan, simd, vectorized};
 use super::super::column::{ABSENT, is_absent};
 use super::super::functions::Mean;
 
-/// No number of values up to this size makes a sum overflow.
+/// A sum of values up to this magnitude cannot overflow, however many there are.
 const SAFE_MAX: f64 = 1e280;
 
-/// The parts of one [`Mean`] a step.
+/// One [`Mean`] per step, stored as columns.
 #[derive(Clone, Debug)]
 pub struct Means {
     /// Absent before the first value.
@@ -16,7 +16,7 @@ pub struct Means {
     compensations: Vec<f64>,
     counts: Vec<f64>,
     incremental: Vec<bool>,
-    /// Whether a mean may have to become incremental, which is done one step at a time.
+    /// Whether a sum may overflow and have to become an incremental mean. If so, steps are updated one by one, not vectorized.
     may_overflow: bool,
 }
 
@@ -36,7 +36,7 @@ impl Means {
         (0..self.steps()).map(|step| self.get(step))
     }
 
-    /// Adds one value a step, unless it is absent.
+    /// Adds one value per step, skipping absent ones.
     pub fn add(&mut self, values: &[f64]) {
         if self.may_overflow || simd::any(values, |value| value.abs() > SAFE_MAX) {
             let present = values.iter().enumerate().filter(|(_, value)| !is_absent(**value));
@@ -61,7 +61,7 @@ impl Means {
         self.merge_each(other.iter());
     }
 
-    /// Merges one mean a step.
+    /// Merges one mean per step.
     pub fn merge_each(&mut self, others: impl Iterator<Item = Option<Mean>>) {
         for (step, other) in others.enumerate().filter_map(|(step, other)| Some((step, other?))) {
             self.update(step, other, |mean| mean.merge(other));
@@ -74,7 +74,7 @@ impl Means {
         (!is_absent(parts.0)).then(|| Mean::from_parts(parts))
     }
 
-    /// Changes the mean of a step, or begins it as `first`.
+    /// Applies `change` to the mean of a step, or sets it to `first` if there is none yet.
     #[inline]
     fn update(&mut self, step: usize, first: Mean, change: impl FnOnce(&mut Mean)) {
         let mut mean = self.get(step);
@@ -86,7 +86,7 @@ impl Means {
     }
 }
 
-/// Adds every step and then chooses, so that the loop has no branch.
+/// Adds one value per step. The sum is computed even for absent values and then discarded, so that the loop has no branch.
 #[inline(always)]
 pub fn add_to_sums(values: &[f64], sums: &mut [f64], compensations: &mut [f64]) {
     for ((&value, sum), compensation) in values.iter().zip(sums).zip(compensations) {

@@ -49,7 +49,7 @@ struct Target {
 }
 
 impl<'a> Evaluator<'a> {
-    /// The range to read for a call whose windows cover `range`, and the scrapes in it where first values count.
+    /// The range to read for a call whose windows cover `range` and, if `count_first_value` applies, the successful scrapes in it.
     pub(super) fn with_scrapes(
         &self,
         call: &RangeCall,
@@ -128,7 +128,7 @@ fn key(labels: &Labels) -> [Arc<str>; 2] {
     TARGET_LABELS.map(|name| labels.get_shared(name).cloned().unwrap_or_default())
 }
 
-/// Before a histogram the zero is an empty histogram of the same layout.
+/// Inserts a zero sample. Before a histogram, that is an empty histogram with the same layout.
 fn insert_zero(series: &mut SeriesBuffer, position: usize, time_ms: i64) {
     series.timestamps.insert(position, time_ms);
     series.values.insert(position, 0.0);

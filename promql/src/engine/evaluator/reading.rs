@@ -17,7 +17,7 @@ use super::sink::{PartOptions, Push, Pushdown};
 use super::{Charge, Evaluator};
 use crate::source::{Part, PartAnswer, PartFrame, SeriesBuffer, SeriesCursor};
 
-/// Each of many threads may read a series of a million samples.
+/// However many threads share the memory, each may read a series of a million samples.
 const SERIES_BYTES_MIN: usize = 16 << 20;
 
 /// What is reused from series to series of one selection, by one thread.
@@ -45,9 +45,9 @@ pub(super) struct Reading<'r, S> {
     pub without_buckets: bool,
     /// How many threads read. They share the memory that is used before it can be charged.
     pub threads: usize,
-    /// The first error of any part, which makes the others useless.
+    /// The first error of any part; the other parts then stop.
     pub failure: OnceLock<QueryError>,
-    /// How many samples the largest series counts as.
+    /// The size of the largest series, in samples.
     pub largest: AtomicUsize,
 }
 

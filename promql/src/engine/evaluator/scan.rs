@@ -1,4 +1,4 @@
-//! Reading a selection from the source on as many threads as are worth it.
+//! Reads a selector's series from the source, on several threads if there is enough work.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicUsize;
@@ -13,13 +13,13 @@ use super::{Evaluator, parallel};
 use crate::ast::Extension;
 use crate::source::{Part, SelectHints, SelectRequest, SourceError};
 
-/// The fixed cost of reading a series, expressed in values.
+/// The fixed cost of reading a series. Costs are in *values*: one is the work for one step of one series.
 const SERIES_VALUES: usize = 16;
-/// Reading so much of a series' time takes about as long as one value, at a sample every 15 to 60 seconds.
+/// Reading this much of a series' time range costs about one value, at a scrape interval of 15 to 60 seconds.
 const VALUE_MS: u64 = 5 * 60 * 1000;
-/// A slice has at least so many values, within the bounds of [`SLICE_SERIES_MIN`].
+/// The minimum cost of a slice, the series that a thread takes at once. Subject to [`SLICE_SERIES_MIN`].
 const SLICE_VALUES: usize = 8000;
-/// Series of a slice at least, if there are as many: fewer when each takes long to read.
+/// The lower and upper bound on a slice's minimum number of series. The more a series costs, the fewer are needed.
 const SLICE_SERIES_MIN: (usize, usize) = (4, 32);
 
 impl Evaluator<'_> {
@@ -36,7 +36,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<S>, QueryError> {
         self.budget.check()?;
         let without_buckets = selector.detail == HistogramDetail::WithoutBuckets;
-        // A sample right at the open end of the range says whether the next one comes after a reset.
+        // Also read a sample exactly at the range's open start: it shows whether the next one follows a counter reset.
         let start_ms = if without_buckets { start_ms - 1 } else { start_ms };
         let is_plain = selector.extension == Extension::None && !without_buckets && !self.count_first_value;
         let is_one_window = grid.steps == 1 && selector.hints.range_ms > 0 && is_plain;
@@ -58,10 +58,10 @@ impl Evaluator<'_> {
         {
             let how = reading(threads);
             let read = parallel::read(self, selected, threads, slice_series_min, &how);
-            // A single thread reads the largest series while it holds others. Several may have held less.
+            // Fail wherever a single thread would: it may read the largest series while it holds the results of all others.
             let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
             match read {
-                // Each thread holds some series. Neither whether a query fits nor which error it reports may depend on the number of cores.
+                // Retry on one thread, which needs less memory. Neither success nor the error may depend on the number of cores.
                 Err(
                     QueryError::TooManySamples(_)
                     | QueryError::TooMuchMemory(_)
@@ -85,7 +85,7 @@ impl Evaluator<'_> {
     fn threads_for<S>(&self, parts: &[Part], series_values: usize, slice_series_min: usize, each: &Each<'_, S>) -> usize {
         let worth = |series: usize| series.saturating_mul(series_values) / self.options.thread_values.max(1);
         let slice = self.options.slice_series.clamp(1, slice_series_min);
-        // None for an empty part, one for a small one.
+        // No thread for an empty part, one for a small part.
         let threads = |part: &Part| match (part.series_left(), each) {
             (Some(series), Each::Column { .. }) => (series / slice).min(worth(series)).max(series.min(1)),
             _ => 1,

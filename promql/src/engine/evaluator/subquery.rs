@@ -133,7 +133,7 @@ fn inner_grid(subquery: &Subquery, grid: &Grid) -> Grid {
     Grid::range(start_ms, reference(grid.end_ms()), step_ms)
 }
 
-/// Hints are about neighbouring samples of the series, which a subquery may leave out or repeat.
+/// A counter reset hint refers to the previous sample of the series, which a subquery may skip or repeat.
 fn without_reset_hint(histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
     match histogram.counter_reset_hint {
         CounterResetHint::Unknown | CounterResetHint::Gauge => Arc::clone(histogram),

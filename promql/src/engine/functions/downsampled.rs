@@ -4,7 +4,7 @@
 //! `last_over_time`, for `delta`, and for `rate` and `increase` without a reset in a bucket; otherwise up to rounding. A bucket that a window
 //! cuts counts in proportion, assuming that the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
 //!
-//! A *position* counts the values that are known: 2n is the first one of bucket n, and 2n + 1 its last. The samples follow the buckets.
+//! A *position* numbers the known values: 2n is the first value of bucket n, and 2n + 1 its last. Raw samples come after all buckets.
 
 use model::kahan::KahanSum;
 use model::rollup::{RollupBucket, RollupBuckets};
@@ -19,17 +19,17 @@ use super::rate::resets_of;
 use super::window::{Bounds, EvenSearch, SplitSeries};
 use crate::function_signatures::Function;
 
-/// The windows that touch buckets. They depend only on times and counts, so they are reused like [`super::windows::Windows`]. One belongs
-/// to one function on one grid.
+/// The windows that overlap buckets. They depend only on timestamps and counts, so they are reused from series to series, like
+/// [`super::windows::Windows`]. Use one instance per function call and grid.
 #[derive(Debug, Default)]
 pub struct BucketWindows {
-    /// What they were found for: the first and last times and the counts of the buckets, and the times of the samples.
+    /// The cache key: the first and last timestamps and the counts of the buckets, and the timestamps of the raw samples.
     known: [Vec<i64>; 4],
     omitted: u64,
     windows: Vec<BucketWindow>,
     /// For each step up to the last window, the number of its buckets.
     counts: Vec<u64>,
-    /// One for each window, or none for a function that is no rate.
+    /// One per window; empty unless the function is `rate`, `increase` or `delta`.
     rates: Vec<PlainRate>,
 }
 
@@ -38,42 +38,42 @@ pub struct BucketWindows {
 pub struct BucketWindow {
     pub step: usize,
     pub buckets: Bounds,
-    /// The number of floats. They come after all buckets, so the window has them from the first on.
+    /// The number of raw samples. They come after all buckets, so they are the first `floats` of the series.
     floats: usize,
-    /// The number of samples, in buckets or not.
+    /// The total number of samples, raw or aggregated in buckets.
     count: f64,
-    /// The share of its samples that the first and the last bucket have in the window.
+    /// For the first and the last bucket, the fraction of its samples that lie in the window.
     shares: [f64; 2],
 }
 
-/// What a rate needs to know of a window's times.
+/// The inputs of a rate that depend only on a window's timestamps.
 #[derive(Clone, Copy, Debug)]
 struct RateWindow {
     /// The first and the last position in the window. In a window within one bucket the first is the greater one.
     positions: (usize, usize),
-    /// The share of the first bucket's time that lies before the window.
+    /// The fraction of the first bucket's duration that lies before the window.
     before: f64,
-    /// The share of its time that the first and the last bucket have in the window, if it cuts them. Otherwise 0.
+    /// For the first and the last bucket, the fraction of its duration that lies in the window; 0 if the window does not cut it.
     shares: [f64; 2],
     reach: Reach,
 }
 
-/// The least that a rate needs to know of a window without samples, resets and values that are not finite, and far from a counter's zero.
-/// Nearly all windows are such, and those of a year have to fit into the processor's cache.
+/// A compact [`RateWindow`] for the common case: no raw samples, no resets, finite values, and a counter that does not extrapolate to below
+/// zero. It is small so that a year of windows fits into the CPU cache.
 #[derive(Clone, Copy, Debug)]
 struct PlainRate {
     step: u32,
     /// As in [`RateWindow`].
     positions: (u32, u32),
     shares: [f64; 2],
-    /// A counter is far from zero if it begins above so many times its increase.
+    /// A counter cannot extrapolate to below zero if its first value exceeds its increase times this.
     increases_to_zero: f32,
-    /// From the increase to the result. NaN if the window has samples, or no rate.
+    /// Multiplies the increase to give the result. NaN if the window has raw samples, or has no rate.
     factor: f64,
 }
 
 impl BucketWindows {
-    /// The memory of a step, in numbers of eight bytes.
+    /// The memory per step, in units of eight bytes.
     pub const STEP_NUMBERS: usize = 1 + (size_of::<BucketWindow>() + size_of::<PlainRate>()) / 8;
 
     /// Finds the windows of a series. `ranges` gives the exclusive start and inclusive end of each step's window.
@@ -143,7 +143,7 @@ impl BucketWindows {
         let (mut resets, firsts, lasts) = (resets.as_slice(), series.buckets.first.as_slice(), series.buckets.last.as_slice());
         for (at, rate) in self.rates.iter().enumerate() {
             let (step, from, to) = (rate.step as usize, rate.positions.0 as usize, rate.positions.1 as usize);
-            // Those within a bucket that the window cuts count here.
+            // Skip the resets before the window, but not those inside its first bucket, even if that is cut.
             while resets.first().is_some_and(|(position, _)| *position <= from & !1) {
                 resets = &resets[1..];
             }
@@ -173,13 +173,13 @@ impl PlainRate {
             step: window.step as u32,
             positions: (from as u32, to.min(2 * window.buckets.to - 1) as u32),
             shares,
-            // Twice, so that no rounding matters.
+            // Doubled, as a margin for rounding errors.
             increases_to_zero: (2.0 * reach.to_start / reach.sampled) as f32,
             factor: if is_plain { reach.factor() / kind.divisor(range.1 - range.0) } else { f64::NAN },
         }
     }
 
-    /// The bits of [`RateWindow::extrapolated`] if the window has no reset, or `None`.
+    /// The same result as [`RateWindow::extrapolated`], bit for bit, provided that the window has no reset. `None` outside the common case.
     #[inline(always)]
     fn value(&self, firsts: &[f64], lasts: &[f64], kind: RateKind) -> Option<f64> {
         let (from, to) = (self.positions.0 as usize, self.positions.1 as usize);
@@ -221,8 +221,8 @@ impl RateWindow {
         }
     }
 
-    /// As `rate` of samples: the increase from the first to the last known time, extrapolated to the edges of the window. `resets` may begin
-    /// before the window.
+    /// Like `rate` of raw samples: the increase from the first to the last known time, extrapolated to the edges of the window. `resets`
+    /// may include resets before the window.
     fn extrapolated(&self, window: &BucketWindow, series: &SplitSeries, kind: RateKind, resets: &[(usize, f64)], divisor: f64) -> f64 {
         if self.reach.sampled <= 0.0 {
             return ABSENT;
@@ -253,7 +253,7 @@ impl RateWindow {
     }
 }
 
-/// How a series grew in one bucket. The increase is known only if a window cuts it.
+/// A bucket's first and last value and its increase. `increase` is set only if the window cuts the bucket.
 #[derive(Clone, Copy)]
 struct Ends {
     first: f64,
@@ -262,7 +262,7 @@ struct Ends {
 }
 
 impl Ends {
-    /// In a bucket that a window cuts, an end that is not finite is taken from the other samples, as if they rose.
+    /// If the window cuts the bucket, a non-finite first or last value is estimated from the bucket's other aggregates.
     #[inline]
     fn of(bucket: RollupBucket, is_cut: bool, kind: RateKind) -> Self {
         if !is_cut {
@@ -284,7 +284,7 @@ fn finite(value: f64) -> f64 {
     if value.is_finite() { value } else { 0.0 }
 }
 
-/// The counter resets in order: the position after each, and the value that it took from the counter.
+/// The counter resets in order: the position after each, and the counter's value before it (summed for resets inside one bucket).
 fn resets_by_position(buckets: &RollupBuckets, floats: &[f64]) -> Vec<(usize, f64)> {
     let RollupBuckets { first, last, increase, resets, .. } = buckets;
     let mut found = Vec::new();
@@ -314,8 +314,8 @@ fn samples_within((first_ms, last_ms): (i64, i64), count: i64, (start_ms, end_ms
 }
 
 impl BucketWindow {
-    /// The value of a function that is no rate, which may be absent. `None` for functions that need single samples, see [`add_ends`].
-    /// `of_samples` is the function's value for the window's samples alone.
+    /// Evaluates a function other than a rate; the value may be `ABSENT`. `None` for functions that need individual samples, see
+    /// [`add_ends`]. `of_samples` is the function's value for the window's raw samples alone.
     #[inline(always)]
     pub fn evaluate(&self, function: Function, series: &SplitSeries, end_ms: i64, of_samples: f64) -> Option<f64> {
         let (buckets, of_samples) = (&series.buckets, (self.floats > 0).then_some(of_samples));
@@ -342,7 +342,7 @@ impl BucketWindow {
         Some(if self.count > 0.0 { value } else { ABSENT })
     }
 
-    /// For functions that need single samples, when a window holds neither the first nor the last one of a bucket.
+    /// The fallback for functions that need individual samples, when the buckets' first and last samples give no result.
     pub fn between_ends(&self, function: Function, series: &SplitSeries, range: (i64, i64)) -> Option<f64> {
         let value = match function {
             Function::Changes | Function::StddevOverTime | Function::StdvarOverTime | Function::MadOverTime => 0.0,
@@ -375,7 +375,7 @@ impl BucketWindow {
         if sum.sum.is_infinite() { sum.sum } else { sum.value() }
     }
 
-    /// Without those among the samples.
+    /// The resets in and between the buckets, and up to the first raw sample. Resets among the raw samples are not counted.
     fn resets(&self, series: &SplitSeries) -> f64 {
         let (RollupBuckets { first, last, resets, .. }, Bounds { from, to }) = (&series.buckets, self.buckets);
         let within: f64 = (from..to.min(resets.len())).map(|at| (resets[at] as f64 * self.share(at)).round()).sum();

@@ -224,7 +224,7 @@ impl<'a> RangeFunction<'a> {
         (end_ms - self.call.source.range_ms(), end_ms)
     }
 
-    /// [`Self::range_at`] of each step.
+    /// [`Self::range_at`] for every step.
     fn ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let (first, second) = (self.range_at(0), self.range_at(usize::from(self.grid.steps > 1)));
         let step_ms = second.1 - first.1;
@@ -415,7 +415,7 @@ pub fn start_times_of(function: Function) -> StartTimes {
     }
 }
 
-/// Whether a function's result is still a sample of the series itself.
+/// Whether a function's result keeps the metric name, because it is one of the series' own samples.
 pub fn keeps_metric_name(function: Function) -> bool {
     matches!(function, Function::LastOverTime | Function::FirstOverTime)
 }

@@ -20,7 +20,7 @@ use super::super::notes::Notes;
 #[derive(Debug, Default)]
 pub struct SplitSeries {
     pub floats: SampleList<f64>,
-    /// How many floats the source has left out of the only window.
+    /// How many float samples the source has omitted. Nonzero only if there is a single window.
     pub omitted: u64,
     pub histograms: SampleList<Arc<FloatHistogram>>,
     /// For each position in `histograms`, the size in samples of all before it.
@@ -182,8 +182,8 @@ impl Bounds {
     }
 }
 
-/// The first position from `from` on whose time is later than `time_ms`, or the length. `times` rise. Long ways are searched in strides that
-/// double, so that a step of an hour does not look at each of its samples.
+/// The first position at or after `from` whose time is later than `time_ms`, or the length. `times` must be sorted. Uses exponential
+/// search, so that a step of an hour does not visit each of its samples.
 #[inline]
 pub fn first_after(times: &[i64], mut from: usize, time_ms: i64) -> usize {
     const STRIDE_MIN: usize = 8;
@@ -204,7 +204,7 @@ pub fn first_after(times: &[i64], mut from: usize, time_ms: i64) -> usize {
     from
 }
 
-/// [`first_after`] for times that rise evenly. Samples do too, so each step usually passes as many of them as the step before.
+/// [`first_after`] for evenly spaced steps. It first guesses that a step passes as many samples as the previous one did.
 #[derive(Default)]
 pub struct EvenSearch {
     position: usize,
@@ -212,7 +212,7 @@ pub struct EvenSearch {
 }
 
 impl EvenSearch {
-    /// `times` are the same in every call, and `time_ms` does not fall.
+    /// `times` must be the same in every call, and `time_ms` must not decrease.
     #[inline(always)]
     pub fn first_after(&mut self, times: &[i64], time_ms: i64) -> usize {
         let guess = self.position + self.stride;
@@ -292,8 +292,8 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Ask before each addition of histograms: the sum may grow with each, so one window can take hours. Once this is false, any value may
-    /// be returned, because the caller checks the deadline before it uses the value.
+    /// Whether the query may go on. Call it before each addition of histograms: the sum may grow with each, so one window can take hours.
+    /// Once it is false, the function may return any value, because its caller checks the deadline before using it.
     pub fn has_time(&self) -> bool {
         self.budget.check_time().is_ok()
     }

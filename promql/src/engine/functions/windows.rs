@@ -8,7 +8,7 @@ use std::ops::Range;
 use super::extrapolation::Reach;
 use super::window::{Bounds, EvenSearch};
 
-/// Comparing so many timestamps takes as long as comparing those at the edges of a window.
+/// Comparing this many timestamps costs as much as comparing those at the edges of one window.
 const COMPARED_PER_WINDOW: usize = 16;
 
 /// The times before and after each edge of a window; 0 beyond the ends of the series.
@@ -18,10 +18,10 @@ fn at_edges(times: &[i64], window: &Bounds) -> [i64; 4] {
     [at(window.from.wrapping_sub(1)), at(window.from), at(window.to.wrapping_sub(1)), at(window.to)]
 }
 
-/// The windows at the times of the series seen last. One belongs to one function on one grid.
+/// The windows for the timestamps of the previous series. Use one instance per function call and grid.
 #[derive(Debug, Default)]
 pub struct Windows {
-    /// All of them or, if they are too many to compare, those on both sides of each window's edges.
+    /// The cache key: all timestamps or, if they are too many to compare, those on both sides of each window's edges.
     times: Vec<i64>,
     /// How many times there were; `None` before the first series.
     count: Option<usize>,
@@ -44,8 +44,8 @@ pub struct Reaches {
 }
 
 impl Windows {
-    /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window. If samples were
-    /// `omitted`, there is only one.
+    /// Finds the windows among `times`. `ranges` gives the exclusive start and inclusive end of each step's window. `omitted` may be
+    /// nonzero only if there is a single window.
     pub fn find(&mut self, times: &[i64], omitted: u64, ranges: impl Iterator<Item = (i64, i64)>) {
         if (self.count, self.omitted) == (Some(times.len()), omitted) && self.has_times(times) {
             return;
@@ -79,7 +79,7 @@ impl Windows {
         times.len() <= COMPARED_PER_WINDOW * self.bounds.len()
     }
 
-    /// Whether `times`, which are as many as before, have the same windows with the same first and last times.
+    /// Whether `times` give the cached windows, with the same first and last timestamps. Their number must be unchanged.
     fn has_times(&self, times: &[i64]) -> bool {
         match self.compares_all(times) {
             true => self.times == times,
