@@ -47,6 +47,14 @@ pub struct Reload {
     pub succeeded_ms: Option<i64>,
 }
 
+impl Reload {
+    /// Both as one reload, which has not succeeded since the last success of a part that fails.
+    pub fn and(self, other: Reload) -> Reload {
+        let failed_ms = [&self, &other].into_iter().filter(|part| part.error.is_some()).map(|part| part.succeeded_ms).min();
+        Reload { succeeded_ms: failed_ms.unwrap_or(self.succeeded_ms.max(other.succeeded_ms)), error: self.error.or(other.error) }
+    }
+}
+
 /// Publishes one kind of files.
 pub struct Publisher {
     node: Arc<Node>,
@@ -194,4 +202,16 @@ fn real_changes(files: &impl ConfigFiles, kv: &Kv) -> Result<Vec<KvChange>, Stri
 /// Empty for no content, as for a node that has never published.
 fn digest(content: &[u8]) -> String {
     if content.is_empty() { String::new() } else { format!("{:032x}", xxh3_128(content)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reload_of_which_one_part_fails_is_no_success() {
+        let at = |time_ms: i64| Reload { error: None, succeeded_ms: Some(time_ms) };
+        assert_eq!(at(9).and(Reload { error: Some("bad".to_owned()), ..at(1) }).succeeded_ms, Some(1));
+        assert_eq!(at(9).and(Reload::default()).succeeded_ms, Some(9));
+    }
 }

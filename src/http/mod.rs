@@ -101,8 +101,7 @@ impl App {
 
     /// The combined result of the last reloads of scrape and rule files, which are one configuration in Prometheus.
     pub fn last_reload(&self) -> Reload {
-        let (rules, scraping) = (self.rules.last_reload(), self.scraper.last_reload());
-        Reload { error: rules.error.or(scraping.error), succeeded_ms: rules.succeeded_ms.max(scraping.succeeded_ms) }
+        self.rules.last_reload().and(self.scraper.last_reload())
     }
 
     /// The settings of federation and remote read, with the external labels of Prometheus' configuration. Tern's own setting takes

@@ -162,6 +162,7 @@ mod tests {
         };
         assert_eq!(negotiated("br, deflate, gzip"), Encoding::Deflate);
         assert_eq!(negotiated("gzip;q=0, deflate"), Encoding::Deflate);
+        assert_eq!(negotiated("gzip;q=0.000, deflate;q=0.5"), Encoding::Deflate);
         assert_eq!(negotiated("gzip, deflate, br, zstd"), Encoding::Gzip, "what browsers send");
         assert_eq!(negotiated("zstd;q=1.0, gzip"), Encoding::Zstd);
         assert_eq!(negotiated("identity"), Encoding::Identity);
