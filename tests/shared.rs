@@ -27,7 +27,7 @@ const KEEPER: &str = "TERN_TEST_KEEPER";
 /// How long the cluster stays without users.
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
 /// How often the keeper looks for users.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A test's place at the shared cluster.
 pub struct Shared {
@@ -142,7 +142,7 @@ async fn keeper() -> TestResult {
             Ok(()) => users.unlock()?,
             Err(_) => used = Instant::now(),
         }
-        wait::pace(LOOK_INTERVAL).await;
+        wait::pace(POLL_INTERVAL).await;
     }
     // This process keeps its lock a moment longer than the other one. Nobody may take its addresses for those of a living cluster.
     std::fs::write(folder.join("addresses"), "")?;

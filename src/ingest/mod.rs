@@ -15,5 +15,5 @@ mod topology;
 pub mod router;
 mod shard_queue;
 mod committer;
-pub mod stage;
+pub mod size_class;
 pub mod writer;

@@ -74,7 +74,7 @@ impl Router {
     }
 
     /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
-    /// `part_starts` the first series of each sender, and `has_pairs` whether a sender may be one of an HA pair. The request's memory is
+    /// `part_starts` the first series of each sender, and `may_be_ha_pair` whether a sender may be one of an HA pair. The request's memory is
     /// counted in `memory`.
     ///
     /// Errors: the budget is used up, or the request turns out to be malformed.
@@ -83,14 +83,14 @@ impl Router {
         (mut columns, body): (SampleColumns, Bytes),
         topology: Topology,
         part_starts: Vec<usize>,
-        has_pairs: bool,
+        may_be_ha_pair: bool,
         memory: &WriteMemory,
     ) -> Result<Routed, WriteFailure> {
         let (start, body_bytes) = (Instant::now(), body.len());
         let needed = |columns: &SampleColumns| body_bytes + columns.bytes() + columns.series_count() * ROUTING_BYTES;
         // Releases the decoder's temporary memory. Fails if the decoder was refused any memory.
         memory.resize(needed(&columns))?;
-        let dedup = Some(&self.settings.dedup).filter(|dedup| has_pairs && !dedup.interval.is_zero());
+        let dedup = Some(&self.settings.dedup).filter(|dedup| may_be_ha_pair && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let bounds = Bounds::now(self.retention.longest, &self.settings);
         let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, self.secret)?;
@@ -138,7 +138,7 @@ impl Router {
     pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), routed.topology.shards);
-            routed.limit_newcomers(|shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
+            routed.limit_new_series(|shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
         }
         let start = Instant::now();
         routed.refuse_out_of_bounds();

@@ -26,7 +26,7 @@ use crate::ingest::origin::Origins;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::Router;
 use crate::ingest::series_limit::SeriesLimits;
-use crate::ingest::stage::Stage;
+use crate::ingest::size_class::SizeClass;
 use crate::ingest::topology::Topology;
 use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
@@ -61,7 +61,7 @@ pub struct WriteRules {
     /// Whether a second value for one timestamp counts as a lost sample. It does not where a scrape or an evaluation may be repeated.
     pub reports_conflicts: bool,
     /// Whether the sender may be one of an HA pair (`ingest.dedup_interval`).
-    pub has_pairs: bool,
+    pub may_be_ha_pair: bool,
 }
 
 /// The input of a write.
@@ -83,9 +83,9 @@ impl RawBody {
     }
 
     /// Whether it queues with the small requests. Only one that declares its size may be parsed inline.
-    fn stage(&self) -> Stage {
+    fn size_class(&self) -> SizeClass {
         let is_tiny = self.claimed_bytes.is_none() && self.encoding.is_some() && self.bytes.len() <= SMALL_COMPRESSED_BYTES_MAX;
-        if is_tiny { Stage::Here } else { Stage::of(self.claimed_bytes) }
+        if is_tiny { SizeClass::Small } else { SizeClass::of(self.claimed_bytes) }
     }
 
     fn is_at_most_medium(&self) -> bool {
@@ -111,7 +111,7 @@ pub struct Writer {
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
     /// The write slots. A client's small and large requests queue separately.
-    slots: Arc<FairSemaphore<(Client, Stage)>>,
+    slots: Arc<FairSemaphore<(Client, SizeClass)>>,
     /// Limits concurrent parse jobs of large requests.
     large_parsers: Arc<FairSemaphore<Client>>,
     /// The same for medium requests.
@@ -187,7 +187,7 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let _slot = self.slot(origins.client(), body.stage(), deadline).await?;
+        let _slot = self.slot(origins.client(), body.size_class(), deadline).await?;
         let result = self.write_admitted(&origins, body, rules, parse).await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
@@ -214,8 +214,8 @@ impl Writer {
         Err(WriteFailure::Unavailable(reason))
     }
 
-    async fn slot(&self, client: &Client, stage: Stage, deadline: Instant) -> Result<Permit<(Client, Stage)>, WriteFailure> {
-        match tokio::time::timeout_at(deadline.into(), self.slots.acquire((client.clone(), stage))).await {
+    async fn slot(&self, client: &Client, size_class: SizeClass, deadline: Instant) -> Result<Permit<(Client, SizeClass)>, WriteFailure> {
+        match tokio::time::timeout_at(deadline.into(), self.slots.acquire((client.clone(), size_class))).await {
             Ok(Ok(slot)) => Ok(slot),
             _ => Err(too_many_writes()),
         }
@@ -237,7 +237,7 @@ impl Writer {
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
         let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
-        let (is_small, begun) = (body.stage() == Stage::Here, Instant::now());
+        let (is_small, begun) = (body.size_class() == SizeClass::Small, Instant::now());
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let is_inline = is_small && claimed_bytes.is_some() && !self.pause.is_on(begun);
@@ -249,7 +249,7 @@ impl Writer {
             let body = writer.decompress(body, encoding.as_deref(), &mut reservation)?;
             let memory = WriteMemory::new(reservation, body.len());
             let decoded = writer.decode(body, &memory, parse).inspect(|_| writer.metrics.ingest.parse.observe_since(start));
-            let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, part_starts, rules.has_pairs, &memory));
+            let routed = decoded.and_then(|decoded| writer.router.route(decoded, topology, part_starts, rules.may_be_ha_pair, &memory));
             // If memory was refused, return a retryable error, whatever the decoder returned.
             memory.check()?;
             Ok((routed?, memory))
@@ -259,7 +259,7 @@ impl Writer {
             self.pause.record(begun, Instant::now());
             routed?
         } else {
-            self.aside(if is_small { &self.small_parsers } else { parsers }, client, job).await??
+            self.run_blocking(if is_small { &self.small_parsers } else { parsers }, client, job).await??
         };
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
@@ -267,7 +267,7 @@ impl Writer {
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
         let encode = move || (writer.router.encode(&mut routed, conflicts), routed, memory);
-        let (batches, mut routed, _memory) = if is_large { self.aside(parsers, client, encode).await? } else { encode() };
+        let (batches, mut routed, _memory) = if is_large { self.run_blocking(parsers, client, encode).await? } else { encode() };
 
         // Commit.
         let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
@@ -278,7 +278,7 @@ impl Writer {
 
     /// Runs `job` on a blocking thread with a permit from `parsers`. The job holds the permit until it ends, even if the client
     /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
-    async fn aside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         parsers: &Arc<FairSemaphore<Client>>,
         client: &Client,
@@ -366,7 +366,7 @@ mod tests {
         assert!(RawBody::staged(100 << 10).is_at_most_medium() && !RawBody::staged(120 << 20).is_at_most_medium());
         let gzip = |bytes: usize| RawBody { bytes: vec![0u8; bytes].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
         assert!(gzip(20 << 10).is_at_most_medium() && !gzip(600 << 10).is_at_most_medium());
-        assert_eq!((gzip(300).stage(), gzip(20 << 10).stage()), (Stage::Here, Stage::Aside));
+        assert_eq!((gzip(300).size_class(), gzip(20 << 10).size_class()), (SizeClass::Small, SizeClass::Large));
         assert!(!RawBody::default().is_at_most_medium(), "its size does not bound its work");
     }
 }

@@ -23,7 +23,7 @@ use crate::self_metrics::{Counter, Page, label_pair};
 use crate::web_client::read_http_config;
 
 /// How often the results of discovery are checked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Rules resend a firing alert about every minute.
 const RESEND_WINDOW: Duration = Duration::from_secs(65);
 
@@ -50,7 +50,7 @@ impl Notifier {
     /// Follows the cluster's configuration and discovery until `stop` is cancelled; then no more alerts are sent.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut configuration = self.scraper.watch_configuration();
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        let mut looks = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,

@@ -21,7 +21,7 @@ use crate::config::{PushSettings, Settings};
 use crate::coordination::store::{self, StoreError};
 use crate::fairness::{Client, FairSemaphore};
 use crate::ingest::origin::{Origin, Origins};
-use crate::ingest::stage::Stage;
+use crate::ingest::size_class::SizeClass;
 use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{RawBody, WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
@@ -37,7 +37,7 @@ const CLOCK_WAIT_MS_MAX: i64 = 1000;
 /// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;
 
-const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, has_pairs: false };
+const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: false };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -287,7 +287,7 @@ pub(super) async fn work<T: Send + 'static>(
 ) -> Result<T, PushFailure> {
     static PAUSE: LazyLock<InlinePause> = LazyLock::new(InlinePause::default);
     let begun = std::time::Instant::now();
-    if Stage::of(bytes) == Stage::Aside || PAUSE.is_on(begun) {
+    if SizeClass::of(bytes) == SizeClass::Large || PAUSE.is_on(begun) {
         return spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?;
     }
     let result = job();

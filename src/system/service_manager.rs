@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft::Node;
 use tokio_util::sync::CancellationToken;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node without a quorum reports its start after this time anyway: the other nodes may be waiting to be started after it.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -25,8 +25,8 @@ async fn announce_start(node: &Node) {
         if alone >= WAIT_MAX {
             return tell("READY=1\nSTATUS=Serves eventual reads; hears nothing from a majority of the nodes");
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        alone = if node.hears_majority() { Duration::ZERO } else { alone + LOOK_INTERVAL };
+        tokio::time::sleep(POLL_INTERVAL).await;
+        alone = if node.hears_majority() { Duration::ZERO } else { alone + POLL_INTERVAL };
     }
     tell(&format!("READY=1\nSTATUS=Serves as node {}", node.id()));
 }

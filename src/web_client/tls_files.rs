@@ -12,7 +12,7 @@ use super::secrets::read_file;
 use crate::system::blocking::spawn_blocking;
 
 /// How often the files are checked for changes.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reads the files again when they have changed.
 pub struct TlsFiles {
@@ -51,10 +51,10 @@ impl TlsFiles {
     pub async fn current(&self) -> Result<Tls, String> {
         let mut current = self.current.lock().await;
         if let Some(known) = current.as_mut() {
-            if known.looked.elapsed() >= LOOK_INTERVAL && known.stamps == stamps(&self.config) {
+            if known.looked.elapsed() >= POLL_INTERVAL && known.stamps == stamps(&self.config) {
                 known.looked = Instant::now();
             }
-            if known.looked.elapsed() < LOOK_INTERVAL {
+            if known.looked.elapsed() < POLL_INTERVAL {
                 return Ok(known.tls.clone());
             }
         }

@@ -7,7 +7,7 @@ use raft::Settings;
 
 use crate::randomness::Chance;
 
-/// How often, of a thousand looks (one each [`LOOK_INTERVAL`]), each fault begins.
+/// How often, of a thousand looks (one each [`POLL_INTERVAL`]), each fault begins.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     pub crash: u32,
@@ -54,7 +54,7 @@ pub struct Plan {
 }
 
 /// The nemesis looks, and the invariants are checked, this often.
-pub const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Plan {
     pub fn draw(chance: &mut Chance) -> Self {

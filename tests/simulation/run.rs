@@ -19,7 +19,7 @@ use crate::machine::RETENTION;
 use crate::nemesis::Nemesis;
 use crate::network::Network;
 use crate::oracle::Oracle;
-use crate::plan::{LOOK_INTERVAL, Plan, Weather};
+use crate::plan::{POLL_INTERVAL, Plan, Weather};
 use crate::randomness::Chance;
 use crate::trace::{Trace, tell};
 
@@ -107,7 +107,7 @@ impl Run {
 
     /// Lets time pass, and looks.
     async fn step(&mut self) -> Result<(), String> {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         self.cluster.look().await;
         let replica_views = self.cluster.replica_views();
         for invariant in &mut self.invariants {

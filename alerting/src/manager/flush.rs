@@ -202,9 +202,9 @@ impl Manager {
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.left.push(id.to_owned());
                 self.changed.insert(Key::Alert(fingerprint));
-                if let Some(position) = record.paid.iter().position(|(paid, _)| paid.as_str() == id) {
-                    record.paid.swap_remove(position);
-                    self.alert_room.set(fingerprint, record.claim());
+                if let Some(position) = record.charged_groups.iter().position(|(charged, _)| charged.as_str() == id) {
+                    record.charged_groups.swap_remove(position);
+                    self.alert_quota.set(fingerprint, record.claim());
                     is_unpaid = true;
                 }
             }

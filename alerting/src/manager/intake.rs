@@ -8,7 +8,7 @@ use super::documents::{AlertRecord, Key, ROLE_BYTES, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::roles;
 use super::labels::fingerprint;
-use super::room::Sender;
+use super::quota::Sender;
 use super::state::{ALERTS_BYTES_MAX, Manager};
 
 /// One part of a batch takes about this many steps of matching.
@@ -158,7 +158,7 @@ impl Manager {
 
     /// Stores an alert if it fits into the quota together with the groups that it will create. Those are charged when it joins them.
     fn admit(&mut self, fingerprint: u64, record: AlertRecord, opening_bytes: usize, now_ms: i64) -> Result<(), String> {
-        let victims = self.alert_room.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| NO_ROOM)?;
+        let victims = self.alert_quota.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| NO_ROOM)?;
         // Stored first, because the group of an evicted alert may be charged to it.
         self.put_alert(fingerprint, record);
         for victim in victims {
@@ -215,16 +215,16 @@ impl Manager {
         for (fingerprint, record) in &mut self.current.alerts {
             let record = Arc::make_mut(record);
             (record.routes, record.roles, record.member_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
-            record.paid.clear();
-            self.alert_room.set(*fingerprint, record.claim());
+            record.charged_groups.clear();
+            self.alert_quota.set(*fingerprint, record.claim());
         }
         let mut order: Vec<(u64, bool)> = self.current.alerts.keys().map(|fingerprint| (*fingerprint, false)).collect();
         order.sort_by_cached_key(|(fingerprint, _)| {
-            self.current.alerts.get(fingerprint).map(|record| (record.alert.is_resolved(now_ms), self.alert_room.held(record.claim())))
+            self.current.alerts.get(fingerprint).map(|record| (record.alert.is_resolved(now_ms), self.alert_quota.held(record.claim())))
         });
         for (fingerprint, has_more) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            let (routes, mut used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_room.used());
+            let (routes, mut used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_quota.used());
             if let Some(&first) = routes.first()
                 && !self.add_route(&mut record, first, &mut used)
             {
@@ -240,7 +240,7 @@ impl Manager {
             // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
             let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
             let more = routes.get(record.routes.len()..).unwrap_or_default();
-            let used = self.alert_room.used();
+            let used = self.alert_quota.used();
             if !self.add_roles_and_routes(&mut record, more, used) || record.is_ungrouped {
                 lacking.insert(fingerprint);
             }
@@ -252,7 +252,7 @@ impl Manager {
     }
 
     fn put_back(&mut self, fingerprint: u64, record: AlertRecord, now_ms: i64) {
-        self.alert_room.set(fingerprint, record.claim());
+        self.alert_quota.set(fingerprint, record.claim());
         self.put_alert(fingerprint, record);
         self.join_groups(fingerprint, now_ms);
     }
@@ -271,13 +271,13 @@ impl Manager {
                 let Some(record) = self.current.record_mut(fingerprint).filter(|record| !record.left.contains(id)) else { continue };
                 let bytes = member_bytes(&config, &group.route, &group.labels);
                 let unpaid_bytes = group.is_empty().then(|| group_bytes(&config, &group.route));
-                if self.alert_room.used() + bytes + unpaid_bytes.unwrap_or(0) > OVERDRAWN_BYTES_MAX {
+                if self.alert_quota.used() + bytes + unpaid_bytes.unwrap_or(0) > OVERDRAWN_BYTES_MAX {
                     lacking.insert(fingerprint);
                     continue;
                 }
                 record.member_bytes += bytes;
-                record.paid.extend(unpaid_bytes.map(|bytes| (id.clone(), bytes)));
-                self.alert_room.set(fingerprint, record.claim());
+                record.charged_groups.extend(unpaid_bytes.map(|bytes| (id.clone(), bytes)));
+                self.alert_quota.set(fingerprint, record.claim());
                 group.former.insert(fingerprint);
             }
             if group.is_empty() {

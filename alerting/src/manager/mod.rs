@@ -42,7 +42,7 @@
 
 mod hash;
 pub mod labels;
-mod room;
+mod quota;
 pub mod matcher;
 pub mod time_interval;
 pub mod config;
@@ -68,6 +68,6 @@ pub mod api;
 pub use default_templates::default_templates;
 pub use flush::Outcome;
 pub use intake::Batch;
-pub use room::Sender;
+pub use quota::Sender;
 pub use snapshot::{AlertCounts, Setup, Snapshot};
 pub use state::{CounterIncrements, Manager, STORED_BYTES_MAX};

@@ -50,7 +50,7 @@ pub struct Timing {
 /// The recipients of a group, in fallback order.
 pub fn recipients<'a>(config: &'a Config, group: &Group) -> Vec<Recipient<'a>> {
     let (mut found, mut fallback_reason) = (Vec::new(), None);
-    for (place, receiver) in config.line(&group.route.receiver).enumerate() {
+    for (place, receiver) in config.fallback_chain(&group.route.receiver).enumerate() {
         let reason: Option<String> = fallback_reason.take();
         let is_in_charge = place == 0 || reason.is_some();
         for integration in &receiver.integrations {

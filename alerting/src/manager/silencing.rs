@@ -80,24 +80,24 @@ impl Manager {
     /// Makes room for a silence by evicting expired silences, oldest first.
     fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
         let claim = silence.claim(now_ms);
-        if !self.silence_room.leaves_room(&silence.id, claim) {
+        if !self.silence_quota.leaves_room(&silence.id, claim) {
             let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms);
             let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
             expired.sort_unstable();
-            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_room.leaves_room(&silence.id, claim)) {
+            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_quota.leaves_room(&silence.id, claim)) {
                 self.remove_silence(id);
             }
         }
-        if !self.silence_room.leaves_room(&silence.id, claim) {
+        if !self.silence_quota.leaves_room(&silence.id, claim) {
             return Err(SilenceError::NoRoom);
         }
-        self.silence_room.set(silence.id.clone(), claim);
+        self.silence_quota.set(silence.id.clone(), claim);
         Ok(())
     }
 
     fn remove_silence(&mut self, id: String) {
         Arc::make_mut(&mut self.current.silences).remove(&id);
-        self.silence_room.remove(&id);
+        self.silence_quota.remove(&id);
         self.changed.insert(Key::Silence(id));
     }
 
@@ -105,7 +105,7 @@ impl Manager {
     pub fn expire_silence(&mut self, id: &str, now_ms: i64) -> Result<(), SilenceError> {
         let mut silence = self.current.silences.get(id).ok_or(SilenceError::Unknown)?.clone();
         if silence.expire(now_ms) {
-            self.silence_room.set(id.to_owned(), silence.claim(now_ms));
+            self.silence_quota.set(id.to_owned(), silence.claim(now_ms));
             let silences = Arc::make_mut(&mut self.current.silences);
             silences.put(silence);
             silences.unindex(id);
@@ -132,7 +132,7 @@ impl Manager {
         let expired = self.current.silences.indexed().filter(|silence| silence.state(now_ms) == SilenceState::Expired);
         for (id, claim) in expired.map(|silence| (silence.id.clone(), silence.claim(now_ms))).collect::<Vec<_>>() {
             Arc::make_mut(&mut self.current.silences).unindex(&id);
-            self.silence_room.set(id, claim);
+            self.silence_quota.set(id, claim);
         }
     }
 
@@ -140,7 +140,7 @@ impl Manager {
     pub(super) fn index_silences(&mut self, since_ms: i64, now_ms: i64) {
         let (mut wanted, mut expired_bytes) = (Vec::new(), 0);
         for silence in self.current.silences.all() {
-            self.silence_room.set(silence.id.clone(), silence.claim(now_ms));
+            self.silence_quota.set(silence.id.clone(), silence.claim(now_ms));
             if (since_ms + 1..=now_ms).contains(&silence.ends_ms) {
                 expired_bytes += silence.bytes(since_ms);
             }

@@ -9,8 +9,8 @@ use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENC
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::notification::NotificationId;
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
+use super::quota::Quota;
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
-use super::room::Quota;
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
@@ -33,10 +33,10 @@ const OVERDUE_AT_ONCE: usize = 100;
 pub struct Manager {
     pub(super) current: Snapshot,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
-    pub(super) alert_room: Quota<u64>,
+    pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
     pub(super) is_partly_routed: bool,
-    pub(super) silence_room: Quota<String>,
+    pub(super) silence_quota: Quota<String>,
     /// The `held_bytes` of started notifications.
     pub(super) in_flight: BTreeMap<SendQueue, Vec<Weak<usize>>>,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
@@ -56,9 +56,9 @@ impl Manager {
         Manager {
             current: Snapshot::new(setup),
             groups: BTreeMap::new(),
-            alert_room: Quota::new(ALERTS_BYTES_MAX),
+            alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
-            silence_room: Quota::new(SILENCES_BYTES_MAX),
+            silence_quota: Quota::new(SILENCES_BYTES_MAX),
             in_flight: BTreeMap::new(),
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
@@ -138,7 +138,7 @@ impl Manager {
 
     /// The bytes of the quota that alerts and their groups use.
     pub fn alert_bytes(&self) -> usize {
-        self.alert_room.used()
+        self.alert_quota.used()
     }
 
     /// A snapshot for readers. It copies one pointer per alert.
@@ -243,7 +243,7 @@ impl Manager {
     pub(super) fn remove_alert(&mut self, fingerprint: u64) {
         let Some(record) = self.current.alerts.remove(&fingerprint) else { return };
         Arc::make_mut(&mut self.current.inhibition).remove(fingerprint, &record.roles, record.alert.ends_ms);
-        self.alert_room.remove(&fingerprint);
+        self.alert_quota.remove(&fingerprint);
         self.changed.insert(Key::Alert(fingerprint));
     }
 
@@ -258,7 +258,7 @@ impl Manager {
             // Moved out of `members`, so that `charge_or_remove_group` finds a remaining alert quickly. The next flush removes it.
             group.former.extend(group.members.take(&fingerprint));
         }
-        for (id, _) in &record.paid {
+        for (id, _) in &record.charged_groups {
             self.charge_or_remove_group(id);
         }
     }
@@ -272,8 +272,8 @@ impl Manager {
         if let Some(payer) = payer
             && let Some(record) = self.current.record_mut(payer)
         {
-            record.paid.push((id.to_owned(), bytes));
-            self.alert_room.set(payer, record.claim());
+            record.charged_groups.push((id.to_owned(), bytes));
+            self.alert_quota.set(payer, record.claim());
         } else {
             self.groups.remove(id);
             self.changed.insert(Key::Group(id.to_owned()));

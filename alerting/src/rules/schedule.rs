@@ -2,7 +2,7 @@
 //! other nodes.
 
 /// After an outage, at most this many iterations of recording rules are backfilled.
-const MADE_UP_MAX: i64 = 100;
+const BACKFILL_MAX: i64 = 100;
 
 /// The timestamps of a group's iterations: `k * interval + phase`, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Schedule {
         let newest = self.at_or_before(now_ms);
         let Some(done_ms) = done_ms else { return Due { newest: Some(newest), ..Due::default() } };
         let between = ((newest - done_ms) / self.interval_ms - 1).max(0);
-        let made_up = between.min(MADE_UP_MAX);
+        let made_up = between.min(BACKFILL_MAX);
         let records = (1..=made_up).rev().map(|back| newest - back * self.interval_ms).collect();
         Due { records, newest: (newest > done_ms).then_some(newest), missed: (between - made_up).unsigned_abs() }
     }

@@ -128,7 +128,7 @@ pub fn smoothed_values(
         if let Some(neighbours) = Neighbours::find(floats.times, time) {
             let sample = |position: usize| (floats.times[position], floats.values[position]);
             let value = match neighbours {
-                Neighbours::At(position) | Neighbours::Before(position) => floats.values[position],
+                Neighbours::At(position) | Neighbours::AfterLast(position) => floats.values[position],
                 Neighbours::Between(before) => interpolate(sample(before), sample(before + 1), time, Monotonicity::Gauge),
             };
             column.set(step, Some(SampleValue::Float(value)));
@@ -136,7 +136,7 @@ pub fn smoothed_values(
         if let Some(neighbours) = Neighbours::find(histograms.times, time) {
             let value = match neighbours {
                 Neighbours::At(position) => Some(histograms.values[position].as_ref().clone()),
-                Neighbours::Before(position) => {
+                Neighbours::AfterLast(position) => {
                     // The hint describes the stored sample, not its repetition at this step.
                     let mut histogram = histograms.values[position].as_ref().clone();
                     histogram.counter_reset_hint = CounterResetHint::Unknown;
@@ -165,7 +165,7 @@ enum Neighbours {
     /// Between this sample and the next.
     Between(usize),
     /// After this sample, the last one.
-    Before(usize),
+    AfterLast(usize),
 }
 
 impl Neighbours {
@@ -176,6 +176,6 @@ impl Neighbours {
             return Some(Neighbours::At(next));
         }
         let before = next.checked_sub(1)?;
-        Some(if next < times.len() { Neighbours::Between(before) } else { Neighbours::Before(before) })
+        Some(if next < times.len() { Neighbours::Between(before) } else { Neighbours::AfterLast(before) })
     }
 }

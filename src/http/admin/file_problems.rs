@@ -14,7 +14,7 @@ use crate::http::App;
 
 /// Key prefix, followed by a node id. The value is a JSON list of strings; a node without errors has no key.
 const PREFIX: &str = "tern/file-problems/";
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Limits on the number and length of reported errors. The log has all errors in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
@@ -30,7 +30,7 @@ pub async fn publish_config_errors(app: Arc<App>) {
         if app.node.is_ready() && of_node(&app.node.meta(), app.node.id()) != told {
             store(&app, &told).await;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -20,7 +20,7 @@ use crate::trust::Certificate;
 
 /// Key prefix, followed by a node id. The value is [`NodeFacts`] as JSON; a node with nothing to report has no key.
 const PREFIX: &str = "tern/node-facts/";
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const COPIES_MAX: usize = 10;
 
 /// The details that one node publishes.
@@ -56,7 +56,7 @@ pub async fn publish_node_facts(app: Arc<App>) {
         if app.node.is_ready() && stored(&app, app.node.id()) != facts {
             store(&app, &facts).await;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -30,7 +30,7 @@ struct State {
     unsent: (usize, Instant),
     /// How much more the connection may read in this turn; `None` if it takes no turns.
     turn_bytes: Option<usize>,
-    /// Bytes that have arrived since [`Activity::take_heard`].
+    /// Bytes that have arrived since [`Activity::take_received`].
     heard_bytes: usize,
 }
 
@@ -103,7 +103,7 @@ impl Activity {
     }
 
     /// How many bytes have arrived since the last call.
-    pub fn take_heard(&self) -> usize {
+    pub fn take_received(&self) -> usize {
         std::mem::take(&mut self.state.lock().heard_bytes)
     }
 

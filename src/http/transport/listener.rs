@@ -188,7 +188,7 @@ where
     }
     let counted = poll_fn(|context| {
         let polled = connection.as_mut().poll(context);
-        unread.lock().received(slot.activity.take_heard());
+        unread.lock().received(slot.activity.take_received());
         polled
     });
     streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await

@@ -25,7 +25,7 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// (`listener::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// How often a writer that waits for room looks for stalled clients.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The budget; one per node.
 pub struct ReadBudget {
@@ -210,7 +210,7 @@ impl AnswerSender {
                 budget.room.notify_all();
                 continue;
             }
-            budget.room.wait_until(&mut state, deadline.min(Instant::now() + LOOK_INTERVAL));
+            budget.room.wait_until(&mut state, deadline.min(Instant::now() + POLL_INTERVAL));
         }
     }
 
@@ -305,7 +305,7 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        // Waiting writers are not notified, or every request would wake them all. They check again after `LOOK_INTERVAL`.
+        // Waiting writers are not notified, or every request would wake them all. They check again after `POLL_INTERVAL`.
         self.budget.state.lock().shares.remove(&self.client, self.bytes);
     }
 }

@@ -20,7 +20,7 @@ use crate::http::transport::activity::Running;
 use crate::http::transport::release::on_release;
 
 /// Keeps a very short timeout from causing a busy loop.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
     static UNSENT: Arc<Unsent>;
@@ -42,7 +42,7 @@ impl Unsent {
 
     async fn stalled_for(&self, timeout: Duration) {
         while self.waited().is_none_or(|waited| waited < timeout) {
-            tokio::time::sleep(timeout.saturating_sub(self.waited().unwrap_or_default()).max(LOOK_INTERVAL_MIN)).await;
+            tokio::time::sleep(timeout.saturating_sub(self.waited().unwrap_or_default()).max(POLL_INTERVAL_MIN)).await;
         }
     }
 

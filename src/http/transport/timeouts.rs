@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep};
 use crate::http::transport::activity::{Activity, Phase};
 
 /// The minimum interval between checks of a connection while a request runs.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ impl Timeouts {
         match activity.phase(now) {
             Phase::New(time) | Phase::Idle { head: Some(time), .. } => now + self.head - time,
             Phase::Idle { time, head: None } => now + self.idle - time,
-            Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(LOOK_INTERVAL_MIN),
+            Phase::Stalled { .. } | Phase::Busy(_) => now + self.idle.max(POLL_INTERVAL_MIN),
         }
     }
 }

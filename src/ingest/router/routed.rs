@@ -291,7 +291,7 @@ impl Routed {
 
     /// Rejects new series for which `enter` fails with the limit that was reached. Series of shards whose lookup is still open are
     /// skipped: they may already exist.
-    pub(super) fn limit_newcomers(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
+    pub(super) fn limit_new_series(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
         let silent: Vec<ShardId> = self.open_lookups.iter().map(|part| part.shard).collect();
         for at in 0..self.resolved.series.len() {
             let series = self.resolved.series[at] as usize;

@@ -15,7 +15,7 @@ use scraping::target_group::TargetGroup;
 use super::results::{DiscoveryResults, Refresh};
 use crate::system::blocking::spawn_blocking;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 type KnownFiles = BTreeMap<PathBuf, KnownFile>;
 
@@ -39,7 +39,7 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
         known = files;
         errors.iter().for_each(|error| results.failed(error));
         results.found(refresh);
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

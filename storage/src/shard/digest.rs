@@ -134,7 +134,7 @@ impl ShardState {
             for SeriesView { id, seed, head } in of_metric {
                 let (head, mut last_day) = (std::mem::take(head), None);
                 in_pieces(parts[0].start_ms, now_ms, |range| {
-                    reader.read_beside(*id, &head, range, &mut timestamps, &mut values)?;
+                    reader.read_with_head_copy(*id, &head, range, &mut timestamps, &mut values)?;
                     parts[0].add_piece(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())), &mut last_day);
                     Ok(())
                 })?;

@@ -121,13 +121,13 @@ impl Reader {
         }
     }
 
-    /// For [`Self::read_beside`].
+    /// For [`Self::read_with_head_copy`].
     pub(super) fn of_tables(state: Arc<ShardState>, tables: Arc<TableList>) -> Self {
         Self { tables, ..Self::new(state, false) }
     }
 
     /// As [`Self::read`], with samples that were copied from the head when the reader's tables were current.
-    pub(super) fn read_beside(
+    pub(super) fn read_with_head_copy(
         &mut self,
         series: SeriesId,
         head: &HeadSamples,
@@ -224,7 +224,7 @@ impl Reader {
     /// [`Self::at_most`].
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         self.read_head(series, (start_ms, end_ms))?;
-        self.read_beside_head(series, (start_ms, end_ms), timestamps, values)
+        self.merge_with_tables(series, (start_ms, end_ms), timestamps, values)
     }
 
     /// The first half of [`Self::read`]. Returns the number of samples in the head; the others are in [`Self::tables`].
@@ -247,7 +247,7 @@ impl Reader {
     }
 
     /// The second half of [`Self::read`].
-    pub(super) fn read_beside_head(
+    pub(super) fn merge_with_tables(
         &mut self,
         series: SeriesId,
         range: (i64, i64),
@@ -271,7 +271,7 @@ impl Reader {
         values: &mut Vec<f64>,
     ) -> Result<()> {
         self.wanted_times = Some(wanted);
-        let read = self.read_beside(series, &HeadSamples::default(), (start_ms, end_ms), timestamps, values);
+        let read = self.read_with_head_copy(series, &HeadSamples::default(), (start_ms, end_ms), timestamps, values);
         self.wanted_times = None;
         self.state.record_damage(read)
     }

@@ -143,7 +143,7 @@ impl SummaryReader {
         let known = key.take().filter(|(_, known)| Arc::ptr_eq(known, tables));
         let (key, _) = key.insert(known.unwrap_or_else(|| (key_of(tables, *range, (*needs, *resolution)), Arc::clone(tables))));
         let make = || {
-            reader.read_beside_head(series, *range, timestamps, values)?;
+            reader.merge_with_tables(series, *range, timestamps, values)?;
             let buckets = reader.bucket_columns().map_or_else(Vec::new, |buckets| needs.merge_buckets(buckets));
             let is_mixed = buckets.last().zip(timestamps.first()).is_some_and(|(bucket, first_ms)| *first_ms <= bucket.last_ms);
             if is_mixed || !reader.histograms().is_empty() {

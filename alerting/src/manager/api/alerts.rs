@@ -13,7 +13,7 @@ use crate::manager::labels::{LabelSet, label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
 use crate::manager::notification_log::Reason;
-use crate::manager::room::Sender;
+use crate::manager::quota::Sender;
 use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::SilenceSet;
 use crate::manager::snapshot::Snapshot;

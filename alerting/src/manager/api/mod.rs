@@ -15,7 +15,7 @@ pub use self::reply::{Parameters, Reply, TOO_MUCH_WORK, filter_work};
 
 use self::schema::time_text;
 use super::intake::Batch;
-use super::room::Sender;
+use super::quota::Sender;
 use super::silence::Silence;
 use super::snapshot::Snapshot;
 use super::state::Manager;

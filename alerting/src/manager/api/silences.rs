@@ -5,7 +5,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::manager::matcher::{PatternBudget, matchers_json, new_matcher};
-use crate::manager::room::Sender;
+use crate::manager::quota::Sender;
 use crate::manager::silence::{Silence, SilenceError, is_uuid};
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;

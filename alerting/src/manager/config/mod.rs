@@ -152,7 +152,7 @@ impl Config {
     }
 
     /// A receiver, its fallback receiver, the fallback receiver of that, and so on. Empty for an unknown name.
-    pub fn line(&self, name: &str) -> impl Iterator<Item = &Receiver> + use<'_> {
+    pub fn fallback_chain(&self, name: &str) -> impl Iterator<Item = &Receiver> + use<'_> {
         std::iter::successors(self.receiver(name), |receiver| self.receiver(receiver.fallback_receiver.as_ref()?)).take(1 + FALLBACKS_MAX)
     }
 

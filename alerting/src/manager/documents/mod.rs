@@ -16,7 +16,7 @@ use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
 use super::labels::{LabelSet, fingerprint, pairs_bytes, value};
-use super::room::{Claim, Sender};
+use super::quota::{Claim, Sender};
 use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
 
@@ -73,7 +73,7 @@ pub(super) struct AlertRecord {
     pub member_bytes: usize,
     /// The groups whose [`group_bytes`] are charged to this alert. Invariant: each group is charged to exactly one of its alerts.
     #[serde(skip)]
-    pub paid: Vec<(AlertGroupId, usize)>,
+    pub charged_groups: Vec<(AlertGroupId, usize)>,
     /// The nodes of the routing tree that it matches. After a reload, only as many as fit into the memory limit.
     #[serde(skip)]
     pub routes: Vec<usize>,
@@ -90,9 +90,22 @@ pub(super) struct AlertRecord {
 impl AlertRecord {
     pub fn new(alert: Alert, sender: Sender, now_ms: i64) -> AlertRecord {
         let (bytes, stored_ends_ms, alert) = (alert.bytes(), alert.ends_ms, Arc::new(alert));
-        let (left, paid, routes, roles) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let (left, charged_groups, routes, roles) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let (changed_ms, member_bytes, is_ungrouped, silences) = (now_ms, 0, false, None);
-        AlertRecord { alert, changed_ms, left, sender, stored_ends_ms, bytes, member_bytes, paid, routes, is_ungrouped, roles, silences }
+        AlertRecord {
+            alert,
+            changed_ms,
+            left,
+            sender,
+            stored_ends_ms,
+            bytes,
+            member_bytes,
+            charged_groups,
+            routes,
+            is_ungrouped,
+            roles,
+            silences,
+        }
     }
 
     /// The labels of its group at a node, in the order of the names.
@@ -105,7 +118,7 @@ impl AlertRecord {
     }
 
     pub fn claim(&self) -> Claim {
-        let paid_bytes: usize = self.paid.iter().map(|(_, bytes)| *bytes).sum();
+        let paid_bytes: usize = self.charged_groups.iter().map(|(_, bytes)| *bytes).sum();
         let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
         Claim::new(self.sender, value(&alert.labels, "alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }
@@ -113,13 +126,14 @@ impl AlertRecord {
 
 /// The bytes that an alert adds to a group.
 pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet) -> usize {
-    let count: usize = config.line(&route.receiver).map(entries).sum();
+    let count: usize = config.fallback_chain(&route.receiver).map(entries).sum();
     MEMBER_BYTES + MEMBER_ENTRY_BYTES * count.saturating_sub(1) + pairs_bytes(labels)
 }
 
 /// The bytes of a group's document, apart from its labels and alerts.
 pub(super) fn group_bytes(config: &Config, route: &RouteName) -> usize {
-    let log_bytes: usize = config.line(&route.receiver).map(|receiver| entries(receiver) * (GROUP_BYTES + receiver.name.len())).sum();
+    let log_bytes: usize =
+        config.fallback_chain(&route.receiver).map(|receiver| entries(receiver) * (GROUP_BYTES + receiver.name.len())).sum();
     GROUP_BYTES + route.key.len() + route.receiver.len() + log_bytes
 }
 

@@ -9,7 +9,7 @@ pub use self::index::{SilenceSet, Silences};
 
 use super::labels::{LabelSet, json_bytes, pairs_bytes};
 use super::matcher::{fixed_steps, pattern_bytes, steps_per_byte};
-use super::room::{Claim, Sender};
+use super::quota::{Claim, Sender};
 
 /// How long an expired silence is kept, in milliseconds.
 pub const RETENTION_MS: i64 = 120 * 3_600_000;

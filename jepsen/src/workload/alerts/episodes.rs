@@ -17,7 +17,7 @@ use crate::workload::field::{Chooser, Field};
 const FIRST_PROCESS: u64 = 5000;
 /// Episodes of one client in a run, at most.
 const EPISODES_MAX: u64 = 100_000;
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that does not respond within this time is skipped.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// After the run, outstanding notifications must arrive within this time once the cluster is healthy.
@@ -98,9 +98,9 @@ impl AlertingClient {
     async fn wait_until(&self, is_done: impl Fn(&AlertingClient) -> bool) {
         let mut left = LAST_WAIT;
         while !is_done(self) && !left.is_zero() {
-            wait::pace(LOOK_INTERVAL).await;
+            wait::pace(POLL_INTERVAL).await;
             if self.field.is_stopped() {
-                left = left.saturating_sub(LOOK_INTERVAL);
+                left = left.saturating_sub(POLL_INTERVAL);
             }
         }
     }
@@ -123,10 +123,10 @@ impl AlertingClient {
                 }
                 self.chooser.learn(node, outcome);
             }
-            wait::pace(LOOK_INTERVAL).await;
+            wait::pace(POLL_INTERVAL).await;
             invoke_ns = self.field.now_ns();
             if self.field.is_stopped() {
-                left = left.saturating_sub(LOOK_INTERVAL);
+                left = left.saturating_sub(POLL_INTERVAL);
             }
         }
     }
@@ -153,7 +153,7 @@ impl AlertingClient {
                 }
                 self.chooser.learn(node, outcome);
             }
-            wait::pace(LOOK_INTERVAL).await;
+            wait::pace(POLL_INTERVAL).await;
         }
         false
     }

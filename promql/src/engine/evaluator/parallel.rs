@@ -20,7 +20,7 @@ const HELD_BYTES_MAX: usize = 4 << 20;
 /// With this many slices per thread, all threads finish at about the same time.
 const SLICES_A_THREAD: usize = 4;
 /// Who waits for its turn looks so often whether the query goes on at all.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 type Cursor<'p> = Box<dyn SeriesCursor + Send + 'p>;
 
@@ -219,7 +219,7 @@ fn hand_over<'o, S>(
         if let Some(error) = how.failure.get() {
             return Err(error.clone());
         }
-        let waited = place.changed.wait_timeout(outcome, LOOK_INTERVAL).unwrap_or_else(|poisoned| poisoned.into_inner());
+        let waited = place.changed.wait_timeout(outcome, POLL_INTERVAL).unwrap_or_else(|poisoned| poisoned.into_inner());
         outcome = waited.0;
         if outcome.turn != number {
             // The check may sleep.

@@ -147,7 +147,7 @@ impl Evaluator<'_> {
                             scratch.split = add_ends(&scratch.split);
                         }
                         smoothed_values(selector, &scratch.split, grid, self.lookback_ms, column, subject, notes);
-                        // See `Subject::has_time`.
+                        // See `Subject::is_within_deadline`.
                         self.budget.check()?;
                     } else {
                         values_at_steps(selector, &scratch.buffer, grid, self.lookback_ms, column, notes);

@@ -13,7 +13,7 @@ use model::simd;
 use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column};
 use super::super::error::QueryError;
-use super::extrapolation::{RateKind, Reach};
+use super::extrapolation::{Extrapolation, RateKind};
 use super::over_time::Extreme;
 use super::rate::resets_of;
 use super::window::{Bounds, EvenSearch, SplitSeries};
@@ -55,7 +55,7 @@ struct RateWindow {
     before: f64,
     /// For the first and the last bucket, the fraction of its duration that lies in the window; 0 if the window does not cut it.
     shares: [f64; 2],
-    reach: Reach,
+    reach: Extrapolation,
 }
 
 /// A compact [`RateWindow`] for the common case: no raw samples, no resets, finite values, and a counter that does not extrapolate to below
@@ -217,7 +217,7 @@ impl RateWindow {
                 if cuts_first { within(first) } else { 0.0 },
                 if cuts_last && positions.0 <= positions.1 { within(last) } else { 0.0 },
             ],
-            reach: Reach::new((first_ms[first].max(start_ms), until_ms), (window.count as i64).max(2) as usize, (start_ms, end_ms)),
+            reach: Extrapolation::new((first_ms[first].max(start_ms), until_ms), (window.count as i64).max(2) as usize, (start_ms, end_ms)),
         }
     }
 

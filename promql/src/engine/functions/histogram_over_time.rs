@@ -225,7 +225,7 @@ impl Wire for Seen {
 /// `sum_over_time`. `histograms` has at least one.
 pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut sum = HistogramSum::new(&histograms[0]);
-    let added = histograms[1..].iter().take_while(|_| subject.has_time()).try_for_each(|histogram| sum.add(histogram));
+    let added = histograms[1..].iter().take_while(|_| subject.is_within_deadline()).try_for_each(|histogram| sum.add(histogram));
     let seen = sum.seen;
     finish(added.and_then(|()| sum.value()), seen, subject, notes)
 }
@@ -233,7 +233,7 @@ pub fn sum(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Not
 /// `avg_over_time`. `histograms` has at least one.
 pub fn average(histograms: &[Arc<FloatHistogram>], subject: Subject, notes: &mut Notes) -> Option<FloatHistogram> {
     let mut mean = HistogramMean::new(&histograms[0]);
-    let added = histograms[1..].iter().take_while(|_| subject.has_time()).try_for_each(|histogram| mean.add(histogram));
+    let added = histograms[1..].iter().take_while(|_| subject.is_within_deadline()).try_for_each(|histogram| mean.add(histogram));
     let seen = mean.seen;
     finish(added.and_then(|()| mean.value()), seen, subject, notes)
 }

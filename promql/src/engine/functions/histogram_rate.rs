@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::histogram::{CounterResetHint, FloatHistogram};
 
 use super::super::notes::Notes;
-use super::extrapolation::{RateKind, Reach};
+use super::extrapolation::{Extrapolation, RateKind};
 use super::rate::{counter_start, note_overlap};
 use super::start_time::{has_overlap, is_reset};
 use super::window::{Samples, Subject};
@@ -34,7 +34,7 @@ pub fn rate_of_histograms(
         }
         (None, result) => result?,
     };
-    let reach = Reach::new((first_ms, last_ms), samples.len(), (start_ms, end_ms));
+    let reach = Extrapolation::new((first_ms, last_ms), samples.len(), (start_ms, end_ms));
     let reach = match counter_start_ms {
         Some(counter_start_ms) => reach.since_counter_start(counter_start_ms, last_ms),
         None if kind.is_counter() => reach.not_below_zero(result.count, first.count),
@@ -117,7 +117,7 @@ fn add_lost_in_resets(
 
 /// Adds, and records any annotations. `None` if the two are incompatible, or the query is over.
 pub fn add(result: &mut FloatHistogram, other: &FloatHistogram, subject: Subject, notes: &mut Notes) -> Option<()> {
-    subject.has_time().then_some(())?;
+    subject.is_within_deadline().then_some(())?;
     note(result.add(other), HistogramOperation::Addition, subject, notes)
 }
 

@@ -115,7 +115,7 @@ impl<'a> RangeFunction<'a> {
         let mut evaluate = |window: &Window, step: usize, notes: &mut Notes| {
             let value = self.evaluate_window(window, step, subject, notes)?;
             if !window.histograms.is_empty() {
-                // See `Subject::has_time`.
+                // See `Subject::is_within_deadline`.
                 self.budget.check()?;
             }
             // The sum of histograms with different buckets is larger than any of them.

@@ -4,7 +4,7 @@ use model::{simd, vectorized};
 
 use super::super::column::{ABSENT, Column};
 use super::super::notes::Notes;
-use super::extrapolation::{RateKind, Reach};
+use super::extrapolation::{Extrapolation, RateKind};
 use super::start_time::{has_overlap, is_reset};
 use super::window::{Bounds, Samples, Subject};
 use super::windows::Windows;
@@ -37,7 +37,7 @@ pub fn rate_of_floats(
         return None;
     }
     let (first_ms, last_ms) = (samples.times[0], samples.times[last]);
-    let reach = Reach::new((first_ms, last_ms), samples.len(), (start_ms, end_ms));
+    let reach = Extrapolation::new((first_ms, last_ms), samples.len(), (start_ms, end_ms));
     let reach = match counter_start_ms {
         Some(counter_start_ms) => reach.since_counter_start(counter_start_ms, last_ms),
         None if kind.is_counter() => reach.not_below_zero(value, samples.values[0]),

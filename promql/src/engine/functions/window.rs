@@ -294,7 +294,7 @@ pub struct Subject<'a> {
 impl Subject<'_> {
     /// Whether the query may go on. Call it before each addition of histograms: the sum may grow with each, so one window can take hours.
     /// Once it is false, the function may return any value, because its caller checks the deadline before using it.
-    pub fn has_time(&self) -> bool {
+    pub fn is_within_deadline(&self) -> bool {
         self.budget.check_time().is_ok()
     }
 

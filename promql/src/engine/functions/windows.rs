@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::extrapolation::Reach;
+use super::extrapolation::Extrapolation;
 use super::window::{Bounds, EvenSearch};
 
 /// Comparing this many timestamps costs as much as comparing those at the edges of one window.
@@ -30,14 +30,14 @@ pub struct Windows {
     filled: Range<usize>,
     samples: Vec<u64>,
     read: Vec<u64>,
-    reaches: Reaches,
+    reaches: Extrapolations,
     /// Scratch space, with one or more entries per sample or step.
     pub room: Vec<f64>,
 }
 
-/// One entry in each list for each of [`Windows::filled`]; see [`Reach`]. Windows of less than two samples have no meaningful entry.
+/// One entry in each list for each of [`Windows::filled`]; see [`Extrapolation`]. Windows of less than two samples have no meaningful entry.
 #[derive(Debug, Default)]
-pub struct Reaches {
+pub struct Extrapolations {
     sampled: Vec<f64>,
     to_start: Vec<f64>,
     to_end: Vec<f64>,
@@ -116,8 +116,8 @@ impl Windows {
         self.reaches.to_end.clear();
         for (window, range) in self.bounds[..self.filled.end].iter().zip(ranges).skip(self.filled.start) {
             let reach = match window.len() {
-                0 | 1 => Reach { sampled: 0.0, to_start: 0.0, to_end: 0.0 },
-                samples => Reach::new((times[window.from], times[window.to - 1]), samples + self.omitted as usize, range),
+                0 | 1 => Extrapolation { sampled: 0.0, to_start: 0.0, to_end: 0.0 },
+                samples => Extrapolation::new((times[window.from], times[window.to - 1]), samples + self.omitted as usize, range),
             };
             self.reaches.sampled.push(reach.sampled);
             self.reaches.to_start.push(reach.to_start);
@@ -129,9 +129,10 @@ impl Windows {
     /// a counter's extrapolation; `None` for gauges.
     #[inline(always)]
     pub fn extrapolate(&self, increases: &mut [f64], firsts: Option<&[f64]>, divisor: f64) {
-        let Reaches { sampled, to_start, to_end } = &self.reaches;
+        let Extrapolations { sampled, to_start, to_end } = &self.reaches;
         let reaches = sampled.iter().zip(to_start).zip(to_end);
-        let reaches = reaches.map(|((sampled, to_start), to_end)| Reach { sampled: *sampled, to_start: *to_start, to_end: *to_end });
+        let reaches =
+            reaches.map(|((sampled, to_start), to_end)| Extrapolation { sampled: *sampled, to_start: *to_start, to_end: *to_end });
         match firsts {
             Some(firsts) => {
                 for ((increase, first), reach) in increases.iter_mut().zip(firsts).zip(reaches) {
