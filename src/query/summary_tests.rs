@@ -206,7 +206,7 @@ fn a_long_window_of_a_counter_is_read_as_a_few_samples_and_buckets() {
     let request = SelectRequest { matchers: vec![Matcher::equal("n", "0")], start_ms, end_ms, hints };
     let mut buffer = SeriesBuffer::default();
     assert!(replica.source.select(&request).unwrap()[0].next(&mut buffer).unwrap());
-    // The ends of the sealed days, and the newest two hours.
-    assert_eq!((buffer.buckets.len(), buffer.timestamps.len()), (1, 2 + 6));
-    assert_eq!(buffer.buckets.get(0).count + buffer.omitted + 8, (DAYS * DAY_MS / STEP_MS) as u64);
+    // The ends of the day tables, those of the last day, and the newest two hours.
+    assert_eq!((buffer.buckets.len(), buffer.timestamps.len()), (1, 2 + 2 + 6));
+    assert_eq!(buffer.buckets.get(0).count + buffer.omitted + 10, (DAYS * DAY_MS / STEP_MS) as u64);
 }
