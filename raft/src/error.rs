@@ -85,7 +85,7 @@ pub enum NodeError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The data directory is empty although the cluster knows this id: its disk was wiped. A wiped node may have voted
-    /// and forgotten it, so it must come back under a new id (`--join`, then `tern admin replace`).
+    /// and forgotten it, so it must come back under a new id.
     #[error(
         "node {node} has an empty data directory, but the cluster already knows it. If its disk is only not mounted, mount it. If the \
          data is lost, it must join under a new id: tern init --add HOST --instead-of {node} (\"Replacing a node\" in the README)"

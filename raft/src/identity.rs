@@ -93,10 +93,10 @@ pub async fn save_founders(writer: &LogWriter, founders: &wire::Founders) -> io:
     write(writer, KEY_FOUNDERS, founders).await
 }
 
-/// Returns a new session id, above the last one and above `known`, one that others have seen. Durable on return.
+/// Returns a new session id, above the last one and above `known` (the highest that a group has seen of this node). Durable on return.
 ///
-/// Batch ids contain it, and a batch with a repeated id would be acknowledged and not stored. A counter would repeat when the disk
-/// is set back to a copy or a snapshot, so it follows the clock, and takes a random step in case the clock is wrong.
+/// Batch ids contain it, and a batch with a repeated id would be acknowledged and not stored. A plain counter would repeat after the disk
+/// is restored from a copy, so the id is based on the clock, plus a random amount in case the clock is wrong.
 pub async fn next_session_id(writer: &LogWriter, known: u64) -> io::Result<u64> {
     let counted: wire::Starts = read(writer.db(), KEY_STARTS)?.unwrap_or_default();
     let now_ns = (crate::runtime::clock_ms().max(0) as u64).saturating_mul(1_000_000).min(u64::MAX / 2);

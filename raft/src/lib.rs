@@ -1,10 +1,10 @@
 //! Replication: many Raft groups on one node. The only crate that depends on openraft.
 //!
-//! A write, from the gateway: [`Node::write`] → `requests/proposals` → `requests/leaders` knows who leads (this node, or another one
-//! through `requests/forward`) → `groups/proposer` joins what waits into one entry → Raft → `log/log_store` → `log/log_writer`, one fsync
-//! for all groups → a majority has it → `state_machine` applies it to the shard and answers.
-//! A read: [`Node::barrier`] → `requests/read_barrier` shares one round among all who wait → `requests/confirmation` asks the peers who
-//! leads → the caller reads [`Node::replica`].
+//! A write: [`Node::write`] → `requests/proposals` → `requests/leaders` finds the leader (this node, or another one
+//! through `requests/forward`) → `groups/proposer` joins waiting batches into one entry → Raft → `log/log_store` → `log/log_writer`, one
+//! fsync for all groups → a majority has it → `state_machine` applies it to the shard and answers.
+//! A read: [`Node::barrier`] → `requests/read_barrier` batches concurrent reads → `requests/confirmation` confirms the leader with a
+//! majority → the caller reads [`Node::replica`].
 //!
 //! In the background, `cluster/replicas` opens the groups that the meta state (`meta`) assigns to this node, `cluster/controller` changes
 //! the cluster while this node leads the meta group, and `maintenance/sealing` writes heads to disk and purges the log.

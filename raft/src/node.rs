@@ -2,7 +2,7 @@
 //!
 //! Start: identity → log writer → gRPC server → founding check → meta group → the groups held before → the tasks that
 //! keep all that going ([`ReplicaManager`], [`Controller`], sealing).
-//! Shutdown: refuse new work → hand leadership over → stop the groups → stop the server.
+//! Shutdown: become unready → transfer leaderships → stop the groups → stop the server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -282,12 +282,13 @@ impl Node {
         self.context.time.now_ms()
     }
 
-    /// Whether this node has heard the cluster's time, or has waited five seconds for it since its start.
+    /// Whether this node has received the cluster's time, or has waited five seconds for it since its start.
     pub fn knows_time(&self) -> bool {
         self.context.time.is_exact()
     }
 
-    /// False while [`Node::now_ms`] is only the clock of a node that is cut off: since its start, or for more than ten minutes.
+    /// Whether writes may rely on [`Node::now_ms`]: the meta leader has sent the time within the last ten minutes, or this node has been
+    /// ready for five seconds.
     pub fn is_time_confirmed(&self) -> bool {
         self.context.time.is_confirmed()
     }

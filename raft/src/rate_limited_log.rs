@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How often at most.
+/// The minimum time between two messages.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Says when a message may be logged again.

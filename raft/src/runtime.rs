@@ -228,8 +228,8 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     /// openraft's heartbeat and election timers wait with this. Deadlines are rounded up to shared ticks, so that an idle node wakes less
-    /// often and heartbeats to one peer are sent together. A deadline that has come stays as it is: openraft passes one when it
-    /// collects proposals.
+    /// often and heartbeats to one peer are sent together. A deadline that is already due is not rounded: openraft uses those to collect
+    /// proposals without waiting.
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: TokioInstant, future: F) -> Self::Timeout<R, F> {
         static FIRST: OnceLock<TokioInstant> = OnceLock::new();
         if deadline.saturating_duration_since(TokioInstant::now()) < SHORT_WAIT {

@@ -124,7 +124,7 @@ impl RaftPeer for RaftService {
     async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
         let context = Arc::clone(&self.context);
         let requests = request.into_inner();
-        // The response must begin before the first request arrives: the caller waits for it before it sends.
+        // Return the response stream at once: the caller sends only one request until it has it.
         let answers = async_stream::try_stream! {
             let mut requests = requests;
             let Some(first) = requests.next().await else { return };

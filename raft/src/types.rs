@@ -13,14 +13,13 @@ pub use crate::meta::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of_g
 /// What a normal entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Payload {
-    /// Who sent the batches of `body`, in their order, encoded by `crate::batch_id::encode`.
+    /// The ids of the batches in `body`, in their order, encoded by `crate::batch_id::encode`.
     pub batch_ids: Bytes,
     /// A `batch::join` for a shard, an encoded command for the meta group.
     pub body: Bytes,
 }
 
 impl Payload {
-    /// Its size in bytes.
     pub fn bytes(&self) -> usize {
         self.batch_ids.len() + self.body.len()
     }
@@ -47,7 +46,7 @@ pub enum Proposed {
     Meta(Bytes),
 }
 
-/// An entry of a group's log.
+/// The position of an entry in a group's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EntryAt {
     pub term: u64,

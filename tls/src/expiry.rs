@@ -12,7 +12,7 @@ use crate::certificate::Fields;
 pub struct Expiry {
     /// The first to expire of a certificate and its intermediates.
     pub certificate: Option<i64>,
-    /// The latest expiry among the CAs that issued the chain, or else among all in the file. A CA that was renewed thus does not count.
+    /// The latest expiry among the CAs that issued the chain, or else among all in the file. A renewed CA's old certificate is ignored.
     pub authority: Option<i64>,
 }
 

@@ -147,7 +147,7 @@ impl Greeter {
         }
     }
 
-    /// Two lost nodes that come back are a majority of the old cluster: they would accept writes and notify alongside the new one.
+    /// Stops this node if `tern recover` has excluded it. Otherwise two returning nodes of three could form a majority.
     fn stop_if_left_behind(&self, status: &Status) {
         let folder = self.context.common.writer.db().directory().and_then(Path::parent);
         let Some(folder) = folder.filter(|_| is_left_behind(status) && self.context.left_behind.borrow().is_none()) else { return };

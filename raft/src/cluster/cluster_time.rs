@@ -18,7 +18,7 @@ use crate::runtime;
 const TOLERANCE_MS: i64 = 500;
 /// Older readings are ignored: the clock may have been set since.
 const HEARD_AGE_MAX: Duration = Duration::from_millis(10 * STEP_MS as u64);
-/// A message can be delayed (when this process was paused, say) but is never early, so the latest time of the last few is used.
+/// How many readings are kept. The highest is used, because a message can be delayed but is never early.
 const RECEIVED_MAX: usize = 4;
 
 /// A node that has received no time this long after its start uses its own clock.

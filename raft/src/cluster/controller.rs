@@ -30,8 +30,8 @@ const LIVE_AFTER: Duration = Duration::from_secs(5);
 /// A node that has not answered for this long is down, and no step waits for it. [`crate::Settings::replace_after`] says when its replicas
 /// move to other nodes.
 const DOWN_AFTER: Duration = Duration::from_secs(60);
-/// How far a replica may be behind its leader in applying and still count as caught up. Entries arrive much faster than they are applied,
-/// and a voter serves reads. Generous, because the two statuses of a busy shard are from different moments.
+/// How far a replica may be behind its leader in applying and still count as caught up. Having the log is not enough, because a voter
+/// serves reads. The limit is generous: leader and replica report at different moments.
 const UNAPPLIED_ENTRIES_MAX: u64 = 1024;
 
 /// The loop of one node; idle unless it leads the meta group.
@@ -191,7 +191,7 @@ impl Controller {
         tracing::info!(group, leader, problem, "the change failed and will be retried");
     }
 
-    /// A step that was planned before a long pause could otherwise advance a later move of the same group.
+    /// Never forwards the command: a stale step from a former leader could advance a later move of the same group.
     async fn write_as_leader(&self, command: MetaCommand) {
         let proposal = self.context.proposals.propose_as_leader(META_GROUP, command.encode().into());
         if let Ok(Err(rejected)) = tokio::time::timeout(BARRIER_TIMEOUT, proposal).await {

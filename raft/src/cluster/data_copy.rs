@@ -1,9 +1,9 @@
 //! Copies of a running node's data directory, made of hard links, and the first start from one.
 //!
-//! A copy lacks the votes that the node issued after it was made, and other copies may have them. So a restored node raises its terms far
+//! A copy lacks the votes that the node cast after it was made, and other copies may have them. So a restored node raises its terms far
 //! beyond any that were used in between, as `etcdutl snapshot restore --bump-revision` does with revisions. Entries that the restored
-//! cluster commits then take precedence over those that only a newer copy has. The step grows with the clock: a copy that is restored twice
-//! must not reach the same terms twice, or different entries would have the same id.
+//! cluster commits then take precedence over those that only a newer copy has. The increase depends on the current time: a copy that is
+//! restored twice must not reach the same terms twice, or different entries would have the same id.
 //!
 //! This is why backups hold samples instead of such copies (ARCHITECTURE.md, decision 20).
 

@@ -40,7 +40,6 @@ use crate::types::{GroupId, Marker, NodeId, shard_of};
 /// How long a donor may take when it has to seal first.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(120);
 const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a leader may take to confirm its leadership.
@@ -106,8 +105,8 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, leader: NodeI
     context.groups.open(id).await.map(drop)
 }
 
-/// The leader that a majority confirms without this node, and its commit index. An image up to that index contains every entry that may
-/// have been committed with this replica's acknowledgement.
+/// The leader and its commit index, confirmed by a majority that does not include this node. An image up to that index contains every entry
+/// that may have been committed with this replica's acknowledgement.
 async fn confirmed_leader(context: &NodeContext, group: GroupId, last_leader: NodeId) -> Result<(NodeId, u64), NodeError> {
     for node in std::iter::once(last_leader).chain(donors(context, group)) {
         let request = wire::ReadIndexRequest { group, deadline_ms: READ_INDEX_TIMEOUT.as_millis() as u32 };
@@ -196,7 +195,7 @@ async fn install(context: &NodeContext, group: GroupId, log: &LogStore, received
     if applied.map(|id| id.index()) < purged {
         return Err(NodeError::Refused(format!("the log was purged up to {purged:?} while an image up to {applied:?} was fetched")));
     }
-    // An unreadable log is no conflict: it may hold acknowledged entries after the image.
+    // A read error must not cause a truncation: the log may hold acknowledged entries after the image.
     let conflicts = applied.map_or(Ok(false), |applied| log.contradicts(&applied)).map_err(|error| {
         if error.get_ref().and_then(|cause| cause.downcast_ref::<StorageError>()).is_some_and(StorageError::is_damage) {
             tracing::error!(%error, "the log is damaged; the process ends, and its next start joins under a new id");

@@ -12,7 +12,7 @@
 //! Each step may be repeated, so an interrupted recovery is finished by running it again.
 //!
 //! Three things keep the lost nodes out: calls with another cluster's id are refused, their node ids are never given again, and the new logs
-//! begin at terms and indexes far beyond theirs. The indexes also keep positions that are stored elsewhere (remote write's checkpoints) in the past.
+//! begin at terms and indexes far beyond theirs. The high indexes also put all new entries after the checkpoints of `remote_write`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -86,7 +86,7 @@ pub enum Reply {
 
 /// A recovery that is planned and not carried out yet.
 pub struct Recovery {
-    /// The id of this node; it keeps it.
+    /// The id of this node, which stays the same in the new cluster.
     pub node: NodeId,
     /// The other members, with the addresses at which they were asked.
     pub others: BTreeMap<NodeId, (String, Reply)>,
@@ -306,8 +306,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// Votes in a far later term. Returns the group's log, and the marker and last entry with which to reset it, so that this node is the
-    /// only voter. `fetched` is the last entry of an image from elsewhere.
+    /// Raises the term by [`TERM_STEP`]. Returns the group's log, and the marker and last entry that reset it with this node as the only
+    /// voter. `fetched` is the last entry of an image from elsewhere.
     async fn begin_term(&self, group: GroupId, fetched: Option<LogId>) -> io::Result<(LogStore, Marker, LogId)> {
         let mut log = open_log(&self.writer, group)?;
         let voted = log.vote_and_committed().0.map(|vote| vote.leader_id.term);
@@ -345,7 +345,7 @@ fn reports(status: &wire::NodeStatus, group: GroupId) -> bool {
     status.damaged_groups.contains(&group) || status.groups.iter().any(|it| it.group == group)
 }
 
-/// The state of the meta group after its whole local log, and the last entry of that.
+/// Replays the meta group's whole local log. Returns the state and the last entry.
 async fn replay_meta(writer: &LogWriter) -> io::Result<(MetaState, Option<LogId>)> {
     let (marker, image) = meta_image::read(writer.db())?;
     let (published, state) = watch::channel(Arc::<MetaState>::default());

@@ -164,7 +164,7 @@ impl ReplicaManager {
     }
 
     /// A node is ready when every group has a leader, it knows the cluster's time (a wrong clock would reject valid samples), and the
-    /// founders' directory ids are replicated. A ready node stays ready during an election, since any other node has to wait for it too.
+    /// founders' directory ids are replicated. It stays ready during an election, which delays requests on all nodes alike.
     fn judge_readiness(&self, wanted: &BTreeSet<GroupId>) {
         let was_ready = self.context.is_ready();
         let timeout = match was_ready {

@@ -20,7 +20,7 @@ use crate::transport::network::peer_client;
 use crate::transport::peers::Lane;
 use crate::types::{GroupId, LogLine, META_GROUP, NodeId, group_of};
 
-/// How often, and with what pause, the log is checked before an empty listing is returned.
+/// How many times [`log_listing`] checks the log before it returns an empty listing.
 const LOG_LOOKS: u32 = 20;
 const LOG_PAUSE: Duration = Duration::from_millis(10);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);

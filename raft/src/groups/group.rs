@@ -88,7 +88,7 @@ pub struct Group {
     image_lock: ImageLock,
     /// The last contact with a leader: a request from it or, if this node leads, an answer from a majority.
     heard: Mutex<Instant>,
-    /// Whether entries were refused because the disk is full, so that the replica may be stale.
+    /// Whether entries were refused because the disk or the head is full, so that the replica may be stale.
     behind: AtomicBool,
     has_diverged: AtomicBool,
     is_closed: Arc<AtomicBool>,
@@ -115,7 +115,7 @@ impl Group {
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };
-        // The meta leader runs the alert manager and more, all of which begins only after the replay.
+        // Do not campaign in the meta group until the shards are replayed: its leader cannot run the alert manager before that.
         let replayed = (id == META_GROUP).then(|| common.replayed.subscribe()).filter(|replayed| !*replayed.borrow());
         let enable_elect = may_campaign(&log) && replayed.is_none();
         let config = Arc::new(openraft::Config { enable_elect, ..raft_config(id, &common.settings)? });
@@ -291,7 +291,8 @@ impl Group {
         self.applied.borrow().map(|entry| entry.term)
     }
 
-    /// Returns when a committed entry is applied; a diverged replica may have another one at its index. False when the group was closed before.
+    /// Waits until a committed entry is applied; false if the group is closed first. The term is compared too, because a diverged replica
+    /// may have another entry at that index.
     pub async fn wait_applied(&self, entry: EntryAt) -> bool {
         let mut applied = self.applied.clone();
         applied.wait_for(|applied| applied.is_some_and(|applied| applied.covers(entry))).await.is_ok()
@@ -350,7 +351,7 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         enable_pre_vote: Some(true),
         // Applied state is only in memory, so a restarted leader must be elected again.
         enable_leader_restore: Some(false),
-        // A follower whose disk was set back to a snapshot gets the entries again. Otherwise it would lack them until the next election.
+        // A follower restored from an older disk snapshot gets the entries again. Otherwise it would lack them until the next election.
         allow_log_reversion: Some(true),
         // Short: a peer that restarts should be found again at once, and a refused connection costs little.
         backoff: Some("50ms 100ms 200ms ...300ms".into()),

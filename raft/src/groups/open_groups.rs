@@ -36,7 +36,7 @@ impl OpenGroups {
         self.groups.read().get(&group).cloned()
     }
 
-    /// All of them, by id.
+    /// All open groups, in order of their ids.
     pub fn all(&self) -> Vec<Arc<Group>> {
         self.groups.read().values().cloned().collect()
     }

@@ -25,7 +25,7 @@ use crate::log::record::LogRecord;
 use crate::runtime::{self, DiskWork, Host};
 use crate::types::{GroupId, TypeConfig};
 
-/// A part of a large value is at most a batch divided by this.
+/// A part of a large value has at most 1/N of the maximum batch size.
 const PARTS_PER_BATCH: usize = 8;
 
 /// The notification to send when a request is durable.

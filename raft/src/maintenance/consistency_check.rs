@@ -55,7 +55,7 @@ pub async fn run(context: Arc<NodeContext>) {
     context.closing.run_until_cancelled(checks).await;
 }
 
-/// `None` when no mismatch was found.
+/// Checks the next series of a shard. `None` when no mismatch was found.
 async fn check(context: &NodeContext, group: &Group, cursors: &mut BTreeMap<GroupId, Cursor>) -> Option<()> {
     let shard = context.common.engine.shard(shard_of(group.id)?)?;
     let numbered = shard.series_numbered();

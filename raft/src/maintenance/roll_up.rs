@@ -33,7 +33,7 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A day is rolled up once all of it has been past the retention for this long, so that the last writes accepted for it are applied.
 const SETTLED_MS: i64 = 3_600_000;
-/// One entry covers at most 1/N of the smallest free disk space of any replica in raw samples, because a disk may fill up before the next.
+/// The raw samples of one entry's days take at most 1/N of any replica's free disk space, because a disk may fill up before the next entry.
 const FREE_SPACE_DIVISOR: u64 = 8;
 /// How long to wait for an unreachable replica after the retention was shortened: it may be restarting, and its disk may be full.
 /// A start with ten million series takes a fifth of this.

@@ -1,6 +1,6 @@
 //! Decides when a replica's head is written to disk (*sealed*), and when its log is purged.
 //!
-//! One task checks all groups periodically and seals them one at a time, so that a node never writes two images at once.
+//! One task checks all groups periodically and seals them one at a time.
 //! Some sealed entries stay in the log, so that a follower that was down briefly can catch up without a snapshot. They are purged
 //! once every replica has applied them.
 
@@ -178,7 +178,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     }
 }
 
-/// The number of samples from which the head of a shard with this many series is sealed.
+/// The number of samples at which the head of a shard with this many series is sealed.
 fn samples_max(settings: &Settings, series: u64) -> u64 {
     settings.seal_samples.max(series * settings.seal_samples_per_series)
 }
@@ -216,7 +216,8 @@ fn take_purgeable(images: &mut VecDeque<(u64, u64)>, appended: u64, retain: u64,
     images.drain(..count).next_back().map(|(index, _)| index)
 }
 
-/// Purges up to the newest image that leaves enough log for followers that lag. If all have applied the newest image, none is left.
+/// Purges up to the newest image that leaves enough log for followers that lag. If all replicas have applied the newest image, no log is
+/// kept for them.
 async fn purge(context: &NodeContext, group: &Group, history: &mut History, applied_by_all: Option<u64>) {
     if context.groups.is_healing(group.id) {
         return;

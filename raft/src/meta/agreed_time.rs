@@ -4,8 +4,9 @@
 //! trusted only after the clocks have run for that long again ([`AgreedTime::expiry_ms`]): a cluster whose clocks are all set a month ahead
 //! by mistake keeps its data for a day, which leaves time to notice.
 //!
-//! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump is trusted after
-//! [`USUAL_PAUSE_MS`] if the previous run began with a similar one that was not corrected. This covers stopped and suspended machines.
+//! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump is trusted after only
+//! [`USUAL_PAUSE_MS`] if the previous run began with a similar jump and the clocks were not set back. This covers stopped and suspended
+//! machines.
 
 use super::command::MetaCommand;
 use super::kv::Expect;
@@ -36,12 +37,12 @@ pub struct AgreedTime {
     pause: Option<Pause>,
 }
 
-/// A time in which the cluster seems to have been switched off.
+/// A period in which the cluster seems to have been switched off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Pause {
     length_ms: i64,
     end_ms: i64,
-    /// Whether the previous one was similar.
+    /// Whether the previous pause was at least half as long, so that this one is trusted after [`USUAL_PAUSE_MS`].
     is_usual: bool,
 }
 

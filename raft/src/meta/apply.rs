@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Upper bound of the replication factor.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;
-/// Member ids ever given, tombstones included.
+/// Upper bound of the number of members, including removed ones.
 pub const MEMBERS_MAX: usize = 10_000;
 
 type Outcome = Result<MetaAnswer, MetaAnswer>;
@@ -247,7 +247,7 @@ fn founder(member: NewMember) -> Member {
         state: MemberState::Active,
         token: String::new(),
         replacement: None,
-        // Not the version of this build: every replica must compute the same. The founder announces a later one itself.
+        // A constant, because replicas may run different builds. A founder with a newer version announces it afterwards.
         format: 1,
     }
 }

@@ -22,7 +22,7 @@ pub enum MetaCommand {
     Bootstrap {
         /// 32 hexadecimal digits.
         cluster_id: String,
-        /// Keys the hash of series, the same on all nodes for ever.
+        /// The key of the series hash. It never changes.
         #[serde(with = "super::encoding::key_bytes")]
         hash_key: [u8; 16],
         members: Vec<NewMember>,
@@ -32,7 +32,7 @@ pub enum MetaCommand {
     /// A new process asks for an id. A retry with the same token gets the same id. It may reuse the address of a dead member, since every
     /// message between nodes names the id that it is meant for.
     Admit { token: String, grpc: String, http: String },
-    /// A member announces its addresses and the newest format version that it reads, at every start.
+    /// A member announces its addresses and the newest format version that it reads, when they have changed.
     Announce { node: NodeId, grpc: String, http: String, format: u32 },
     /// Removes a node, step by step: what it holds is moved away first, to `replacement` if one is named.
     Drain { node: NodeId, replacement: Option<NodeId> },

@@ -1,4 +1,4 @@
-//! The bytes of commands, answers and snapshots of the meta state: one byte of format, then JSON.
+//! The bytes of commands, answers and snapshots of the meta state: a format version byte, then JSON.
 //!
 //! JSON because these are few, small, and should be readable in a log dump; the maps are ordered, so equal
 //! values have equal bytes. Unknown fields are ignored. A node that reads a newer format or an unknown command
@@ -109,12 +109,12 @@ pub(super) mod key_bytes {
     }
 }
 
-/// Any bytes: text as a string after `=`, anything else as hexadecimal digits after `#`. So a byte takes at most two.
+/// Any bytes: text as a string after `=`, anything else as hexadecimal digits after `#`. The size at most doubles.
 pub(super) mod octets {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
     pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        // JSON needs six bytes for these.
+        // JSON escapes each of these control characters with six bytes.
         let has_controls = bytes.iter().fold(false, |has, byte| has | (*byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')));
         match std::str::from_utf8(bytes) {
             Ok(text) if !has_controls => serializer.collect_str(&format_args!("={text}")),

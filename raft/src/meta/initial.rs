@@ -24,7 +24,7 @@ pub fn replicas_possible(replication_factor: u32, nodes: usize) -> usize {
 }
 
 /// Places the first replicas round-robin. Each round uses different followers, so that the load of a dead node spreads over all others.
-/// Every node holds the same number of replicas and is first of the same number of shards.
+/// If `shards` is a multiple of the number of nodes, every node holds the same number of replicas.
 pub fn place(nodes: &BTreeSet<NodeId>, shards: u32, replication_factor: u32) -> BTreeMap<ShardId, Placement> {
     let nodes: Vec<NodeId> = nodes.iter().copied().collect();
     let replicas = replicas_possible(replication_factor, nodes.len());

@@ -26,7 +26,7 @@ pub struct ObservedGroup {
     pub leader: Option<NodeId>,
     /// How long the leader has led without a break, milliseconds.
     pub leader_age_ms: u64,
-    /// The voters of the committed membership; the union of both sides of a joint one.
+    /// The voters of the latest membership, committed or not; the union of both sides of a joint one.
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     /// The membership is a joint one, or not committed yet: a change is under way.

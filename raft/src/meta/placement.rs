@@ -30,18 +30,18 @@ pub struct Move {
 /// [`super::MetaCommand::AdvanceMove`] proposed. All actions are idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveStage {
-    /// The new members are in the log: each of them opens an empty replica when it applies that. Meanwhile the group's
-    /// leader adds each as a learner, without waiting. Over when the group's committed membership lists them all.
+    /// Each new member opens an empty replica when it sees the move in the meta state. Meanwhile the group's
+    /// leader adds each as a learner, without waiting. Complete when the group's membership lists them all.
     AddLearners,
-    /// The learners receive the log, or a snapshot and then the log. Over when each is within
+    /// The learners receive the log, or a snapshot and then the log. Complete when each is within
     /// [`super::observed::CATCH_UP_ENTRIES_MAX`] entries of the leader, so that the change of voters cannot stall writes.
     CatchUp,
     /// If the group's leader is to leave, it first transfers leadership to a remaining voter. Then the leader changes the
-    /// voters through a joint membership, and removes learners that are to leave. Over when the committed membership
+    /// voters through a joint membership, and removes learners that are to leave. Complete when the committed membership
     /// is exactly the wanted one. Before this stage the old replicas have all data; after it the new ones do.
     ChangeVoters,
     /// The move is cancelled because a new member died or was drained before it became a voter: the leader removes the learners that it
-    /// added. Over when the membership is what it was before the move.
+    /// added. Complete when the membership is what it was before the move.
     Withdraw,
     // After the last stage the placement equals the membership. A node that it does not list for a group any more
     // closes its replica and wipes its data, but keeps the group's vote: it could be added again.

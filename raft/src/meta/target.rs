@@ -239,7 +239,7 @@ enum Substitute {
     None,
 }
 
-/// How many of the candidates to add to `present` towards `wanted` (odd), so that the sum is odd.
+/// How many candidates to add to `present` voters: as many as keep the total odd and at most `wanted`.
 fn arrivals(present: usize, wanted: usize, candidates: usize) -> usize {
     let possible = (present + candidates).min(wanted);
     let odd = if possible % 2 == 1 { possible } else { possible.saturating_sub(1) };

@@ -7,7 +7,7 @@
 //! shown V′ or more, because votes only grow. (Votes are read inside Raft's own task, so a vote that was answered is seen.)
 //! No clock is involved.
 //!
-//! On the leader's followers the reader is itself one of the majority: with three nodes one request to the leader suffices,
+//! A reader on a follower counts towards the majority itself: with three nodes one request to the leader suffices,
 //! and that one request serves all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,8 @@ use crate::types::{EntryAt, GroupId, LeaderId, NodeId};
 
 /// A healthy peer answers much sooner, even under load. Callers that still wait then are served group by group.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(50);
-/// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many unanswered, separate calls are used.
+/// A peer works on a request until all groups have answered, even if no caller waits. Beyond this many unanswered requests on the stream,
+/// separate calls are used.
 const UNANSWERED_MAX: usize = 64;
 /// How long a search for the leader of a group without a local replica waits for a majority of its members.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,7 +22,7 @@ use crate::types::{GroupId, NodeId};
 
 /// When a leader has not answered for this long, the members are asked for the leader. The result is cached as long.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
-/// If two searches that found no leader are further apart than this, there may have been one in between.
+/// If two searches that found no leader are further apart than this, the group may have had a leader in between.
 const SEARCH_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// How many times within [`crate::Settings::quorum_wait`] a waiting caller checks for a leader.

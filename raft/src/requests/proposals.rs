@@ -150,8 +150,8 @@ impl Proposals {
         }
     }
 
-    /// A group that has seen a later session of this node refuses all its batches: the directory was restored from an older copy. The node
-    /// continues under a new, higher session id.
+    /// Switches to a higher session id if a group has seen a later session of this node, and so refuses all its batches. That happens when
+    /// the data directory was restored from an older copy.
     async fn raise_session_id(&self, forgotten: Forgotten) {
         if forgotten.session <= self.batch_ids.session.load(Ordering::Acquire) {
             return;

@@ -33,9 +33,9 @@ const RUN_ENTRIES_MAX: usize = 256;
 const RUN_BYTES_MAX: usize = 4 << 20;
 /// A run of entries up to this size is applied inline. A larger one, or one that reads the disk, would delay other groups' heartbeats.
 const INLINE_BYTES_MAX: usize = 64 << 10;
-/// The same for the metadata group, whose commands cost more per byte than samples.
+/// The same for the meta group, whose commands cost more per byte than samples.
 const INLINE_META_BYTES_MAX: usize = 8 << 10;
-/// After a run that read the disk, this many are not applied inline: a backfill alternates with other writes.
+/// After a run that read the disk, this many runs go to a blocking thread too, because a backfill's runs are mixed with others.
 const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 
 /// The state machine of one group.
@@ -53,7 +53,7 @@ pub struct StateMachine {
     blocking_runs: u32,
 }
 
-/// Committed entries that are applied together.
+/// A *run*: committed entries that are applied together.
 #[derive(Default)]
 struct JointEntries {
     entries: Vec<(Entry, Option<ApplyResponder<TypeConfig>>)>,

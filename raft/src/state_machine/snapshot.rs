@@ -1,4 +1,4 @@
-//! The durable image as Raft's snapshot: building, sending and receiving it.
+//! The durable image as Raft's snapshot. `transport/transfer.rs` sends and receives it.
 //!
 //! Making one is sealing. Between two applies the head is frozen at entry D; then, while later entries are applied:
 //!

@@ -1,4 +1,4 @@
-//! Unverified addresses of other nodes, and the addresses at which they have answered. `crate::cluster::addresses` tries the former.
+//! Unverified addresses of other nodes, for `crate::cluster::addresses` to try, and the addresses at which nodes have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,8 +19,8 @@ use crate::types::NodeId;
 
 /// The HTTP/2 flow control window of requests.
 pub const WINDOW_BYTES: u32 = 8 << 20;
-/// That of responses. An export is read as slowly as its client reads, so only the streams are limited: with a small window for the
-/// connection, two exports would block all other responses of a peer, and each other.
+/// The window of each response stream. The connection's window is as large as possible: otherwise two exports with slow clients could fill
+/// it, and block all other responses of that peer.
 const RESPONSE_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES_MAX: u32 = i32::MAX as u32;
 /// An idle connection is probed this often and dropped when the answer takes as long.

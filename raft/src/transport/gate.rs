@@ -1,8 +1,8 @@
 //! Checks every gRPC call between nodes: it must be addressed to this node, come from a node of this cluster, and use a connection that is
 //! authenticated for that node (ARCHITECTURE.md, decision 16).
 //!
-//! Only a joining node has no id yet; it may ask for one, and nothing else. Operators' commands arrive over HTTP and are passed on inside
-//! the node, so with TLS a direct gRPC call needs a node's certificate.
+//! Calls of the `Admin` service carry no ids. With TLS they need a certificate that names a node, except for `Join`: a joining node has no
+//! id yet. Operators' commands arrive over HTTP and are not checked here.
 
 use std::collections::BTreeSet;
 use std::future::{Ready, ready};

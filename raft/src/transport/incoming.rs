@@ -52,7 +52,7 @@ enum Transport {
 pub struct PeerCertificate(pub Option<Arc<BTreeSet<NodeId>>>);
 
 /// The handshakes under way, the oldest first. If further connections had to wait, idle unauthenticated clients could lock the other nodes
-/// out. So the oldest handshake of the address with the most is ended.
+/// out. So at the limit, the address with the most handshakes loses its oldest one.
 #[derive(Default)]
 struct Handshakes(Vec<(IpAddr, CancellationToken)>);
 

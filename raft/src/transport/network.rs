@@ -90,7 +90,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     }
 }
 
-/// A client of the peer service over a stamped connection.
+/// A client of a peer's Raft service.
 pub fn peer_client(peers: &Peers, node: NodeId, lane: Lane) -> Result<RaftPeerClient<PeerChannel>, Status> {
     Ok(RaftPeerClient::new(peers.channel(node, lane)?)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -102,7 +102,7 @@ impl Network {
         peer_client(&self.peers, self.target, lane).map_err(call_error)
     }
 
-    /// Bounds a call in time.
+    /// Runs a call with a timeout.
     async fn within<T>(
         &self,
         limit: Duration,
@@ -320,7 +320,7 @@ impl NetSnapshot<TypeConfig> for Network {
 }
 
 impl NetBackoff<TypeConfig> for Network {
-    /// The one of the group's configuration.
+    /// `None` selects the backoff in the group's configuration.
     fn backoff(&self) -> Option<Backoff> {
         None
     }

@@ -3,9 +3,9 @@
 //! Each peer has a few connections that are made when first used, one for each kind of traffic ([`Lane`]), so that a
 //! heartbeat never queues behind a megabyte of samples or a snapshot.
 //!
-//! Every call is stamped with the ids of both nodes and of the cluster, and with its format version; the receiver refuses what was not
-//! meant for it ([`StampCheck`]). That replaces a handshake: tonic reconnects transparently, and another node may reuse the address of a
-//! dead one. With TLS the certificates of both ends must name the ids that the stamp claims.
+//! Every call has headers (its *stamp*) with the ids of both nodes, the cluster id and the format version; the receiver refuses what was
+//! not meant for it ([`StampCheck`]). That replaces a handshake: tonic reconnects transparently, and another node may reuse the address of
+//! a dead one. With TLS the certificates of both ends must name the ids that the stamp claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub enum Lane {
 
 const LANES: usize = 5;
 
-/// A stamped connection.
+/// A connection that adds [`CallHeaders`] to every call.
 pub type PeerChannel = InterceptedService<Link, CallHeaders>;
 
 /// All peers of this node.
@@ -178,7 +178,7 @@ impl Peers {
         Ok(InterceptedService::new(channel, CallHeaders::new(self.local, node, &self.cluster.load())))
     }
 
-    /// A connection of its own to an address at which a node may be.
+    /// A new, uncached connection, to try an unverified address of a node.
     pub fn channel_at(&self, node: NodeId, address: &str) -> Result<PeerChannel, Status> {
         let link = dial::link(address, node, self.tls.as_ref(), self.connect_timeout)?;
         Ok(InterceptedService::new(link, CallHeaders::new(self.local, node, &self.cluster.load())))

@@ -23,7 +23,7 @@ const FRAMES_AHEAD: usize = 4;
 const META_FRAME_BYTES: usize = 1 << 20;
 /// The largest image of the meta group that is accepted.
 const META_IMAGE_BYTES_MAX: usize = 1 << 30;
-/// Installing an image may take one more idle timeout for this many frames, of about a megabyte each.
+/// The time allowed for installing an image grows by one idle timeout per this many frames, of about a megabyte each.
 const FRAMES_PER_TIMEOUT: u32 = 128;
 const INSTALL_TIMEOUTS_MAX: u32 = 60;
 
@@ -143,8 +143,8 @@ impl FrameSource {
     }
 }
 
-/// Returns the time waited once no frame has been sent for `idle_timeout`. After the last frame the receiver installs the image and
-/// reports no progress, so a large one gets longer.
+/// Completes when no frame has been sent for `idle_timeout`, and returns the timeout that expired. After the last frame the timeout grows
+/// with the size of the image, because the receiver reports no progress while it installs it.
 pub async fn stalled(mut progress: watch::Receiver<u32>, idle_timeout: Duration) -> Duration {
     while let Ok(changed) = tokio::time::timeout(idle_timeout, progress.changed()).await {
         if changed.is_err() {
