@@ -73,7 +73,7 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
             ..usual
         };
         let opened = LogDb::open(&folder.join("log"), options).and_then(|log| Ok((log.check_high_water()?, log)));
-        match judge(opened, &folder, "log")? {
+        match classify_open_error(opened, &folder, "log")? {
             Err(reason) => Ok(Err(reason)),
             Ok((_, log)) if replacement::is_pending(&folder)? => {
                 drop(log);
@@ -101,11 +101,11 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         open_files_max: files.for_state(),
         ..EngineOptions::default()
     };
-    let job = spawn_blocking(move || judge(Engine::open(&folder.join("state"), options), &folder, "state"));
+    let job = spawn_blocking(move || classify_open_error(Engine::open(&folder.join("state"), options), &folder, "state"));
     job.await?
 }
 
-fn judge<T>(opened: Result<T, StorageError>, folder: &Path, part: &str) -> anyhow::Result<Opened<T>> {
+fn classify_open_error<T>(opened: Result<T, StorageError>, folder: &Path, part: &str) -> anyhow::Result<Opened<T>> {
     match opened {
         Ok(opened) => Ok(Ok(opened)),
         Err(error) if error.is_damage() => Ok(Err(error.to_string())),

@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::BySelector;
 use crate::coordination::ownership::Epoch;
-use crate::coordination::{room, store};
+use crate::coordination::{quota, store};
 use crate::ingest::writer::Writer;
 use crate::system::blocking::spawn_blocking;
 
-const KEY: &str = room::SHORT_RETENTION;
+const KEY: &str = quota::SHORT_RETENTION;
 /// How often to check whether a day has expired.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A deletion that failed on some shard is repeated on all of them, and each repetition is work for every node.

@@ -5,7 +5,7 @@ use crate::sample::is_stale;
 
 /// A time range in which histograms were downsampled to a few samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Thinned {
+pub struct DownsampledRange {
     /// Inclusive.
     pub from_ms: i64,
     /// Exclusive.
@@ -14,16 +14,16 @@ pub struct Thinned {
     pub distance_ms: i64,
 }
 
-impl Thinned {
+impl DownsampledRange {
     /// The range that contains a time.
-    pub fn at(stretches: &[Thinned], time_ms: i64) -> Option<Thinned> {
-        stretches.iter().find(|thinned| (thinned.from_ms..thinned.until_ms).contains(&time_ms)).copied()
+    pub fn at(ranges: &[DownsampledRange], time_ms: i64) -> Option<DownsampledRange> {
+        ranges.iter().find(|range| (range.from_ms..range.until_ms).contains(&time_ms)).copied()
     }
 
     /// The end of the run of adjacent ranges that starts with this one.
-    pub fn end_ms(&self, stretches: &[Thinned]) -> i64 {
-        let follow = |until_ms: i64, next: &Thinned| if next.from_ms == until_ms { next.until_ms } else { until_ms };
-        stretches.iter().fold(self.until_ms, follow)
+    pub fn end_ms(&self, ranges: &[DownsampledRange]) -> i64 {
+        let follow = |until_ms: i64, next: &DownsampledRange| if next.from_ms == until_ms { next.until_ms } else { until_ms };
+        ranges.iter().fold(self.until_ms, follow)
     }
 }
 

@@ -13,7 +13,7 @@ use model::histogram::FloatHistogram;
 use model::labels::Labels;
 use model::matcher::Matcher;
 use model::needs::Needs;
-use model::rollup::{RollupBuckets, Thinned};
+use model::rollup::{DownsampledRange, RollupBuckets};
 
 use crate::subplan::Subplan;
 
@@ -142,7 +142,7 @@ pub struct SeriesBuffer {
     /// The aggregates of older, downsampled samples, in time order.
     pub buckets: RollupBuckets,
     /// The ranges in which histograms were downsampled, in time order.
-    pub thinned: Vec<Thinned>,
+    pub downsampled: Vec<DownsampledRange>,
     /// Set by the reader: the source should fail with [`SourceError::TooLarge`] before a series takes more memory.
     pub bytes_max: Option<usize>,
 }
@@ -156,7 +156,7 @@ impl SeriesBuffer {
         self.histograms.clear();
         self.start_timestamps.clear();
         self.buckets.clear();
-        self.thinned.clear();
+        self.downsampled.clear();
     }
 
     /// Whether the series has neither samples nor buckets.
@@ -190,11 +190,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thinned_days_that_follow_each_other_are_one_stretch() {
-        let stretch = |from_ms, until_ms| Thinned { from_ms, until_ms, distance_ms: 1 };
-        let stretches = [stretch(0, 10), stretch(10, 20), stretch(20, 25), stretch(30, 40)];
-        assert_eq!(Thinned::at(&stretches, 10), Some(stretches[1]));
-        assert_eq!(Thinned::at(&stretches, 25), None);
-        assert_eq!(stretches.map(|one| one.end_ms(&stretches)), [25, 25, 25, 40]);
+    fn adjacent_downsampled_ranges_end_together() {
+        let range = |from_ms, until_ms| DownsampledRange { from_ms, until_ms, distance_ms: 1 };
+        let ranges = [range(0, 10), range(10, 20), range(20, 25), range(30, 40)];
+        assert_eq!(DownsampledRange::at(&ranges, 10), Some(ranges[1]));
+        assert_eq!(DownsampledRange::at(&ranges, 25), None);
+        assert_eq!(ranges.map(|one| one.end_ms(&ranges)), [25, 25, 25, 40]);
     }
 }

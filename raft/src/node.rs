@@ -259,8 +259,8 @@ impl Node {
     }
 
     /// The local replica of a shard even if it is damaged and closed; for reads that accept incomplete data.
-    pub fn remains(&self, shard: ShardId) -> Option<Arc<Shard>> {
-        self.context.common.engine.shard(shard).map(|shard| shard.remains())
+    pub fn shard_skipping_damage(&self, shard: ShardId) -> Option<Arc<Shard>> {
+        self.context.common.engine.shard(shard).map(|shard| shard.skipping_damage())
     }
 
     pub fn shard_map(&self) -> Arc<ShardMap> {

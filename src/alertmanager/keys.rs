@@ -2,12 +2,12 @@
 
 use alerting::manager::documents::SILENCES;
 
-use crate::coordination::room;
+use crate::coordination::quota;
 
 /// Prefix of alerts, silences and groups: the documents of `alerting::manager`.
 pub const STATE: &str = "tern/alertmanager/state/";
 /// Prefix of the incremental updates of large groups.
-pub const ROOT: &str = room::ALERTMANAGER;
+pub const ROOT: &str = quota::ALERTMANAGER;
 /// Prefix of the pieces of the history.
 pub const HISTORY: &str = "tern/alertmanager/history/";
 /// The active configuration: a [`super::configuration::Document`].
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn all_keys_may_use_the_reserve() {
         for key in [STATE, HISTORY, CONFIG, DIRECT, EPOCH] {
-            assert!(key.starts_with(room::ALERTMANAGER), "{key}");
+            assert!(key.starts_with(quota::ALERTMANAGER), "{key}");
         }
     }
 }

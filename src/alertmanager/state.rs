@@ -21,10 +21,10 @@ use super::history::{self, Attempt, AttemptResult, History};
 use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 use super::metrics::{Fallbacks, ManagerMetrics};
 use super::secret_files::SecretFiles;
-use crate::coordination::{room, store};
+use crate::coordination::{quota, store};
 
 // A commit that the store refuses would stop all notifications. The two values are the configuration and the direct receivers.
-const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MAX <= room::ALERTMANAGER_BYTES);
+const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MAX <= quota::ALERTMANAGER_BYTES);
 
 /// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;

@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::ownership::{Epoch, owner, while_leader};
-use super::{room, store};
+use super::{quota, store};
 
 /// The key of [`Members`].
-pub const MEMBERS: &str = room::MEMBERS;
+pub const MEMBERS: &str = quota::MEMBERS;
 /// A node that has not answered for this long loses its work.
 pub const FAILURE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A node that has not applied an entry of the meta group this long after its commit loses its work.

@@ -141,10 +141,10 @@ impl Publisher {
             return Err(StoreError::Unavailable("the cluster is still forming".to_owned()));
         }
         let mut digests: BTreeMap<NodeId, String> = store::json(&kv, &key).unwrap_or_default();
-        let is_newcomer =
+        let is_new_member =
             !digests.contains_key(&node.id()) && node.meta().member(node.id()).is_none_or(|this_member| !this_member.token.is_empty());
         let is_start = occasion == PublishTrigger::Start;
-        if is_newcomer && is_start && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
+        if is_new_member && is_start && (digest.is_empty() || digests.values().any(|other| !other.is_empty())) {
             digests.insert(node.id(), if digest.is_empty() { String::new() } else { format!("{NOT_PUBLISHED}{digest}") });
             Epoch::of(&kv, &key).advance(node, &digests, Vec::new(), store::deadline()).await?;
             if !digest.is_empty() && !real_changes(files, &kv).is_ok_and(|changes| changes.is_empty()) {

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::batcher::{Batcher, take_batch};
-use super::room;
+use super::quota;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Larger writes are split into several transactions.
@@ -81,7 +81,7 @@ pub async fn propose(
     changes: Vec<KvChange>,
     deadline: Instant,
 ) -> Result<MetaAnswer, StoreError> {
-    room::check(&node.meta().kv, &changes).map_err(StoreError::Refused)?;
+    quota::check(&node.meta().kv, &changes).map_err(StoreError::Refused)?;
     node.meta_write(&MetaCommand::Write { conditions, changes }, deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))
 }
 

@@ -36,14 +36,14 @@ pub struct Lease {
 /// A lease cannot grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{wanted} bytes of memory do not fit into {setting} ({bytes_max} bytes, shared with others)")]
-pub struct NoRoom {
+pub struct BudgetExceeded {
     /// The total that the sender would hold.
     wanted: usize,
     bytes_max: usize,
     setting: &'static str,
 }
 
-impl NoRoom {
+impl BudgetExceeded {
     /// Whether the sender asked for much. Otherwise others have filled the budget.
     pub fn is_large(&self) -> bool {
         self.wanted > self.bytes_max / 256
@@ -75,9 +75,9 @@ impl Share {
 
 impl Lease {
     /// Holds `bytes` more. After an error it holds what it held before.
-    pub fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
+    pub fn grow(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         let FairBudget { bytes_max, setting, ref used } = *self.share.budget;
-        let refusal = NoRoom { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
+        let refusal = BudgetExceeded { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
         let left_free = match self.bytes.saturating_add(bytes) <= REPORT_BYTES {
             true => 0,
             false if refusal.is_large() => (refusal.wanted / 3).max(bytes_max / 8),
@@ -91,7 +91,7 @@ impl Lease {
     }
 
     /// Changes its size to `bytes`. Fails only when it grows.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
+    pub fn resize(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         match self.bytes.checked_sub(bytes) {
             Some(fewer) => {
                 self.give_back(fewer);

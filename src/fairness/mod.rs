@@ -10,7 +10,7 @@ mod shares;
 mod semaphore;
 mod budget;
 
-pub use budget::{FairBudget, Lease, NoRoom, Share};
+pub use budget::{BudgetExceeded, FairBudget, Lease, Share};
 pub use client::Client;
 pub use semaphore::{FairSemaphore, Permit, QueueFull};
 pub use shares::Shares;

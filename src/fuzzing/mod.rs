@@ -19,7 +19,7 @@ pub use texts::{configuration, parameters};
 pub type FuzzTarget = (&'static str, fn(&[u8]));
 
 /// The targets that take bytes and nothing else, by the names of their folders of seeds.
-pub const DOORS: [FuzzTarget; 8] = [
+pub const FUZZ_TARGETS: [FuzzTarget; 8] = [
     ("exposition", exposition),
     ("parameters", parameters),
     ("configuration", configuration),
@@ -46,12 +46,12 @@ mod tests {
 
     #[test]
     fn every_seed_and_every_input_that_once_broke_something_passes() {
-        for (target, door) in DOORS {
+        for (target, run) in FUZZ_TARGETS {
             let seeds = seeds(target);
             assert!(seeds.len() >= 2, "{target} has {} seeds", seeds.len());
             for (path, bytes) in seeds {
                 println!("{path}");
-                door(&bytes);
+                run(&bytes);
             }
         }
     }

@@ -54,7 +54,7 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
             Ok(Client::Remote { address, account })
         }
         Err(refused) => {
-            tell(request, &refused, app);
+            log_auth_failure(request, &refused, app);
             Err(refusal(request.uri(), refused).into())
         }
     }
@@ -111,7 +111,7 @@ fn influx_authorization(uri: &Uri) -> Option<String> {
 }
 
 /// Logs wrong credentials, rate-limited.
-fn tell(request: &Request, refused: &Refused, app: &App) {
+fn log_auth_failure(request: &Request, refused: &Refused, app: &App) {
     if matches!(refused, Refused::Unknown(AuthFailure::Wrong)) && app.wrong_credentials.is_due() {
         let peer = request.extensions().get::<PeerAddress>().map(|peer| peer.0.to_string()).unwrap_or_default();
         tracing::warn!(peer, path = request.uri().path(), "authentication failed: wrong credentials");

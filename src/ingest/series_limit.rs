@@ -47,9 +47,9 @@ impl SeriesLimits {
             room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize));
         }
         if new_series_max > 0
-            && let Some(newcomers) = replica.newcomers(now_ms)
+            && let Some(new_series) = replica.new_series_count(now_ms)
         {
-            room = room.min(share(new_series_max).saturating_sub(newcomers as usize));
+            room = room.min(share(new_series_max).saturating_sub(new_series as usize));
         }
         if room >= ids.len() {
             return;

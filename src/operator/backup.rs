@@ -166,7 +166,7 @@ impl Run<'_> {
         let ask = ApiRequest::get(self.request("/api/v1/export", day, (day + 1) * DAY_MS - 1, ALL_SERIES));
         retrying(self.cluster, async |cluster| fetch_once(cluster, &ask, &unfinished).await).await?;
         let (bytes, crc32c) = (std::fs::metadata(&unfinished)?.len(), manifest::checksum(&unfinished)?);
-        // Judged after the export, because a deletion or the retention may have taken samples since the first digest.
+        // Checked after the export, because a deletion or the retention may have taken samples since the first digest.
         if let Some(entry) = raw_before {
             let after = self.digest(day, ALL_SERIES).await?;
             if after.aged {

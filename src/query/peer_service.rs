@@ -7,7 +7,7 @@ use bytes::Bytes;
 use formats::stored_series::StoredSeries;
 use futures::StreamExt;
 use model::matcher::Matcher;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{DownsampledRange, RollupBucket};
 use promql::engine::{Engine, EngineOptions};
 use promql::source::{SelectHints, SourceError};
 use proto::query as wire;
@@ -295,8 +295,8 @@ fn sample_frames(
             let rollups = encode_rollups(&mut encoder, start_ms, &cursor.buckets());
             frame_bytes += labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
             frame.series.push(wire::SeriesSamples { labels, chunks, histograms: histograms.into(), rollups });
-            if frame.thinned.is_empty() {
-                frame.thinned = cursor.thinned().iter().map(thinned_to_proto).collect();
+            if frame.downsampled.is_empty() {
+                frame.downsampled = cursor.downsampled().iter().map(downsampled_to_proto).collect();
             }
             if frame_bytes >= FRAME_BYTES {
                 return Ok((frame, false));
@@ -342,9 +342,9 @@ fn frames_by_labels(
     }))
 }
 
-fn thinned_to_proto(thinned: &Thinned) -> wire::Thinned {
-    let Thinned { from_ms, until_ms, distance_ms } = *thinned;
-    wire::Thinned { from_ms, until_ms, distance_ms }
+fn downsampled_to_proto(downsampled: &DownsampledRange) -> wire::DownsampledRange {
+    let DownsampledRange { from_ms, until_ms, distance_ms } = *downsampled;
+    wire::DownsampledRange { from_ms, until_ms, distance_ms }
 }
 
 fn encode_rollups(encoder: &mut Encoder, base_ms: i64, buckets: &[RollupBucket]) -> Vec<Bytes> {

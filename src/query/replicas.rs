@@ -36,7 +36,7 @@ impl Replicas {
             // Without a quorum, a damaged replica is the only data available.
             let is_cut_off = !node.hears_majority();
             let what_is_here = |shard| match node.is_damaged(shard) && node.shard_map().holds(node.id(), shard) {
-                true => node.remains(shard).filter(|_| is_cut_off),
+                true => node.shard_skipping_damage(shard).filter(|_| is_cut_off),
                 false => full_replica(node, shard),
             };
             let damaged = (0..shards).filter(|shard| is_cut_off && node.is_damaged(*shard)).map(damage_warning);
@@ -65,7 +65,7 @@ impl Replicas {
 
     /// Whether a replica that was considered intact has since been found damaged, while peers may have an intact copy.
     pub fn have_new_damage(&self, node: &Node) -> bool {
-        let is_new = |shard: ShardId| self.local(shard).is_some_and(|replica| !replica.is_remainder()) && node.is_damaged(shard);
+        let is_new = |shard: ShardId| self.local(shard).is_some_and(|replica| !replica.skips_damage()) && node.is_damaged(shard);
         node.has_others() && (0..self.shards()).any(is_new)
     }
 

@@ -96,7 +96,7 @@ impl ResultsCache {
             return None;
         }
         let first_ms = start_ms.checked_sub(split::reach_ms(request.expression, request.lookback_ms)?)?;
-        let shards = (0..replicas.shards()).map(|shard| replicas.local(shard).filter(|replica| !replica.is_remainder()));
+        let shards = (0..replicas.shards()).map(|shard| replicas.local(shard).filter(|replica| !replica.skips_damage()));
         let shards: Vec<_> = shards.collect::<Option<_>>()?;
         // Where samples are expiring or have been downsampled, a step depends on its neighbours and on the time of the query.
         if first_ms < request.oldest_ms || shards.iter().any(|shard| shard.has_rollups_since(first_ms)) {

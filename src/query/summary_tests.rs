@@ -137,8 +137,8 @@ impl Replica {
         for id in replica.select(&[Matcher::equal("__name__", "x_total")], start_ms, end_ms).unwrap() {
             let (mut reader, mut buffer) = (replica.reader().with_rollups(Resolution::Hour), SeriesBuffer::default());
             reader.read(id, start_ms, end_ms, &mut buffer.timestamps, &mut buffer.values).unwrap();
-            // A `MemorySource` cannot say that histograms were thinned.
-            if !reader.histograms().is_empty() && !reader.thinned().is_empty() {
+            // A `MemorySource` cannot say that histograms were downsampled.
+            if !reader.histograms().is_empty() && !reader.downsampled().is_empty() {
                 continue;
             }
             histograms::to_engine(reader.histograms().drain(..), &mut buffer.histograms);

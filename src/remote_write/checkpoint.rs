@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::coordination::ownership::Epoch;
-use crate::coordination::room;
+use crate::coordination::quota;
 use crate::coordination::store::{self, StoreError};
 
-const PREFIX: &str = room::REMOTE_WRITE;
+const PREFIX: &str = quota::REMOTE_WRITE;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A position between two samples in a shard's log.

@@ -7,10 +7,10 @@
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-use crate::coordination::room;
+use crate::coordination::quota;
 
 pub const RULES: &str = "tern/rules/";
-pub const STATES: &str = room::RULE_STATES;
+pub const STATES: &str = quota::RULE_STATES;
 
 /// Where a group comes from, which determines how it can be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

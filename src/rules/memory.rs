@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use alerting::rules::{Alert, GroupState};
 use model::labels::{Label, Labels};
 
-use crate::fairness::{FairBudget, Lease, NoRoom, Share};
+use crate::fairness::{BudgetExceeded, FairBudget, Lease, Share};
 
 /// The minimum evaluation timeout: on a busy node, late alerts are better than none.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub struct GroupMemory {
 #[derive(Debug, thiserror::Error)]
 #[error("has no room for the stored alerts of this group, and does not evaluate it until there is: {refusal}")]
 pub struct StateTooLarge {
-    refusal: NoRoom,
+    refusal: BudgetExceeded,
     sizes: Vec<(usize, usize)>,
 }
 
@@ -69,7 +69,7 @@ impl GroupMemory {
         Ok(memory)
     }
 
-    fn of_sizes(budget: &Arc<FairBudget>, sizes: &[(usize, usize)]) -> Result<GroupMemory, NoRoom> {
+    fn of_sizes(budget: &Arc<FairBudget>, sizes: &[(usize, usize)]) -> Result<GroupMemory, BudgetExceeded> {
         let mut memory = GroupMemory::new(budget);
         for &(rule, bytes) in sizes {
             let mut lease = memory.share.lease();

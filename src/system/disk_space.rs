@@ -60,7 +60,7 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
     loop {
         match room(&folder) {
             Ok(room) => {
-                let space = judge(settings, node.space(), room);
+                let space = next_level(settings, node.space(), room);
                 keep_reserve(&folder, settings, space, room);
                 node.set_space(space, room);
             }
@@ -73,7 +73,7 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
 }
 
 /// The level for this much free space. Logs a change of level.
-fn judge(settings: SpaceSettings, before: Space, room: Room) -> Space {
+fn next_level(settings: SpaceSettings, before: Space, room: Room) -> Space {
     let least = free_bytes_min(settings.free_bytes_min, room.total);
     let now = level(before, room.free, least);
     let free = room.free;

@@ -23,21 +23,21 @@ async fn announce_start(node: &Node) {
     let mut alone = Duration::ZERO;
     while !node.is_ready() {
         if alone >= WAIT_MAX {
-            return tell("READY=1\nSTATUS=Serves eventual reads; hears nothing from a majority of the nodes");
+            return sd_notify("READY=1\nSTATUS=Serves eventual reads; hears nothing from a majority of the nodes");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         alone = if node.hears_majority() { Duration::ZERO } else { alone + POLL_INTERVAL };
     }
-    tell(&format!("READY=1\nSTATUS=Serves as node {}", node.id()));
+    sd_notify(&format!("READY=1\nSTATUS=Serves as node {}", node.id()));
 }
 
 /// Reports that the process is stopping on request.
 pub fn announce_stop() {
-    tell("STOPPING=1\nSTATUS=Hands its leaderships over");
+    sd_notify("STOPPING=1\nSTATUS=Hands its leaderships over");
 }
 
 /// A missing service manager is only logged.
-fn tell(state: &str) {
+fn sd_notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(name.as_encoded_bytes(), state) {
         tracing::warn!(%error, "tell the service manager (NOTIFY_SOCKET)");

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 
 use super::destinations::is_guarded;
-use crate::fairness::{Lease, NoRoom};
+use crate::fairness::{BudgetExceeded, Lease};
 
 /// The most characters that a quotation has.
 const QUOTED_CHARACTERS: usize = 200;
@@ -35,7 +35,7 @@ pub enum ReadFailure {
     #[error("the answer has more than {0} bytes")]
     TooLarge(usize),
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    BudgetExceeded(#[from] BudgetExceeded),
     #[error("{0}")]
     Broken(String),
 }

@@ -105,11 +105,11 @@ impl Manager {
 
     fn update(&mut self, fingerprint: u64, old: &AlertRecord, mut record: AlertRecord, now_ms: i64) -> Result<(), String> {
         let is_resolved = record.alert.is_resolved(now_ms);
-        let is_news = old.alert.is_resolved(now_ms) != is_resolved;
+        let is_transition = old.alert.is_resolved(now_ms) != is_resolved;
         // An update that only extends the end is stored once half of the time to the stored end has passed.
         let is_stale = record.stored_ends_ms - now_ms <= (record.alert.ends_ms - now_ms) / 2;
-        let is_changed = is_news || !record.alert.only_extends(&old.alert) || (is_stale && !is_resolved);
-        if is_news {
+        let is_changed = is_transition || !record.alert.only_extends(&old.alert) || (is_stale && !is_resolved);
+        if is_transition {
             record.changed_ms = now_ms;
             if !is_resolved {
                 record.left.clear();
@@ -122,7 +122,7 @@ impl Manager {
         if is_changed {
             self.changed.insert(Key::Alert(fingerprint));
         }
-        if is_news || ends_earlier {
+        if is_transition || ends_earlier {
             self.join_groups(fingerprint, now_ms);
         }
         Ok(())

@@ -89,7 +89,7 @@ impl Manager {
             }
         }
         if !self.silence_quota.leaves_room(&silence.id, claim) {
-            return Err(SilenceError::NoRoom);
+            return Err(SilenceError::QuotaExceeded);
         }
         self.silence_quota.set(silence.id.clone(), claim);
         Ok(())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::histogram::CounterResetHint;
-use model::rollup::Thinned;
+use model::rollup::DownsampledRange;
 use model::sample::{SampleValue, is_stale};
 
 use super::column::Column;
@@ -32,8 +32,8 @@ pub fn for_each_holding(
         while histograms.next_if(|(at, _)| (*at as usize) < position).is_some() {}
         let histogram = histograms.peek().filter(|(at, _)| *at as usize == position);
         // A downsampled histogram stays valid until the next one is due.
-        let thinned = histogram.and_then(|_| Thinned::at(&buffer.thinned, times[position]));
-        if times[position] <= reference_ms - lookback_ms - thinned.map_or(0, |thinned| thinned.distance_ms) {
+        let downsampled = histogram.and_then(|_| DownsampledRange::at(&buffer.downsampled, times[position]));
+        if times[position] <= reference_ms - lookback_ms - downsampled.map_or(0, |downsampled| downsampled.distance_ms) {
             continue;
         }
         match histogram {

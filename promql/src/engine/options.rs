@@ -22,7 +22,7 @@ pub struct EngineOptions {
     pub subquery_step_ms: i64,
     /// Remove metric names at the end of a query instead of in every function, so that `label_replace` still sees them.
     pub delayed_name_removal: bool,
-    /// Judge whether a metric is a counter by its `__type__` label instead of its name.
+    /// Decide whether a metric is a counter by its `__type__` label instead of its name.
     pub type_and_unit_labels: bool,
     /// Let counter functions use the start times of counters.
     pub start_timestamps: bool,

@@ -63,7 +63,7 @@ pub enum ExpectedAnnotations {
 
 impl ExpectedAnnotations {
     /// Compares with the actual annotations, and returns the difference as an error.
-    pub fn judge(&self, got: &[String]) -> Result<(), String> {
+    pub fn check(&self, got: &[String]) -> Result<(), String> {
         match self {
             Self::Whatever => Ok(()),
             Self::None if got.is_empty() => Ok(()),

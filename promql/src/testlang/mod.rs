@@ -133,9 +133,9 @@ mod tests {
             .collect();
         assert_eq!(evals[0].query, "sum(a) by (b)");
         assert_eq!(evals[0].time, EvalTime::Range { start_ms: 0, end_ms: 600_000, step_ms: 300_000 });
-        assert!(evals[0].warnings.judge(&["careful".to_owned()]).is_ok());
-        assert!(evals[0].warnings.judge(&["else".to_owned()]).is_err());
-        assert!(evals[0].infos.judge(&["any".to_owned()]).is_err());
+        assert!(evals[0].warnings.check(&["careful".to_owned()]).is_ok());
+        assert!(evals[0].warnings.check(&["else".to_owned()]).is_err());
+        assert!(evals[0].infos.check(&["any".to_owned()]).is_err());
         let ExpectedValue::Series(series) = &evals[0].value else { panic!("no series: {:?}", evals[0]) };
         assert!(matches!(series[0].values[1], SequenceValue::Omitted));
         assert!(evals[1].failure.as_ref().is_some_and(|failure| failure.matches("bad")));

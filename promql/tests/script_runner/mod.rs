@@ -153,8 +153,8 @@ impl Runner {
             (Err(error), None) => return Err(format!("failed: {error}")),
             (Err(error), Some(expected)) => return judge_failure(&error, expected).map(|()| None),
         };
-        eval.warnings.judge(&output.annotations.warnings(query, 0))?;
-        eval.infos.judge(&output.annotations.infos(query, 0))?;
+        eval.warnings.check(&output.annotations.warnings(query, 0))?;
+        eval.infos.check(&output.annotations.infos(query, 0))?;
         Ok(Some(output))
     }
 

@@ -126,7 +126,7 @@ impl ReplicaManager {
             self.remove_leftovers(&wanted).await?;
             self.announce(&state).await;
         }
-        self.judge_readiness(&wanted);
+        self.update_readiness(&wanted);
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl ReplicaManager {
 
     /// A node is ready when every group has a leader, it knows the cluster's time (a wrong clock would reject valid samples), and the
     /// founders' directory ids are replicated. It stays ready during an election, which delays requests on all nodes alike.
-    fn judge_readiness(&self, wanted: &BTreeSet<GroupId>) {
+    fn update_readiness(&self, wanted: &BTreeSet<GroupId>) {
         let was_ready = self.context.is_ready();
         let timeout = match was_ready {
             true => NO_LEADER_TIMEOUT,

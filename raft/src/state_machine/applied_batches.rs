@@ -70,7 +70,7 @@ impl AppliedBatches {
         apply: impl FnOnce(&[u8]) -> Result<Vec<PartOutcome>, E>,
     ) -> Result<Vec<PartAnswer>, E> {
         let ids: Vec<BatchId> = batch_id::decode(&payload.batch_ids).collect();
-        let verdicts = self.judge_all(&ids);
+        let verdicts = self.deduplicate(&ids);
         if verdicts.iter().all(|verdict| matches!(verdict, Verdict::Apply)) {
             let outcomes = apply(&payload.body)?;
             let answers = ids.into_iter().zip(outcomes).map(|(id, outcome)| self.remember(id, index, Proposed::Written(outcome)));
@@ -102,7 +102,7 @@ impl AppliedBatches {
     ) -> Result<PartAnswer, E> {
         // Invariant: entries without ids are refused where they are decoded, by `batch_id::encoded_length`.
         let id = batch_id::decode(&payload.batch_ids).next().expect("a command has an id");
-        match self.judge(id) {
+        match self.known_answer(id) {
             Some(answer) => Ok(answer),
             None => {
                 let answer = Proposed::Meta(apply(&payload.body)?);
@@ -111,12 +111,12 @@ impl AppliedBatches {
         }
     }
 
-    fn judge_all(&self, ids: &[BatchId]) -> Vec<Verdict> {
+    fn deduplicate(&self, ids: &[BatchId]) -> Vec<Verdict> {
         let mut seen: BTreeMap<BatchId, usize> = BTreeMap::new();
         let mut verdicts = Vec::with_capacity(ids.len());
         for (place, id) in ids.iter().enumerate() {
             let first = *seen.entry(*id).or_insert(place);
-            verdicts.push(match (first < place, self.judge(*id)) {
+            verdicts.push(match (first < place, self.known_answer(*id)) {
                 (true, _) => Verdict::SameAs(first),
                 (false, Some(answer)) => Verdict::Known(answer),
                 (false, None) => Verdict::Apply,
@@ -139,7 +139,7 @@ impl AppliedBatches {
     }
 
     /// The answer for a batch that must not be applied; `None` for a new one.
-    fn judge(&self, id: BatchId) -> Option<PartAnswer> {
+    fn known_answer(&self, id: BatchId) -> Option<PartAnswer> {
         let row = self.rows.get(&id.node)?;
         let forgotten = Err(Forgotten { session: row.session });
         match id.session.cmp(&row.session) {
@@ -175,9 +175,9 @@ impl AppliedBatches {
     }
 
     /// Makes room for a new node by evicting those that have been idle the longest.
-    fn limit_rows(&mut self, newcomer: NodeId) {
+    fn limit_rows(&mut self, new_node: NodeId) {
         let longest_idle = |rows: &BTreeMap<NodeId, Row>, wanted: &dyn Fn(&Row) -> bool| {
-            let others = rows.iter().filter(|(node, row)| **node != newcomer && wanted(row));
+            let others = rows.iter().filter(|(node, row)| **node != new_node && wanted(row));
             others.min_by_key(|(node, row)| (row.used, **node)).map(|(node, _)| *node)
         };
         let with_answers = self.rows.values().filter(|row| !row.answers.is_empty()).count();

@@ -41,7 +41,7 @@ pub async fn moved(State(app): State<Arc<App>>, read: Read, headers: HeaderMap, 
         out.write_all(b"}")
     });
     let mut response = written.await?;
-    freshness::tell(&mut response, &app, consistency).await;
+    freshness::set_header(&mut response, &app, consistency).await;
     Ok(response)
 }
 

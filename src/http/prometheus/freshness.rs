@@ -17,7 +17,7 @@ pub const HEADER: &str = "x-tern-freshness";
 
 /// `strong`, or `eventual; incomplete=2,5; newest=1795442400123`: the shards that may lack samples, and the timestamp of this node's newest
 /// sample.
-pub async fn tell(response: &mut Response, app: &App, consistency: Consistency) {
+pub async fn set_header(response: &mut Response, app: &App, consistency: Consistency) {
     let text = match consistency {
         Consistency::Strong => "strong".to_string(),
         Consistency::Eventual => {

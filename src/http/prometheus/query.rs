@@ -184,7 +184,7 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
         out.write_all(b"}")
     };
     let mut response = envelope::success(call.read, annotations, values, write).await?;
-    freshness::tell(&mut response, app, consistency).await;
+    freshness::set_header(&mut response, app, consistency).await;
     Ok(response)
 }
 

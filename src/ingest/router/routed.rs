@@ -355,8 +355,8 @@ impl Routed {
     }
 
     /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
-    /// which `is_news` is true.
-    pub(super) fn encode(&self, policy: ConflictPolicy, is_news: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
+    /// which `should_send` is true.
+    pub(super) fn encode(&self, policy: ConflictPolicy, should_send: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
         let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
         let share = self.columns.sample_count().saturating_sub(self.cache_misses()) / encoders.len();
         encoders.iter_mut().for_each(|encoder| encoder.reserve(share + share / 4));
@@ -380,7 +380,7 @@ impl Routed {
             let labels = (location.series == UNKNOWN_SERIES).then(|| self.resolved.labels(at));
             self.append(encoder, series, labels, check, &exemplars);
         }
-        for metadata in self.columns.metadata.iter().filter(|metadata| is_news(metadata)) {
+        for metadata in self.columns.metadata.iter().filter(|metadata| should_send(metadata)) {
             if let Some(encoder) = self.topology.shard_of_metric(&metadata.metric).and_then(|shard| encoders.get_mut(shard as usize)) {
                 encoder.push_metadata(metadata);
             }

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_keeps_its_bound_and_takes_newcomers() {
+    fn a_full_cache_keeps_its_bound_and_takes_new_series() {
         let cache = SeriesCache::new(64);
         cache.make_room(10_000);
         for number in 0..10_000 {

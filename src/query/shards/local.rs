@@ -7,7 +7,7 @@ use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use model::needs::Needs;
-use model::rollup::{RollupBucket, RollupBuckets, Thinned};
+use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
@@ -93,7 +93,7 @@ impl LocalCursor {
         self.reader.read(id, self.options.range.0, self.options.range.1, &mut buffer.timestamps, &mut buffer.values)?;
         histograms::to_engine(self.reader.histograms().drain(..), &mut buffer.histograms);
         self.reader.swap_buckets(&mut buffer.buckets);
-        buffer.thinned.extend_from_slice(self.reader.thinned());
+        buffer.downsampled.extend_from_slice(self.reader.downsampled());
         Ok(())
     }
 
@@ -124,8 +124,8 @@ impl LocalCursor {
     }
 
     /// The time ranges in which its histograms were downsampled to one per rollup interval.
-    pub fn thinned(&self) -> &[Thinned] {
-        self.reader.thinned()
+    pub fn downsampled(&self) -> &[DownsampledRange] {
+        self.reader.downsampled()
     }
 
     pub fn shard(&self) -> &Shard {

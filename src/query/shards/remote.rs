@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
-use model::rollup::{RollupBucket, Thinned};
+use model::rollup::{DownsampledRange, RollupBucket};
 use promql::source::{PartFrame, SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use proto::query as wire;
 use storage::StorageError;
@@ -35,7 +35,7 @@ pub struct RemoteCursor {
     base_ms: i64,
     frames: mpsc::Receiver<Frame>,
     series: std::vec::IntoIter<wire::SeriesSamples>,
-    thinned: Vec<Thinned>,
+    downsampled: Vec<DownsampledRange>,
     /// Whether the last frame has arrived. A stream also ends when its sender dies, and is then incomplete.
     is_complete: bool,
     /// The memory that one series may take.
@@ -92,7 +92,7 @@ impl RemoteCursor {
             base_ms,
             frames,
             series: Vec::new().into_iter(),
-            thinned: Vec::new(),
+            downsampled: Vec::new(),
             is_complete: false,
             bytes_max: SERIES_BYTES_MAX,
         }
@@ -152,9 +152,12 @@ impl RemoteCursor {
                 Some(Ok(frame)) => {
                     self.is_complete = frame.is_last;
                     self.series = frame.series.into_iter();
-                    let to_engine =
-                        |one: &wire::Thinned| Thinned { from_ms: one.from_ms, until_ms: one.until_ms, distance_ms: one.distance_ms };
-                    self.thinned = frame.thinned.iter().map(to_engine).collect();
+                    let to_engine = |one: &wire::DownsampledRange| DownsampledRange {
+                        from_ms: one.from_ms,
+                        until_ms: one.until_ms,
+                        distance_ms: one.distance_ms,
+                    };
+                    self.downsampled = frame.downsampled.iter().map(to_engine).collect();
                 }
                 Some(Err(status)) => return Err(source_error(self.shard, &status)),
                 None => return Err(source_error(self.shard, &cut_short())),
@@ -167,7 +170,7 @@ impl SeriesCursor for RemoteCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
         buffer.clear();
         let Some(series) = self.receive()? else { return Ok(false) };
-        buffer.thinned.extend_from_slice(&self.thinned);
+        buffer.downsampled.extend_from_slice(&self.downsampled);
         let histograms = self.decode(&series, buffer)?;
         if !histograms.is_empty() {
             histograms::put_in(histograms, buffer);
@@ -298,7 +301,7 @@ mod tests {
     }
 
     fn frame(series: usize, is_last: bool) -> wire::SamplesFrame {
-        wire::SamplesFrame { series: vec![wire::SeriesSamples::default(); series], is_last, thinned: Vec::new() }
+        wire::SamplesFrame { series: vec![wire::SeriesSamples::default(); series], is_last, downsampled: Vec::new() }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use scraping::exposition::protocol::format_of_answer;
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
-use crate::fairness::{Lease, NoRoom};
+use crate::fairness::{BudgetExceeded, Lease};
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 use crate::web_client::{Limits, WebClient};
 
@@ -53,7 +53,7 @@ pub enum ScrapeError {
     /// The target or the network has failed.
     Failed(Failure),
     /// This node has no memory for the response.
-    NoRoom(NoRoom),
+    BudgetExceeded(BudgetExceeded),
 }
 
 impl From<DecodeError> for ScrapeError {
@@ -108,7 +108,7 @@ impl Job {
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
             Ok(body) => Ok(RawResponse { format, is_gzip, is_private, secrets, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
-            Err(ReadFailure::NoRoom(error)) => Err(ScrapeError::NoRoom(error)),
+            Err(ReadFailure::BudgetExceeded(error)) => Err(ScrapeError::BudgetExceeded(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),
         }
     }
@@ -130,7 +130,8 @@ impl Job {
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }
-        let body = compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(ScrapeError::NoRoom))?;
+        let body =
+            compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(ScrapeError::BudgetExceeded))?;
         Ok((packed.format, body))
     }
 
@@ -191,7 +192,7 @@ mod tests {
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
             Err(ScrapeError::Failed(failure)) => Err(failure.to_string()),
-            Err(ScrapeError::NoRoom(error)) => Err(error.to_string()),
+            Err(ScrapeError::BudgetExceeded(error)) => Err(error.to_string()),
         }
     }
 

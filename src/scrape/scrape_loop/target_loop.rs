@@ -20,7 +20,7 @@ use super::restart::restart_after_panics;
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
-use crate::fairness::{Client, FairBudget, Lease, NoRoom, Share};
+use crate::fairness::{BudgetExceeded, Client, FairBudget, Lease, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
@@ -132,7 +132,7 @@ struct ParsedScrape {
     report: Report,
     pending: PendingScrape,
     /// Set if the scrape failed for lack of memory.
-    no_room: Option<NoRoom>,
+    over_budget: Option<BudgetExceeded>,
 }
 
 impl TargetLoop {
@@ -265,10 +265,10 @@ impl TargetLoop {
             return self.submit_when_confirmed(parsed, has_failed, reading, commands.clone());
         }
         self.keep_order(&mut parsed.pending, has_failed, assignment.target.interval).await;
-        if let Some(no_room) = parsed.no_room {
+        if let Some(over_budget) = parsed.over_budget {
             metrics.scrapes_lost.add(1);
             // If other targets or buffered samples have filled the memory, this target is not at fault.
-            let is_target_down = no_room.is_large() && !outbox.is_backed_up();
+            let is_target_down = over_budget.is_large() && !outbox.is_backed_up();
             return self.submit(parsed, true, had_contact && is_target_down, commands);
         }
         if !had_no_response {
@@ -291,7 +291,7 @@ impl TargetLoop {
         commands: watch::Receiver<Command>,
     ) {
         let this = Arc::clone(self);
-        this.context.metrics.scrapes_lost.add(parsed.no_room.is_some().into());
+        this.context.metrics.scrapes_lost.add(parsed.over_budget.is_some().into());
         if has_failed && parsed.pending.markers.is_empty() {
             return self.submit(parsed, true, false, &commands);
         }
@@ -374,12 +374,12 @@ impl TargetLoop {
         let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
         let unpacked = answer.and_then(|packed| job.unpack(packed, held));
-        let mut no_room = if let Err(ScrapeError::NoRoom(refusal)) = unpacked { Some(refusal) } else { None };
-        let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(no_room.insert(refusal)));
+        let mut over_budget = if let Err(ScrapeError::BudgetExceeded(refusal)) = unpacked { Some(refusal) } else { None };
+        let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(over_budget.insert(refusal)));
         let answer = match &unpacked {
             Ok((format, body)) => Ok(ScrapeResponse { format: *format, body, reserve: &mut reserve }),
             Err(ScrapeError::Failed(failure)) => Err(failure.clone()),
-            Err(ScrapeError::NoRoom(refusal)) => Err(Failure::Refused(too_large(refusal))),
+            Err(ScrapeError::BudgetExceeded(refusal)) => Err(Failure::Refused(too_large(refusal))),
         };
         let mut cache = self.cache.lock();
         let ScrapeCache { state, keys, job: known_job, metadata_sent, scrapes_since, exemplars, was_quick } = &mut *cache;
@@ -422,7 +422,7 @@ impl TargetLoop {
         let held = std::mem::replace(held, self.share.lease());
         let pending =
             PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
-        Ok(Some(ParsedScrape { report, pending, no_room }))
+        Ok(Some(ParsedScrape { report, pending, over_budget }))
     }
 
     /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
@@ -457,7 +457,7 @@ impl TargetLoop {
     }
 }
 
-fn too_large(refusal: &NoRoom) -> String {
+fn too_large(refusal: &BudgetExceeded) -> String {
     format!("{refusal}; let the target expose less, drop series with metric_relabel_configs, or raise the setting")
 }
 

@@ -229,7 +229,7 @@ impl Stripe {
                 None => return AppendOutcome::NeedsLookup,
             },
         };
-        let outcome = older.map_or(AppendOutcome::Accepted, |older| judge(older, bits, policy));
+        let outcome = older.map_or(AppendOutcome::Accepted, |older| resolve_conflict(older, bits, policy));
         if matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             self.open.samples += u64::from(self.open.out_of_order.insert(place, timestamp_ms, bits));
         }
@@ -476,7 +476,7 @@ pub(crate) struct AppendContext<'a> {
     pub marks: &'a mut Vec<(i64, u32)>,
 }
 
-fn judge(older: u64, newer: u64, policy: ConflictPolicy) -> AppendOutcome {
+fn resolve_conflict(older: u64, newer: u64, policy: ConflictPolicy) -> AppendOutcome {
     match policy {
         _ if older == newer => AppendOutcome::Duplicate,
         ConflictPolicy::LastWriteWins => AppendOutcome::Replaced,

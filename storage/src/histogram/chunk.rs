@@ -43,7 +43,7 @@ pub type HistogramSample = (i64, Histogram);
 /// Appends the samples, which are in the order of time, to `out`: as one chunk, or as more where frames change.
 pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSample], out: &mut Vec<u8>) {
     while !samples.is_empty() {
-        let (length, buckets) = stretch(samples);
+        let (length, buckets) = next_chunk_layout(samples);
         let (now, later) = samples.split_at(length);
         let chunk = encode_one(encoder, base_ms, now, &buckets);
         varint::put_bytes(out, &chunk);
@@ -100,7 +100,7 @@ impl<'a> Layout<'a> {
 }
 
 /// How many of the samples (at least one) fit into one chunk, and their buckets.
-fn stretch(samples: &[HistogramSample]) -> (usize, Buckets) {
+fn next_chunk_layout(samples: &[HistogramSample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
     let (mut largest, mut present) = (layout.buckets(), layout.buckets());

@@ -252,7 +252,7 @@ impl Index {
     }
 
     /// How many series are active in a day and were not in the day before; `None` when the day before has no active series.
-    pub fn newcomers(&self, day: i64) -> Option<u64> {
+    pub fn new_series_count(&self, day: i64) -> Option<u64> {
         let before = self.active.get(&(day - 1)).filter(|before| !before.is_empty())?;
         Some(self.active.get(&day).map_or(0, |active| active.count_without(before) as u64))
     }

@@ -114,7 +114,7 @@ impl Instance {
         let names = if current.try_exists().map_err(|e| StorageError::file("look for", &current, e))? {
             RocksDb::list_cf(&options, path).map_err(|e| open_failed("list families", e))?
         } else {
-            refuse_remains(path)?;
+            refuse_orphaned_files(path)?;
             vec![FAMILY_DEFAULT.to_string()]
         };
         let families = names.iter().map(|name| {
@@ -410,7 +410,7 @@ fn open_failed(action: &'static str, error: rocksdb::Error) -> StorageError {
 }
 
 /// Without its `CURRENT` file RocksDB would create a new database among the files of the old one.
-fn refuse_remains(path: &Path) -> Result<()> {
+fn refuse_orphaned_files(path: &Path) -> Result<()> {
     let entries = std::fs::read_dir(path).map_err(|e| StorageError::file("list", path, e))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     match names.into_iter().find(|name| name.starts_with("MANIFEST-") || name.ends_with(".sst")) {

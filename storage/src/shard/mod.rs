@@ -256,13 +256,13 @@ impl Shard {
     }
 
     /// A read-only handle on the same content that skips unreadable data instead of failing.
-    pub fn remains(&self) -> Arc<Self> {
+    pub fn skipping_damage(&self) -> Arc<Self> {
         let (state, scratch) = (RwLock::new(self.state()), Mutex::default());
         Arc::new(Self { id: self.id, state, scratch, skips_damage: true })
     }
 
-    /// Whether this handle comes from [`Shard::remains`].
-    pub fn is_remainder(&self) -> bool {
+    /// Whether this handle comes from [`Shard::skipping_damage`].
+    pub fn skips_damage(&self) -> bool {
         self.skips_damage
     }
 
@@ -293,8 +293,8 @@ impl Shard {
     }
 
     /// How many series have samples on this time's UTC day and none on the day before; `None` when the day before has no series.
-    pub fn newcomers(&self, now_ms: i64) -> Option<u64> {
-        self.state().series.index().newcomers(day_of(now_ms))
+    pub fn new_series_count(&self, now_ms: i64) -> Option<u64> {
+        self.state().series.index().new_series_count(day_of(now_ms))
     }
 
     /// About the memory of all series and their labels, without samples, in bytes. Takes no lock.

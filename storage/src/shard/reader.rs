@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use model::histogram::Histogram;
 use model::needs::Needs;
-use model::rollup::{RollupBucket, RollupBuckets, Thinned};
+use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
@@ -213,8 +213,8 @@ impl Reader {
     }
 
     /// The time ranges, in or next to the range of the last `read`, in which histograms were downsampled.
-    pub fn thinned(&self) -> &[Thinned] {
-        self.rolled.as_ref().map_or(&[], RolledSamples::thinned)
+    pub fn downsampled(&self) -> &[DownsampledRange] {
+        self.rolled.as_ref().map_or(&[], RolledSamples::downsampled)
     }
 
     /// Replaces the columns by the samples of a series in `start_ms..=end_ms`: times rise strictly. An

@@ -1,7 +1,7 @@
 //! Reads the rollups of old samples.
 
 use model::needs::Needs;
-use model::rollup::{RollupBuckets, Thinned};
+use model::rollup::{DownsampledRange, RollupBuckets};
 
 use crate::fault::Result;
 use crate::histogram::EncodedSamples;
@@ -26,15 +26,15 @@ pub(super) struct RolledSamples {
     pub is_cached: bool,
     /// Histograms this far outside the range are read too.
     pub reach_ms: i64,
-    /// The range and the days that `stretches` was made for.
+    /// The range and the days that `day_ranges` was made for.
     made_for: Option<((i64, i64), CacheId)>,
     /// Runs of days with the same month and resolution: (resolution, first, last). They cover the range and an hour on each side.
-    stretches: Vec<(Resolution, i64, i64)>,
+    day_ranges: Vec<(Resolution, i64, i64)>,
     /// For each of them, the records of floats and of histograms.
     windows: Vec<[Window; 2]>,
     decoder: rollup::Decoder,
-    /// The time range of each of `stretches`, in milliseconds.
-    thinned: Vec<Thinned>,
+    /// The time range of each of `day_ranges`, in milliseconds.
+    downsampled: Vec<DownsampledRange>,
     /// The buckets of the last series that overlap the range.
     pub buckets: RollupBuckets,
     /// The first timestamps of buckets whose interval overlaps the range, but whose samples all lie outside it.
@@ -45,17 +45,17 @@ pub(super) struct RolledSamples {
 
 impl RolledSamples {
     pub fn new(wanted: Resolution) -> Self {
-        let (needs, is_cached, made_for, stretches, windows, decoder, thinned, buckets, beside_ms, histograms) = Default::default();
+        let (needs, is_cached, made_for, day_ranges, windows, decoder, downsampled, buckets, beside_ms, histograms) = Default::default();
         Self {
             wanted,
             needs,
             is_cached,
             reach_ms: WIDTH_MAX_MS,
             made_for,
-            stretches,
+            day_ranges,
             windows,
             decoder,
-            thinned,
+            downsampled,
             buckets,
             beside_ms,
             histograms,
@@ -70,7 +70,7 @@ impl RolledSamples {
     /// Whether a raw sample falls into a bucket that was read. Such a bucket is closed; see [`crate::state_db::rollups`].
     pub fn covers(&self, time_ms: i64) -> bool {
         let day = time_ms.div_euclid(DAY_MS);
-        let Some((resolution, ..)) = self.stretches.iter().find(|(_, first, last)| (*first..=*last).contains(&day)) else { return false };
+        let Some((resolution, ..)) = self.day_ranges.iter().find(|(_, first, last)| (*first..=*last).contains(&day)) else { return false };
         let interval_of = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
         let next = self.buckets.first_ms.partition_point(|first_ms| *first_ms <= time_ms);
         let mut neighbours = self.buckets.first_ms[next.saturating_sub(1)..].iter().take(2).chain(&self.beside_ms);
@@ -79,8 +79,8 @@ impl RolledSamples {
 
     /// The ranges in which histograms were downsampled. They depend neither on the series nor on the queried range, so a range query and an
     /// instant query agree at every step.
-    pub fn thinned(&self) -> &[Thinned] {
-        &self.thinned
+    pub fn downsampled(&self) -> &[DownsampledRange] {
+        &self.downsampled
     }
 
     /// Reads one series. The rolled-up days of `tables` may grow from one call to the next. What was read before an error is kept.
@@ -98,12 +98,12 @@ impl RolledSamples {
         self.histograms.clear();
         if self.made_for != Some((range, tables.rolled_id)) {
             self.made_for = Some((range, tables.rolled_id));
-            self.stretches =
-                stretches(&tables.rolled, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
-            self.windows = self.stretches.iter().map(|_| Default::default()).collect();
-            self.thinned = self.stretches.iter().map(thinned_of).collect();
+            self.day_ranges =
+                day_ranges(&tables.rolled, self.wanted, start_ms.saturating_sub(WIDTH_MAX_MS), end_ms.saturating_add(WIDTH_MAX_MS));
+            self.windows = self.day_ranges.iter().map(|_| Default::default()).collect();
+            self.downsampled = self.day_ranges.iter().map(downsampled_range).collect();
         }
-        if self.stretches.is_empty() {
+        if self.day_ranges.is_empty() {
             return Ok(());
         }
         let metric = state.series.metric(series);
@@ -111,8 +111,8 @@ impl RolledSamples {
         let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
         // A day's first millisecond has a bucket of its own.
         let buckets_of = |(resolution, first, last): &(Resolution, i64, i64)| (last - first + 1) * (DAY_MS / resolution.width_ms() + 1);
-        let buckets_max = self.stretches.iter().map(buckets_of).sum::<i64>() as usize;
-        for (&(resolution, first, last), [of_floats, of_histograms]) in self.stretches.iter().zip(&mut self.windows) {
+        let buckets_max = self.day_ranges.iter().map(buckets_of).sum::<i64>() as usize;
+        for (&(resolution, first, last), [of_floats, of_histograms]) in self.day_ranges.iter().zip(&mut self.windows) {
             let month = RollupMonth { owner: state.owner, resolution, kind: RollupKind::Buckets, month: month_of(first) };
             let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, id: tables.rolled_id };
             let place = |day: i64| ChunkPosition { metric, series, part: (day - month.first_day()) as u16 };
@@ -156,19 +156,23 @@ impl RolledSamples {
     }
 }
 
-fn thinned_of((resolution, first, last): &(Resolution, i64, i64)) -> Thinned {
-    Thinned { from_ms: first.saturating_mul(DAY_MS), until_ms: (last + 1).saturating_mul(DAY_MS), distance_ms: resolution.width_ms() }
+fn downsampled_range((resolution, first, last): &(Resolution, i64, i64)) -> DownsampledRange {
+    DownsampledRange {
+        from_ms: first.saturating_mul(DAY_MS),
+        until_ms: (last + 1).saturating_mul(DAY_MS),
+        distance_ms: resolution.width_ms(),
+    }
 }
 
 /// The rolled days of a range of time, cut where month or resolution change.
-fn stretches(days: &RolledDays, wanted: Resolution, start_ms: i64, end_ms: i64) -> Vec<(Resolution, i64, i64)> {
-    let mut stretches: Vec<(Resolution, i64, i64)> = Vec::new();
+fn day_ranges(days: &RolledDays, wanted: Resolution, start_ms: i64, end_ms: i64) -> Vec<(Resolution, i64, i64)> {
+    let mut day_ranges: Vec<(Resolution, i64, i64)> = Vec::new();
     for (day, rolled) in days.days_between(start_ms, end_ms) {
         let Some(resolution) = rolled.best(wanted) else { continue };
-        match stretches.last_mut() {
+        match day_ranges.last_mut() {
             Some((same, first, last)) if *same == resolution && month_of(*first) == month_of(day) => *last = day,
-            _ => stretches.push((resolution, day, day)),
+            _ => day_ranges.push((resolution, day, day)),
         }
     }
-    stretches
+    day_ranges
 }

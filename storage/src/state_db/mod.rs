@@ -25,7 +25,7 @@ use crate::state_db::keys::{FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBuck
 use crate::state_db::rollups::RollupRetention;
 use crate::state_db::sorted_table::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
-use crate::state_db::window::StretchCache;
+use crate::state_db::window::ReadAheadCache;
 
 const FACT_HASH_KEY: &[u8] = b"hash key";
 const FACT_EXPIRED: &[u8] = b"expired";
@@ -86,7 +86,7 @@ pub(crate) struct StateDb {
     pub options: EngineOptions,
     pub files: SortedFiles,
     pub table_memory: TableMemory,
-    pub chunk_cache: StretchCache,
+    pub chunk_cache: ReadAheadCache,
     pub summary_cache: SummaryCache,
     pub damages: Damages,
     /// None in memory.
@@ -127,7 +127,7 @@ impl StateDb {
         let generation = read_fact(&rocks, FACT_GENERATION)?.map_or(0, u32::from_le_bytes);
         Ok(Self {
             rocks,
-            chunk_cache: StretchCache::new(options.block_cache_bytes / 8 * 5, 16 << 10),
+            chunk_cache: ReadAheadCache::new(options.block_cache_bytes / 8 * 5, 16 << 10),
             summary_cache: SummaryCache::new(options.block_cache_bytes / 8, 512),
             options,
             files: SortedFiles::new(ingest),

@@ -18,7 +18,7 @@ const AHEAD_MIN: usize = 4;
 const AHEAD_GROWTH: usize = 4;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
-/// The largest stretch, in bytes.
+/// The largest buffer, in bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
 /// Adjacent entries of a family. Their places sort like their keys.
@@ -94,11 +94,11 @@ impl Entries for MonthRecords {
     }
 }
 
-/// Stretches by the name of their entries and the places that were asked for.
-pub(crate) type StretchCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), Stretch>;
+/// Read-ahead buffers by the name of their entries and the places that were asked for.
+pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), ReadAheadBuffer>;
 
-/// A stretch: the consecutive entries that one fetch read.
-pub(crate) struct Stretch {
+/// The consecutive entries that one fetch read.
+pub(crate) struct ReadAheadBuffer {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
     entries: Vec<(ChunkPosition, usize)>,
@@ -108,54 +108,54 @@ pub(crate) struct Stretch {
     until: Option<ChunkPosition>,
 }
 
-impl Cached for Stretch {
+impl Cached for ReadAheadBuffer {
     fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPosition, usize)>()
     }
 }
 
-impl Stretch {
+impl ReadAheadBuffer {
     fn covers(&self, first: ChunkPosition, last: ChunkPosition) -> bool {
         self.from <= first && self.until.is_none_or(|until| last < until)
     }
 
     /// Reads the entries of `first..=last`, and of the next `ahead_max` entries those with the same parts.
     fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPosition, ChunkPosition), ahead_max: usize) -> Result<Self> {
-        let (mut stretch, mut ahead) = (Stretch { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
+        let (mut buffer, mut ahead) = (ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
         let family = entries.family();
         if !rocks.has_family(&family) {
-            return Ok(stretch);
+            return Ok(buffer);
         }
         let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), Caching::Fill)?;
         while let Some((key, value)) = scan.item()? {
             let place = entries.place(key)?;
             ahead += usize::from(place > Some(last));
-            if place > Some(last) && (ahead > ahead_max || stretch.bytes.len() >= WINDOW_BYTES_MAX) {
-                stretch.until = place;
+            if place > Some(last) && (ahead > ahead_max || buffer.bytes.len() >= WINDOW_BYTES_MAX) {
+                buffer.until = place;
                 break;
             }
             if let Some(place) = place.filter(|place| (first.part..=last.part).contains(&place.part)) {
-                if stretch.entries.is_empty() {
+                if buffer.entries.is_empty() {
                     // Neighbours are of about the same size.
-                    stretch.bytes.reserve(value.len().saturating_mul(ahead_max.saturating_add(2)).min(WINDOW_BYTES_MAX));
+                    buffer.bytes.reserve(value.len().saturating_mul(ahead_max.saturating_add(2)).min(WINDOW_BYTES_MAX));
                 }
-                stretch.bytes.extend_from_slice(value);
-                stretch.entries.push((place, stretch.bytes.len()));
+                buffer.bytes.extend_from_slice(value);
+                buffer.entries.push((place, buffer.bytes.len()));
             }
             scan.advance();
         }
-        stretch.bytes.shrink_to_fit();
-        Ok(stretch)
+        buffer.bytes.shrink_to_fit();
+        Ok(buffer)
     }
 }
 
-/// One reader's current stretch.
+/// One reader's current buffer.
 #[derive(Default)]
 pub(crate) struct Window {
-    stretch: Option<Arc<Stretch>>,
+    buffer: Option<Arc<ReadAheadBuffer>>,
     /// The read-ahead of the last fetch, in entries.
     ahead: usize,
-    /// Where the next series probably begins in the stretch.
+    /// Where the next series probably begins in the buffer.
     next: usize,
 }
 
@@ -164,23 +164,23 @@ impl Window {
     /// family has no entries.
     pub fn each(
         &mut self,
-        (rocks, cache): (&Rocks, Option<&StretchCache>),
+        (rocks, cache): (&Rocks, Option<&ReadAheadCache>),
         entries: &impl Entries,
         (first, last): (ChunkPosition, ChunkPosition),
         mut each: impl FnMut(ChunkPosition, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        let stretch = match self.stretch.take().filter(|stretch| stretch.covers(first, last)) {
-            Some(stretch) => stretch,
+        let buffer = match self.buffer.take().filter(|buffer| buffer.covers(first, last)) {
+            Some(buffer) => buffer,
             None => {
                 self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX);
-                let fetch = || Stretch::fetch(rocks, entries, (first, last), self.ahead);
+                let fetch = || ReadAheadBuffer::fetch(rocks, entries, (first, last), self.ahead);
                 match cache {
                     Some(cache) => cache.get_or_make((entries.name(), first, last), fetch)?,
                     None => Arc::new(fetch()?),
                 }
             }
         };
-        let Stretch { bytes, entries, .. } = &**self.stretch.insert(stretch);
+        let ReadAheadBuffer { bytes, entries, .. } = &**self.buffer.insert(buffer);
         let is_next =
             matches!(entries.get(self.next.wrapping_sub(1)..self.next + 1), Some([before, at]) if before.0 < first && first <= at.0);
         let position = if is_next { self.next } else { entries.partition_point(|(place, _)| *place < first) };

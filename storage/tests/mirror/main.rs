@@ -199,7 +199,7 @@ fn a_flipped_bit_on_disk_is_never_served() {
     assert!(!is_refused(&world));
 }
 
-/// When a table has a damaged block, `remains` returns every series that has nothing in that block, and never a wrong sample.
+/// When a table has a damaged block, `skipping_damage` returns every series that has nothing in that block, and never a wrong sample.
 #[test]
 fn what_is_whole_can_be_read_beside_damage() {
     let mut world = World::new();
@@ -215,7 +215,7 @@ fn what_is_whole_can_be_read_beside_damage() {
     bytes[20] ^= 0x10;
     std::fs::write(&largest, bytes).unwrap();
     let engine = Engine::open(&world.directory, EngineOptions::default()).unwrap();
-    let shard = engine.open_shard(SHARD).unwrap().remains();
+    let shard = engine.open_shard(SHARD).unwrap().skipping_damage();
     let mut reader = shard.reader();
     for (series, samples) in &world.model {
         let mut ids = Vec::new();

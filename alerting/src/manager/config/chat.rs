@@ -2,7 +2,7 @@
 
 use super::global::SLACK_APP_URL;
 use super::http::HttpConfig;
-use super::setting::{GoDuration, Secret, fine, one_of, settings, template};
+use super::setting::{GoDuration, Secret, no_validation, one_of, settings, template};
 use super::url::{SecretUrl, Url};
 
 settings! {
@@ -141,7 +141,7 @@ settings! {
 
 settings! {
     /// One of the `fields` of Rocket.Chat.
-    RocketChatField, "fields", fine, {
+    RocketChatField, "fields", no_validation, {
         short: Option<bool> = None,
         title: String = String::new(),
         value: String = String::new(),
@@ -151,7 +151,7 @@ settings! {
 
 settings! {
     /// One of the `actions` of Rocket.Chat: a button. Field names have no underscores in the file, as in Alertmanager.
-    RocketChatAction, "actions", fine, {
+    RocketChatAction, "actions", no_validation, {
         kind as "type": String = String::new(),
         text: String = String::new(),
         url: String = String::new(),
@@ -202,7 +202,7 @@ settings! {
 
 settings! {
     /// One of the `attachments` of Mattermost; they replace the one that the receiver's own fields make.
-    MattermostAttachment, "attachments", fine, {
+    MattermostAttachment, "attachments", no_validation, {
         fallback: String = String::new(),
         color: String = String::new(),
         pretext: String = String::new(),
@@ -223,7 +223,7 @@ settings! {
 
 settings! {
     /// `props` of Mattermost.
-    MattermostProps, "props", fine, {
+    MattermostProps, "props", no_validation, {
         card: String = String::new(),
     } newer {
     }
@@ -231,7 +231,7 @@ settings! {
 
 settings! {
     /// `priority` of Mattermost.
-    MattermostPriority, "priority", fine, {
+    MattermostPriority, "priority", no_validation, {
         priority: String = String::new(),
         requested_ack: bool = false,
         persistent_notifications: bool = false,

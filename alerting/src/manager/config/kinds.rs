@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::http::{HttpConfig, TlsConfig};
-use super::setting::{GoDuration, Secret, fine, one_of, settings, template};
+use super::setting::{GoDuration, Secret, no_validation, one_of, settings, template};
 use super::url::{HostPort, SecretUrl, Url};
 
 fn webhook_url(inline: bool, file: &str) -> Result<(), String> {
@@ -40,7 +40,7 @@ settings! {
 
 settings! {
     /// `threading`: puts the emails of one group into one thread.
-    Threading, "threading", fine, {
+    Threading, "threading", no_validation, {
     } newer {
         enabled: bool = false,
         thread_by_date: String = String::new(),

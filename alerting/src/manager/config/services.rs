@@ -7,7 +7,7 @@ use yaml::setting::Context;
 use yaml::{Kind, Node, YamlError};
 
 use super::http::HttpConfig;
-use super::setting::{DurationMs, GoDuration, Secret, Setting, fine, one_of, settings, template};
+use super::setting::{DurationMs, GoDuration, Secret, Setting, no_validation, one_of, settings, template};
 use super::url::{TemplateUrl, Url};
 
 settings! {
@@ -111,7 +111,7 @@ pub const PAGERDUTY_DETAILS: [(&str, &str); 4] = [
 
 settings! {
     /// One of the `images` of an event.
-    PagerDutyImage, "images", fine, {
+    PagerDutyImage, "images", no_validation, {
         src: String = String::new(),
         alt: String = String::new(),
         href: String = String::new(),
@@ -121,7 +121,7 @@ settings! {
 
 settings! {
     /// One of the `links` of an event.
-    PagerDutyLink, "links", fine, {
+    PagerDutyLink, "links", no_validation, {
         href: String = String::new(),
         text: String = String::new(),
     } newer {
@@ -288,7 +288,7 @@ pub struct JiraText {
 
 settings! {
     /// The long form of a [`JiraText`].
-    LongJiraText, "jira_config", fine, {
+    LongJiraText, "jira_config", no_validation, {
         template: String = String::new(),
         enable_update: bool = true,
     } newer {

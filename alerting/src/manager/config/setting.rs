@@ -101,7 +101,7 @@ pub fn shown<T: Setting>(value: &T, default: &T) -> Option<Value> {
 }
 
 /// The check of a section that needs none.
-pub fn fine<T>(_: &T) -> Result<(), String> {
+pub fn no_validation<T>(_: &T) -> Result<(), String> {
     Ok(())
 }
 

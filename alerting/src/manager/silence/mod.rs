@@ -85,7 +85,7 @@ pub enum SilenceError {
     TooMuchWork,
     /// This sender has used up its share of the quota for silences.
     #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
-    NoRoom,
+    QuotaExceeded,
 }
 
 impl Silence {

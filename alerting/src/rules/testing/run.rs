@@ -130,8 +130,8 @@ impl<D: Evaluate> Run<'_, D> {
                 .and_then(vector);
             match answer {
                 Ok(samples) => {
-                    let judgement = compare::samples(&check.expected, samples, self.file.fuzzy_compare);
-                    failures.extend(judgement.err().map(|why| format!("{place},{why}")));
+                    let comparison = compare::samples(&check.expected, samples, self.file.fuzzy_compare);
+                    failures.extend(comparison.err().map(|why| format!("{place},{why}")));
                 }
                 Err(error) => failures.push(format!("{place}, err: {error}")),
             }

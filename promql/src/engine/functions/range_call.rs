@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::histogram::FloatHistogram;
-use model::rollup::Thinned;
+use model::rollup::DownsampledRange;
 use model::sample::SampleValue;
 
 use super::super::budget::Budget;
@@ -128,11 +128,12 @@ impl<'a> RangeFunction<'a> {
         for step in 0..self.grid.steps {
             let time_ms = self.grid.time_ms(step);
             let mut window = self.window(time_ms);
-            if let Some(thinned) = self.thinned_at(series, &window) {
+            if let Some(downsampled) = self.downsampled_at(series, &window) {
                 // A histogram is assumed to grow evenly between two downsampled samples. After the downsampled range, samples later than
                 // the window are not used.
-                let until_ms = window.end_ms.max((window.end_ms + thinned.distance_ms).min(thinned.end_ms(&series.thinned) - 1));
-                let around = Bounds::find(&series.histograms.times, window.start_ms - thinned.distance_ms, until_ms);
+                let until_ms =
+                    window.end_ms.max((window.end_ms + downsampled.distance_ms).min(downsampled.end_ms(&series.downsampled) - 1));
+                let around = Bounds::find(&series.histograms.times, window.start_ms - downsampled.distance_ms, until_ms);
                 if around.len() > 0 {
                     window.extension = Extension::Smoothed;
                     window.histograms = series.histograms_view(around);
@@ -159,9 +160,9 @@ impl<'a> RangeFunction<'a> {
     }
 
     /// For rates: the downsampled histogram range in which the window starts, if any.
-    fn thinned_at(&self, series: &SplitSeries, window: &Window) -> Option<Thinned> {
+    fn downsampled_at(&self, series: &SplitSeries, window: &Window) -> Option<DownsampledRange> {
         let is_rate = window.extension == Extension::None && rate_kind_of(self.call.function).is_some();
-        Thinned::at(&series.thinned, window.start_ms).filter(|_| is_rate && !series.histograms.times.is_empty())
+        DownsampledRange::at(&series.downsampled, window.start_ms).filter(|_| is_rate && !series.histograms.times.is_empty())
     }
 
     /// The fast path for float functions, over all windows at once. Returns false if the general path is needed.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::histogram::FloatHistogram;
 use model::labels::Labels;
-use model::rollup::{RollupBucket, RollupBuckets, Thinned};
+use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 use model::sample::is_stale;
 use model::simd;
 
@@ -28,7 +28,7 @@ pub struct SplitSeries {
     /// The aggregates of older, downsampled floats.
     pub buckets: RollupBuckets,
     /// The ranges in which histograms were downsampled.
-    pub thinned: Vec<Thinned>,
+    pub downsampled: Vec<DownsampledRange>,
 }
 
 /// Samples of one kind in three parallel lists.
@@ -73,7 +73,7 @@ impl SplitSeries {
         self.sizes.clear();
         self.omitted = buffer.omitted;
         std::mem::swap(&mut self.buckets, &mut buffer.buckets);
-        std::mem::swap(&mut self.thinned, &mut buffer.thinned);
+        std::mem::swap(&mut self.downsampled, &mut buffer.downsampled);
         if start_times == StartTimes::Ignore {
             buffer.start_timestamps.clear();
         }
