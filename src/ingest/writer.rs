@@ -11,6 +11,7 @@ use bytes::Bytes;
 use formats::columns::SampleColumns;
 use formats::compression;
 use formats::decode_error::DecodeError;
+use formats::stream_decompression::StreamDecompressor;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use raft::{Node, Space};
@@ -47,6 +48,10 @@ const MEDIUM_BYTES_MAX: usize = 4 << 20;
 const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 /// A compressed body of up to this size that declares no size does not wait for medium requests either.
 const SMALL_COMPRESSED_BYTES_MAX: usize = 4 << 10;
+/// A job that decompresses part of a stream ends after this many steps, however little they yield.
+const STREAM_JOB_STEPS_MAX: usize = 64;
+/// It also ends once it has made this many bytes.
+const STREAM_JOB_BYTES: usize = 256 << 10;
 
 /// How long a write waits for the cluster's time on a node that is not ready: an election and the leader's first messages.
 const TIME_WAIT: Duration = Duration::from_secs(2);
@@ -100,6 +105,18 @@ fn too_many_writes() -> WriteFailure {
     WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string())
 }
 
+/// Decompresses a prefix of `packed` into `plain`, and returns how many bytes were consumed.
+fn decompress_prefix(decompressor: &mut StreamDecompressor, packed: &[u8], plain: &mut Vec<u8>) -> Result<usize, DecodeError> {
+    let (mut taken, enough) = (0, plain.len() + STREAM_JOB_BYTES);
+    for _ in 0..STREAM_JOB_STEPS_MAX {
+        if taken == packed.len() || plain.len() >= enough {
+            break;
+        }
+        taken += decompressor.step(&packed[taken..], plain)?;
+    }
+    Ok(taken)
+}
+
 /// The write gateway; one per node.
 pub struct Writer {
     node: Arc<Node>,
@@ -140,7 +157,7 @@ impl Writer {
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
-            // Only requests that have a slot wait here.
+            // Only requests that have a slot wait here, and imports, whose decompressors count against the budget.
             large_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             medium_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
@@ -276,6 +293,26 @@ impl Writer {
         report
     }
 
+    /// Decompresses a prefix of `packed`, a piece of a streamed body, into `plain`, and leaves the rest in `packed`. It runs on a blocking
+    /// thread, because even a small piece that yields nothing may take long.
+    pub async fn decompress_piece(
+        &self,
+        client: &Client,
+        mut decompressor: StreamDecompressor,
+        packed: &mut Bytes,
+        plain: &mut Vec<u8>,
+    ) -> Result<StreamDecompressor, WriteFailure> {
+        let (input, mut output) = (packed.clone(), std::mem::take(plain));
+        let job = move || {
+            let taken = decompress_prefix(&mut decompressor, &input, &mut output);
+            (taken, decompressor, output)
+        };
+        let (taken, decompressor, output) = self.run_blocking(&self.medium_parsers, client, job).await?;
+        *plain = output;
+        *packed = packed.slice(taken?..);
+        Ok(decompressor)
+    }
+
     /// Runs `job` on a blocking thread with a permit from `parsers`. The job holds the permit until it ends, even if the client
     /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
     async fn run_blocking<T: Send + 'static>(
@@ -360,6 +397,20 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_job_decompresses_a_bounded_part_of_a_stream() {
+        let gzip = |plain: &[u8]| {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            std::io::Write::write_all(&mut encoder, plain).expect("memory");
+            encoder.finish().expect("memory")
+        };
+        for packed in [gzip(b"a").repeat(5000), gzip(&vec![b'a'; 4 << 20])] {
+            let (mut decompressor, mut plain) = (StreamDecompressor::new(compression::Encoding::Gzip).expect("gzip"), Vec::new());
+            let taken = decompress_prefix(&mut decompressor, &packed, &mut plain).expect("sound");
+            assert!(taken > 0 && taken < packed.len() && plain.len() < 2 << 20, "{taken} bytes became {}", plain.len());
+        }
+    }
 
     #[test]
     fn only_what_cannot_be_large_gets_a_medium_parser() {

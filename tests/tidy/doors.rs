@@ -48,7 +48,12 @@ const DOORS: [Door; 10] = [
 ];
 
 /// Within `src/http`: nothing reaches a handler, or leaves one, without being counted.
-const HTTP_DOORS: [Door; 2] = [
+const HTTP_DOORS: [Door; 3] = [
+    Door {
+        signs: &["decompressor.step("],
+        allowed: &["src/ingest/writer.rs"],
+        mend: "Call Writer::decompress_piece, which keeps the work off the threads that answer HTTP.",
+    },
     Door { signs: &["with_state("], allowed: &["src/http/gate.rs"], mend: "Add the route to the Gate in routes.rs, with a Policy." },
     Door {
         signs: &["Body::from_stream", "Body::new", "into_data_stream", "into_body", "http_body_util", "body::to_bytes", "response::sse"],

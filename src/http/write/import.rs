@@ -35,7 +35,7 @@ use crate::ingest::writer::RawBody;
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
 const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:label:host,2:metric:load,3:time:unix_s";
 
-/// The largest zstd window, plus the output of one decompression step.
+/// The largest zstd window, plus the output of one decompression job.
 const DECOMPRESSOR_BYTES: usize = 10 << 20;
 const INLINE_FORMAT_BYTES_MAX: usize = 1 << 10;
 
@@ -105,12 +105,16 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
     let mut decompressor = StreamDecompressor::new(encoding).map_err(failed)?;
     let (mut lines, mut report) = (LineBlocks::new(format.quotes), WriteReport::default());
     while let Some(piece) = upload.next_piece().await.map_err(interrupted)? {
-        let mut rest = &piece[..];
+        let mut rest = piece.clone();
         while !rest.is_empty() {
             // A growing buffer briefly exists twice, and so does a block that is split off.
             upload.hold(working_bytes + 2 * (lines.pending().len() + piece.len())).map_err(interrupted)?;
-            let taken = decompressor.step(rest, lines.pending()).map_err(failed)?;
-            rest = &rest[taken..];
+            if encoding == Encoding::Identity {
+                lines.pending().extend_from_slice(&std::mem::take(&mut rest));
+            } else {
+                let decompressed = app.writer.decompress_piece(&origin.client, decompressor, &mut rest, lines.pending()).await;
+                decompressor = decompressed.map_err(|failure| abort(failure.into(), format.hint))?;
+            }
             while let Some(block) = lines.next_block().transpose() {
                 match block {
                     Ok(block) => report.extend(write_block(app, &origin, block, &format).await?),
