@@ -26,6 +26,9 @@ const MISSES_PER_ENTRY: usize = 16;
 const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.
 const QUEUED_MAX: usize = 1 << 17;
+/// One read ends after it has queued this many bytes, even within an entry: decoded samples can be far larger than their entry. Labels
+/// count for each sample, although most are shared.
+const READ_BYTES_MAX: usize = 64 << 20;
 
 /// The transformations that are applied to series before they are sent.
 #[derive(Clone)]
@@ -50,6 +53,10 @@ pub struct EntryReader {
     queue: VecDeque<(Position, u64, OutgoingSample)>,
     /// Everything before it was read.
     read: Position,
+}
+
+fn label_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum()
 }
 
 impl Relabeling {
@@ -95,8 +102,9 @@ impl EntryReader {
         self.queue.len()
     }
 
-    /// Reads some or all of the entries after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
+    /// Reads some or all of the samples after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
+        let mut bytes = 0;
         for AppliedEntry { index, batches } in entries {
             assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
             let skipped = self.shard.skipped(*index).context("the log was purged while it was read")?;
@@ -105,7 +113,11 @@ impl EntryReader {
             for (at, batch) in batches.iter().filter_map(|joined| batch::parts(joined).ok()).flatten().enumerate() {
                 let skipped = skipped.iter().find(|(of, _)| *of == at).map(|(_, skipped)| skipped);
                 if !skipped.is_some_and(Skipped::is_all) {
-                    self.read_batch(batch, skipped, &mut next)?;
+                    self.read_batch(batch, skipped, &mut next, &mut bytes)?;
+                }
+                if bytes >= READ_BYTES_MAX {
+                    self.read = next;
+                    return Ok(());
                 }
             }
             self.read = Position::after(*index);
@@ -116,7 +128,8 @@ impl EntryReader {
         Ok(())
     }
 
-    fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position) -> anyhow::Result<()> {
+    /// Advances `next` and adds to `bytes` what it queues, until that reaches [`READ_BYTES_MAX`].
+    fn read_batch(&mut self, batch: &[u8], skipped: Option<&Skipped>, next: &mut Position, bytes: &mut usize) -> anyhow::Result<()> {
         let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
         reader.decode_into(&mut columns)?;
         let defined: Vec<_> = reader.definitions().iter().map(|labels| self.relabeling.apply(storage::labels::iter(labels))).collect();
@@ -133,8 +146,12 @@ impl EntryReader {
             }
             let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target) };
             if let Some((labels, hash)) = outgoing {
-                let histogram = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
+                let histogram: Option<Box<Histogram>> = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
+                *bytes += size_of::<OutgoingSample>() + label_bytes(&labels) + histogram.as_deref().map_or(0, Histogram::memory_bytes);
                 self.queue.push_back((position, hash, OutgoingSample { labels, time_ms, value, histogram }));
+                if *bytes >= READ_BYTES_MAX {
+                    break;
+                }
             }
         }
         Ok(())
@@ -145,8 +162,7 @@ impl EntryReader {
             return known.clone();
         }
         let outgoing = self.shard.labels(series).and_then(|stored| self.relabeling.apply_to_stored(&stored));
-        let labels = outgoing.iter().flat_map(|(labels, _)| labels.iter());
-        let bytes = KNOWN_ENTRY_BYTES + labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum::<usize>();
+        let bytes = KNOWN_ENTRY_BYTES + outgoing.as_ref().map_or(0, |(labels, _)| label_bytes(labels));
         if self.known_bytes + bytes > KNOWN_BYTES_MAX {
             self.misses += 1;
             if self.misses <= MISSES_PER_ENTRY * self.known.len() {
@@ -217,6 +233,31 @@ mod tests {
             let end = reader.plan(1, 2000, i64::MAX).end;
             assert!(end.index == 0 && (480..=512).contains(&end.samples), "{end:?}");
         }
+    }
+
+    #[test]
+    fn an_entry_of_large_samples_is_read_in_parts_and_each_sample_once() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
+        engine.set_hash_key(HashKey([7; 16])).expect("a key");
+        let shard = engine.open_shard(0).expect("a shard");
+        let batch_of = |times: std::ops::Range<i64>| {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            let series = builder.define(&canonical(&"m".repeat(8 << 10)));
+            times.for_each(|time_ms| builder.push_defined(series, time_ms, 1.0));
+            builder.encode()
+        };
+        let batches = batch::join(&[batch_of(1_000..11_000).into(), batch_of(11_000..21_000).into()]);
+        shard.apply(1, &batches).expect("applied");
+        let entries = [AppliedEntry { index: 1, batches: Some(batches) }];
+        let relabeling = Relabeling { external_labels: Vec::new(), rules: Vec::new(), sends_histograms: true };
+        let (mut reader, mut sent) = (EntryReader::new(shard, relabeling, Position::default()), Vec::new());
+        while reader.position() < Position::after(1) {
+            reader.read(&entries).expect("an entry");
+            assert!(reader.queued() <= READ_BYTES_MAX / (8 << 10), "{}", reader.queued());
+            let round = Round { end: reader.position(), done: vec![false] };
+            sent.extend(reader.take(&round).remove(0).iter().map(|sample| sample.time_ms));
+        }
+        assert!(sent.into_iter().eq(1_000..21_000));
     }
 
     #[test]

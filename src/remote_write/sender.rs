@@ -208,7 +208,7 @@ impl Sender {
         replica.oldest_stored_after(checkpoint.sent.index)
     }
 
-    /// Reads at least one more entry.
+    /// Reads at least one more sample or entry.
     async fn read(&self, mut reader: EntryReader) -> anyhow::Result<EntryReader> {
         let log = self.node.applied_log(self.shard).context("its replica is gone")?;
         let reading = spawn_blocking(move || {
