@@ -103,7 +103,7 @@ impl Node {
 
     async fn serve(&self, config: &NodeConfig, directory_id: u64, routes: Routes) -> Result<(), NodeError> {
         let context = Arc::clone(&self.context);
-        let peer = RaftPeerServer::new(RaftService { context: Arc::clone(&context), directory_id, founders: None })
+        let peer = RaftPeerServer::new(RaftService { context: Arc::clone(&context), directory_id })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let admin = AdminServer::new(AdminService { context: Arc::clone(&context) });

@@ -55,8 +55,6 @@ type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub struct RaftService {
     pub context: Arc<NodeContext>,
     pub directory_id: u64,
-    /// On the node that founded the cluster: the directories that took part.
-    pub founders: Option<wire::Founders>,
 }
 
 /// The service for operators.
@@ -104,10 +102,7 @@ impl RaftPeer for RaftService {
             cluster_id: self.context.common.peers.cluster().to_string(),
             ..Default::default()
         };
-        let founders = match &self.founders {
-            Some(founders) => Some(founders.clone()),
-            None => identity::load_founders(self.context.common.writer.db()).map_err(stopped)?,
-        };
+        let founders = identity::load_founders(self.context.common.writer.db()).map_err(stopped)?;
         answer.set_verdict(founding::verdict(&self.context, founders.as_ref(), hello.node_id, hello.directory_id));
         let peers = &self.context.common.peers;
         if answer.verdict() != Verdict::OtherDirectory {

@@ -27,7 +27,7 @@ pub struct Settings {
     pub merge_bytes_max: usize,
     /// Entries of one group proposed and not yet applied.
     pub entries_in_flight_max: usize,
-    /// Payload bytes accepted by `write` on this node and not yet answered. More is refused as overload.
+    /// Payload bytes accepted by `write` on this node and not yet answered. Further writes wait, and are refused at their deadline.
     pub in_flight_bytes_max: usize,
     /// A read barrier gives up after this time even when its caller would wait longer: without a majority a strong read
     /// should fail soon.
@@ -77,7 +77,7 @@ pub struct Settings {
 
     /// How often the meta leader compares the actual state of the cluster with the wanted one.
     pub reconcile_interval: Duration,
-    /// Leadership is balanced over nodes after the cluster was calm for this long. None: never.
+    /// How often the meta leader checks whether leadership is balanced over the nodes. None: never.
     pub balance_interval: Option<Duration>,
     /// The replicas of a node that has been down for this long move to nodes without one, if there are any. None: never.
     pub replace_after: Option<Duration>,
