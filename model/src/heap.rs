@@ -1,6 +1,6 @@
-//! Measures how much a thread has allocated, so that a limit on memory also holds for code that does not announce what it takes.
+//! Measures how much a thread has allocated, so that a memory limit also covers code that does not account for its allocations.
 //!
-//! The program says how its allocator is read. Until then every thread seems to allocate nothing.
+//! Until the program calls [`measure_with`], every thread reports 0 bytes.
 
 use std::cell::Cell;
 use std::sync::OnceLock;

@@ -1,6 +1,6 @@
 //! Writing floats as Prometheus (that is, Go) writes them.
 
-/// Shortest digits that read back the same, with an exponent below 1e-4 and from 1e6 on (Go's `%g`).
+/// Shortest digits that read back the same, with an exponent for values below 1e-4 and from 1e6 on (Go's `%g`).
 pub fn general(value: f64) -> String {
     if value == 0.0 || (1e-4..1e6).contains(&value.abs()) { plain(value) } else { scientific(value) }
 }

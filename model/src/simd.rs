@@ -36,7 +36,7 @@ pub fn has_fma() -> bool {
 /// Whether `is_it` holds for any value. It does not exit early, which is faster when the answer is nearly always no.
 #[inline(always)]
 pub fn any(values: &[f64], is_it: impl Fn(f64) -> bool) -> bool {
-    // As wide as a float, so that the comparisons' masks need no packing.
+    // The counter is as wide as a float, so that the comparisons' masks need no packing.
     dispatch(
         #[inline(always)]
         || values.iter().fold(0u64, |found, value| found + u64::from(is_it(*value))),

@@ -50,7 +50,7 @@ pub struct EngineStats {
 }
 
 impl Engine {
-    /// Opens the engine in `directory`, creating it when there is none. Shards are opened one by one.
+    /// Opens the engine in `directory`, creating it when there is none. It opens no shard.
     pub fn open(directory: &Path, options: EngineOptions) -> Result<Arc<Self>> {
         Ok(Self::over(StateDb::open(directory, options)?))
     }
@@ -145,8 +145,7 @@ impl Engine {
         catalog::shards(&self.db.rocks)
     }
 
-    /// Closes a shard and removes its data. Data that readers still use is removed later: by `expire`, or when the shard is opened after a
-    /// restart.
+    /// Closes a shard and removes its data. Data that readers still use is removed later: by `expire`, or at the next start.
     pub fn drop_shard(&self, id: ShardId) -> Result<()> {
         let mut shards = self.shards.lock();
         catalog::write_generation(&self.db.rocks, id, None)?;
@@ -245,7 +244,7 @@ impl Engine {
         Ok(days.len())
     }
 
-    /// Drops the empty column families of days before this one. Late samples may still arrive for the previous day.
+    /// Drops the empty column families of the days before `day - 1`. That day may still get late samples.
     fn drop_empty_families(&self, day: i64) -> Result<()> {
         let rocks = &self.db.rocks;
         for family in rocks.families(FAMILY_RAW_PREFIX)? {
@@ -365,7 +364,8 @@ impl Engine {
     fn install(&self, state: ShardState, installed: impl FnOnce()) -> Result<Arc<Shard>> {
         let owner = state.owner();
         let mut shards = self.shards.lock();
-        // Before the write: one that fails may still reach the disk later. A content that nothing points to is removed at the next start.
+        // Called before the write, because a failed write may still reach the disk. A content that nothing points to is removed at the next
+        // start.
         installed();
         catalog::write_generation(&self.db.rocks, owner.shard, Some(owner.generation))?;
         let shard = match shards.get(&owner.shard) {
@@ -378,7 +378,7 @@ impl Engine {
             None => {
                 let shard = Arc::new(Shard::new(owner.shard, state));
                 shards.insert(owner.shard, shard.clone());
-                // A content that could not be loaded has no handle. If it cannot be read at all, the next start removes it.
+                // The old content may have failed to load, so there is no handle to retire. If this fails too, the next start removes it.
                 if let Err(error) = self.sweep(owner.shard, Some(owner.generation)) {
                     tracing::warn!(shard = owner.shard, %error, "failed to remove the replaced shard data");
                 }
@@ -402,8 +402,7 @@ impl Engine {
         self.remove_replaced()
     }
 
-    /// Removes replaced contents that nobody reads any more. What is left after a crash is removed when
-    /// the shard is opened.
+    /// Removes replaced contents that nobody reads any more. What a crash leaves is removed at the next start.
     fn remove_replaced(&self) -> Result<()> {
         let mut replaced = self.replaced.lock();
         let (free, held) = replaced.drain(..).partition::<Vec<_>, _>(|state| Arc::strong_count(state) == 1);

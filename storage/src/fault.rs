@@ -76,7 +76,6 @@ impl StorageError {
         Self::File { action, path: path.to_path_buf(), source }
     }
 
-    /// Builds a `Corrupt` error.
     pub(crate) fn corrupt(what: &'static str, detail: impl std::fmt::Display) -> Self {
         Self::Corrupt { what, detail: detail.to_string() }
     }

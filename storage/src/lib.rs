@@ -2,10 +2,11 @@
 //!
 //! Plain synchronous Rust: no network, no Raft, no async runtime.
 //!
-//! Terms: the *head* holds a shard's samples in memory. A *seal* writes it to disk as *tables* (SST files), one for each *time bucket*
-//! of two hours (Prometheus' block range). Everything sealed is the shard's *image*. A *rollup* holds the aggregates that replace old
-//! samples, one *rollup bucket* for each interval of five minutes or an hour. Neither has to do with the buckets of a histogram. A series'
-//! *number* is its id within its shard.
+//! Terms: the *head* holds a shard's samples in memory. A *seal* writes it to disk as *tables* (SST files), one for each *time bucket* of
+//! two hours (Prometheus' block range). Everything sealed is the shard's *image*. A *rollup* holds the aggregates that replace old samples,
+//! one *rollup bucket* for each interval of five minutes or an hour. Neither has to do with the buckets of a histogram. A series' *number*
+//! is its id within its shard. After a seal the Raft layer writes a *marker*, which names the last log entry in the image. A shard's
+//! *content* is all its data; a snapshot replaces it as a whole.
 
 pub mod error;
 pub mod fault;

@@ -1,8 +1,7 @@
 //! Maps a series' hash to its number. The write path looks series up here.
 //!
-//! Entries are 20 bytes in one open-addressing table, so a lookup costs one cache miss for the control
-//! bytes and one for the entry; asked in bulk, the misses of neighbouring lookups overlap. The whole
-//! 128-bit hash is compared, and it is keyed, so a match means the same labels.
+//! Entries are 20 bytes in one open-addressing table, so a lookup costs one cache miss for the control bytes and one for the entry; in
+//! bulk, the misses of neighbouring lookups overlap. The whole 128-bit hash is compared, and it is keyed, so a match means the same labels.
 
 use hashbrown::HashTable;
 
@@ -90,7 +89,6 @@ impl SeriesMapLoader {
         self.parts[((hash as u64 & self.mask) >> self.shift) as usize].push([a, b, c, d, series]);
     }
 
-    /// Builds the map.
     pub fn finish(self) -> SeriesMap {
         let mut map = SeriesMap::with_capacity(self.parts.iter().map(Vec::len).sum());
         for part in self.parts {

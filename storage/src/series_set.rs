@@ -32,7 +32,6 @@ impl SeriesSet {
         self.bitmap.remove(series);
     }
 
-    /// Adds one series.
     pub fn insert(&mut self, series: SeriesId) {
         self.bitmap.add(series);
     }
@@ -45,7 +44,6 @@ impl SeriesSet {
         }
     }
 
-    /// Whether the series is in the set.
     pub fn contains(&self, series: SeriesId) -> bool {
         self.bitmap.contains(series)
     }
@@ -60,7 +58,6 @@ impl SeriesSet {
         self.bitmap.cardinality() as usize
     }
 
-    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.bitmap.is_empty()
     }

@@ -5,8 +5,8 @@
 //! that came after the deletion or survived it, since sealing and compaction drop hidden samples. So replicas may seal at different times
 //! and still return the same results.
 //!
-//! A deletion changes files only once a seal has made it part of the image ([`Tombstones::before`]). Until then a restart replays the entries
-//! before it, and these must find the samples that they found the first time.
+//! A deletion changes files only once a seal has made it part of the image ([`Tombstones::before`]). Until then a restart replays the
+//! entries before it, and these must find the samples that they found the first time.
 //!
 //! A tombstone is dropped when nothing that it could hide is left.
 
@@ -54,7 +54,6 @@ impl Tombstones {
         self.list.push(Arc::new(Tombstone { number: self.last, series, start_ms, end_ms, bound }));
     }
 
-    /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = &Tombstone> {
         self.list.iter().map(|tombstone| &**tombstone)
     }
@@ -65,12 +64,10 @@ impl Tombstones {
         Self { last: list.last().map_or(0, |tombstone| tombstone.number), list }
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -91,7 +88,6 @@ impl Tombstones {
         DeletedIntervals(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect())
     }
 
-    /// The greatest bound.
     pub fn bound_max(&self) -> u64 {
         self.list.iter().map(|tombstone| tombstone.bound).max().unwrap_or(0)
     }

@@ -1,8 +1,8 @@
 //! Where the buckets of a native histogram end.
 //!
-//! In an exponential schema n the bound of bucket i is 2^(i / 2^n); one is a bound in every schema. The format fixes the
-//! bounds to the bit (they are not all the nearest float), so the fractions of schema 8 are a table here and the
-//! coarser schemas are read from it with a stride. With custom buckets the bounds are listed in the histogram itself.
+//! In an exponential schema n the bound of bucket i is 2^(i / 2^n); 1.0 is a bound in every schema. The format fixes the bounds to the bit
+//! (they are not all the nearest float), so the fractions of schema 8 are a table here and the coarser schemas are read from it with a
+//! stride. With custom buckets the bounds are listed in the histogram itself.
 
 /// The schema number that means "custom buckets".
 pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;

@@ -7,8 +7,8 @@ use super::sides::reduce;
 use super::{CounterResetHint, FloatHistogram, Span};
 
 impl FloatHistogram {
-    /// Whether something was lost between `previous` and this sample: any count became smaller or a populated bucket
-    /// vanished. An explicit hint decides at once. A finer resolution or a narrower zero bucket only comes with a reset.
+    /// Whether the counter was reset between `previous` and this sample: any count became smaller or a populated bucket vanished. An
+    /// explicit hint decides at once. A finer resolution or a narrower zero bucket only comes with a reset.
     pub fn detect_reset(&self, previous: &FloatHistogram) -> bool {
         match self.counter_reset_hint {
             CounterResetHint::Reset => return true,

@@ -9,7 +9,7 @@ use regex_syntax::hir::{Hir, HirKind};
 pub const PREFIX_BYTES_MAX: usize = 64;
 /// A repetition with at most this many optional repeats does not count as a loop.
 const SHORT_REPETITION: u32 = 8;
-/// More optional parts in a row count as a loop together.
+/// A pattern with more optional parts in a row than this counts as having a loop.
 const OPTIONAL_PARTS_MAX: usize = 32;
 /// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
 const SHORT_LITERAL_BYTES: usize = 128;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A match that may be slow begins only if this much time is left. Deadlines under a lock or on an HTTP thread are shorter.
+/// A match that may be slow begins only if this much time is left. The deadlines under a lock and on an HTTP thread are shorter, so no slow
+/// match runs there.
 pub(super) const SLOW_MATCH_TIME: Duration = Duration::from_millis(50);
 
 /// A deadline for running regular expressions. After it matchers accept nothing, so their selection must be discarded.

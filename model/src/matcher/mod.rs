@@ -19,7 +19,7 @@ pub use deadline::RegexDeadline;
 use pattern::Pattern;
 pub use pattern::Shape;
 
-/// A selector with more patterns is slow even if they all stand for literal values. So is one with more matchers of any kind.
+/// A selector with more patterns or more matchers than these limits is slow, even if all patterns stand for literal values.
 const FEW_PATTERNS: usize = 32;
 const FEW_MATCHERS: usize = 256;
 

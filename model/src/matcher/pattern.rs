@@ -11,7 +11,7 @@ use super::cost::PatternCost;
 
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
-/// The memory of these literals: this much, and so much more for each byte of the pattern.
+/// The memory limit for these literals: a fixed amount, plus an amount per byte of the pattern.
 const LITERAL_BYTES: usize = 8 << 10;
 const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
 

@@ -1,4 +1,4 @@
-//! The sections of a batch that are not samples: exemplars, metadata and deletions, which are rare and so are plain records.
+//! The sections of a batch that are not samples: exemplars, metadata, deletions and others. They are rare, so they are plain records.
 //!
 //! ```text
 //!   6 exemplars   varint(count)  { varint(number << 1 | known) varint(time) value (8) labels }

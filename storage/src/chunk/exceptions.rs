@@ -6,7 +6,7 @@
 //! ```
 //! In a series that changes now and then, every change is an exception of a block of width 0, so a typical one takes
 //! a byte: the codes' orders are chosen to fit the chunk. Upper bits are never zero; when none is negative
-//! (below the reference) they are written less one, else as zigzag numbers.
+//! (below the reference) they are stored minus one, otherwise as zigzag numbers.
 
 use crate::encoding::bits::{self, BitReader, BitWriter};
 use crate::encoding::varint::{self, Cursor};
@@ -123,7 +123,7 @@ impl<'a> Remaining<'a> {
         if upper == ESCAPE {
             upper = self.stream.take(64);
         }
-        // Positions start at "one before the first", so that the sum wraps once.
+        // `position` starts at `usize::MAX`, so the first increment wraps to 0.
         self.position = self.position.wrapping_add(1).wrapping_add(gap as usize);
         self.upper = if self.orders & SIGNED != 0 { varint::unzigzag(upper) } else { upper.wrapping_add(1) as i64 };
         Ok(())

@@ -40,7 +40,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// Appends `elements` (at least two) but the first to `out`.
+    /// Appends all `elements` except the first to `out`. There must be at least two.
     pub(super) fn encode(&mut self, elements: &[i64], out: &mut Vec<u8>) {
         let divisor = vectorized!(self.take_differences(elements));
         let (predictor, plan) = if self.is_fast {

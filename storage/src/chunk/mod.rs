@@ -89,7 +89,7 @@ impl Encoder {
         put_checksum(start, out);
     }
 
-    /// Appends a chunk whose timestamps are in the times block `times`. They must be as many as `values`.
+    /// Appends a chunk whose timestamps are in the times block `times`. That block must have one timestamp for each value.
     ///
     /// # Panics
     /// When there are no or too many values.

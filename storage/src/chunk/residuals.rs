@@ -176,7 +176,7 @@ pub(super) fn cheapest(numbers: &[u64], frame_bits: u32) -> (u8, u32) {
     let negative = numbers.iter().filter(|number| (**number as i64) < 0).take(below as usize);
     let below_lengths: u32 = negative.map(|number| 1 + bits::bit_length(!number)).sum();
     let mut best = (64, count * 64);
-    // From wide to narrow. The bit lengths of the numbers that are longer than the width, together:
+    // Widths are tried from wide to narrow. `lengths` sums the bit lengths of the non-negative numbers that do not fit.
     let mut lengths = 0;
     while fitting * 2 >= count {
         let exceptions = count - fitting;

@@ -59,7 +59,7 @@ pub(super) struct Sequence<'a> {
     mapping: Mapping,
     widths: &'a [u8],
     exceptions: Remaining<'a>,
-    /// Those from `position` on, and whatever follows them: unpacking is faster where it can read beyond a block.
+    /// The blocks from `position` on, and the bytes after them: unpacking is faster if it may read beyond a block.
     blocks: &'a [u8],
     /// Residuals before the next block.
     position: usize,
@@ -180,7 +180,7 @@ impl<'a> Sequence<'a> {
         }
     }
 
-    /// Steps over as many blocks, where no element depends on those before it.
+    /// Skips `count` blocks. Only for a predictor with which no element depends on earlier ones.
     fn skip_blocks(&mut self, count: usize) -> Result<()> {
         for _ in 0..count {
             self.step_over(self.block_length(), self.width());

@@ -29,9 +29,9 @@ const EXPONENT_BITS: u8 = 31;
 const FLAG_PATCHES: u8 = 1 << 5;
 const FLAG_CONSTANT: u8 = 1 << 6;
 
-/// At most one value in so many may be a patch before the bits are taken instead.
+/// If more than one value in this many would be a patch, the values are encoded as their bits instead.
 const PATCH_SHARE: usize = 12;
-/// A decimal encoding that takes more bytes a sample than this is compared with the bits.
+/// A decimal encoding that takes more bytes per sample than this is compared with an encoding of the bits, and the smaller is kept.
 const DECIMAL_BYTES_FINE: usize = 4;
 
 /// One byte per series that records how its previous chunk was encoded; the encoder tries that first.

@@ -13,8 +13,8 @@
 //! 1. Raise [`FORMAT_VERSION`], once in a release. Let [`claim`] and the check of calls (`raft/src/transport/peers.rs`) accept the previous
 //!    version too. From its first start on, the previous release refuses the upgraded directory.
 //! 2. Keep reading the previous format, and keep applying its entries as before: logs are replayed after the upgrade.
-//! 3. Until `MetaState::format_version` in `raft` returns the new version, send, propose and name in calls only the previous one. Every node
-//!    announces its version when it starts, so this happens once all nodes are upgraded. This is what makes a rolling upgrade possible.
+//! 3. Until `MetaState::format_version` in `raft` returns the new version, send, propose and name in calls only the previous one. Every
+//!    node announces its version when it starts, so this happens once all nodes are upgraded. This makes a rolling upgrade possible.
 //! 4. Add a fixture of the new version and keep the previous one: see `tests/failures/format_versions.rs`.
 
 use std::path::Path;

@@ -140,8 +140,8 @@ impl<'a> BitWriter<'a> {
         self.filled = self.filled + width - 64;
     }
 
-    /// Writes an exponential Golomb code of order `order`: short for numbers around `2^order`, and never
-    /// more than twice the number's own bits plus one. `value` is below `2^63` and `order` below 63.
+    /// Writes an exponential Golomb code of order `order`: `order + 1` bits for numbers below `2^order`, and two more for each doubling.
+    /// `value` is below `2^63` and `order` below 63.
     pub fn put_golomb(&mut self, value: u64, order: u32) {
         let shifted = value + (1 << order);
         let extra = bit_length(shifted) - 1 - order;

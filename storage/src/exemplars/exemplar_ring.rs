@@ -32,7 +32,7 @@ pub(crate) enum ExemplarOutcome {
 pub(crate) struct ExemplarRing {
     /// Shared with the responses that list them.
     entries: VecDeque<(SeriesId, Arc<Exemplar>)>,
-    /// The place of the first entry.
+    /// The position of the oldest entry.
     first: u64,
     by_series: BTreeMap<SeriesId, VecDeque<u64>>,
 }

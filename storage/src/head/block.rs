@@ -48,7 +48,7 @@ pub(super) struct Block {
     pub first_ms: i64,
     /// The mantissa of the last decimal.
     mantissa: i64,
-    /// From the first sample to the last, and from the one before to the last.
+    /// The time from the first sample to the last, and the time between the last two.
     length_ms: u32,
     distance_ms: u32,
     /// The number of the block before it in its chain.
@@ -59,13 +59,13 @@ pub(super) struct Block {
     used: u8,
     /// The exponent of the last decimal.
     pub exponent: u8,
-    /// Whether the last sample is no decimal.
+    /// Whether the last sample is stored as raw bits.
     ends_raw: bool,
     bytes: [u8; CODE_BYTES],
 }
 
 impl Block {
-    /// An empty one, whose first sample probably has this exponent.
+    /// An empty block, whose first sample probably has this exponent.
     pub fn new(exponent: u8) -> Self {
         let mut bytes = [0; CODE_BYTES];
         bytes[0] = exponent;

@@ -1,6 +1,6 @@
 //! The samples of a stripe that were not the newest of their series when they came, including those that replaced a value.
 //!
-//! Most are a backfill, and so in order among themselves. These are appended to a list; only the others pay for a tree.
+//! Most are a backfill, and so in order among themselves. These are appended to a list; the others go into a B-tree.
 
 use std::collections::BTreeMap;
 

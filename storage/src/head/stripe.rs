@@ -91,7 +91,7 @@ pub(crate) struct Stripe {
     entries: Vec<Entry>,
     open: Generation,
     frozen: Vec<Arc<FrozenStripe>>,
-    /// Series that may not be marked active on the day of their newest time, because a deletion removed that sample or the day.
+    /// Series that might not be marked active on the day of their newest time, because a deletion removed that sample or the day.
     unmarked: BTreeSet<u32>,
     /// Seals up to this one were released: their samples are only on disk.
     released: u64,

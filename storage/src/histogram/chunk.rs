@@ -316,7 +316,7 @@ impl DecodedChunk {
         Ok(Self { frame, times, runs, columns })
     }
 
-    /// Roughly.
+    /// Bytes of memory, roughly.
     pub fn memory_bytes(&self) -> usize {
         let spans: usize = self.runs.iter().map(|run| run.positive.len() + run.negative.len()).sum();
         let numbers = self.columns.integers.capacity() + self.columns.floats.capacity() + self.frame.custom_values.len();

@@ -24,7 +24,7 @@ use crate::error::Result;
 
 /// The upper sixteen bits of a marker: a negative signalling NaN, which no calculation and no known sender produces.
 const MARKER_PREFIX: u64 = 0xfff5;
-/// The NaN that calculations and Prometheus make.
+/// The ordinary NaN: Prometheus' `value.NormalNaN`.
 pub const NORMAL_NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 
 /// The encoded form of a [`Histogram`].

@@ -1,10 +1,11 @@
 //! The stored form of series definitions: up to 4096 in one record, a *segment*.
 //!
-//! Series that are created together share most of their labels. A segment holds each label once, and of each series the places of its labels,
-//! its metric and its hash. So startup need not validate or hash the labels of each series.
+//! Series that are created together share most of their labels. A segment holds each label once, and for each series the positions of its
+//! labels, its metric and its hash. So startup need not validate or hash the labels of each series.
 //!
-//! Form: `varint(series) varint(bytes of labels) labels`, each label as in [`crate::labels`]; then for all series, little endian, how many labels each has
-//! (16 bits), the places of these labels (16 bits each), the metrics (32 bits), the hashes (128 bits). A removed series has no labels.
+//! Form: `varint(series) varint(bytes of labels) labels`, each label as in [`crate::labels`]; then for all series, little endian, how many
+//! labels each has (16 bits), the positions of these labels (16 bits each), the metrics (32 bits), the hashes (128 bits). A removed series
+//! has no labels.
 
 use hashbrown::HashMap;
 
@@ -169,7 +170,7 @@ impl<'a> Segment<'a> {
         series.labels().for_each(|place| out.extend_from_slice(self.labels[place]));
     }
 
-    /// The same segment without the labels of some series, by their places in it.
+    /// The same segment without the labels of some series, given by their positions in it.
     pub fn without(&self, is_removed: impl Fn(usize) -> bool) -> Result<Vec<u8>> {
         let mut builder = SegmentBuilder::default();
         let mut canonical = Vec::new();
@@ -186,7 +187,7 @@ impl<'a> Segment<'a> {
 }
 
 impl Definition<'_> {
-    /// Places of its labels in [`Segment::labels`], by name.
+    /// The positions of its labels in [`Segment::labels`], sorted by name.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = usize> {
         self.labels.iter().map(|place| usize::from(u16::from_le_bytes(*place)))
     }

@@ -43,7 +43,7 @@ impl LabelTable {
         table
     }
 
-    /// Joins tables of one replica. After each it calls `count` with the memory that the result has gained, and ends if that fails.
+    /// Joins tables of one replica. After each part it calls `count` with the bytes that the result has grown by, and stops at an error.
     pub fn join<E>(parts: impl Iterator<Item = Self>, mut count: impl FnMut(usize) -> Result<(), E>) -> Result<Self, E> {
         let mut table = Self::default();
         // By the addresses of the strings, which the index holds once. The id of a pair may be reused between two parts.

@@ -16,9 +16,9 @@ const UNKNOWN_PAIR: PairId = PairId::MAX;
 pub(crate) struct IndexLoader {
     index: Index,
     postings: PostingsLoader,
-    /// By number.
+    /// By metric number: whether a series of it was loaded.
     known_metrics: Vec<bool>,
-    /// For each label of a segment its pair.
+    /// The pair of each label of the current segment.
     pairs: Vec<PairId>,
 }
 

@@ -164,7 +164,6 @@ impl Index {
         self.settle_activity();
     }
 
-    /// For adding series.
     pub fn adder(&mut self) -> Adder<'_> {
         Adder { index: self }
     }
@@ -304,7 +303,7 @@ impl Index {
 
     /// An estimate in constant time, which includes what the shard keeps for each series outside of the index.
     pub fn series_bytes(&self) -> usize {
-        /// Its entries in a list of labels and in a posting.
+        /// One label of one series: its entries in `lists` and in a posting.
         const LABEL_BYTES: usize = 6;
         const SERIES_BYTES: usize = 64;
         self.pairs.label_bytes() + self.lists.len() * LABEL_BYTES + self.live() as usize * SERIES_BYTES

@@ -1,8 +1,8 @@
-//! Label names and label pairs, each interned once a shard.
+//! Label names and label pairs, interned per shard.
 //!
-//! A pair (name, value) is the unit of everything else: a series is a short list of pair numbers, and a
-//! posting belongs to a pair. Pairs are numbered in the order in which they are first seen and never
-//! removed, so a list of pairs found once stays right and needs only be extended.
+//! A pair (name, value) is the unit of everything else: a series is a short list of pair numbers, and a posting belongs to a pair. Pairs
+//! are numbered in the order in which they are first seen and never removed, so a list of pairs found once stays valid and only has to be
+//! extended.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -21,7 +21,6 @@ pub(crate) type PairId = u32;
 
 /// A label name and everything known about its values.
 pub(crate) struct Name {
-    /// The name.
     pub text: Arc<str>,
     /// Its pairs by value, sorted.
     pub values: BTreeMap<Arc<str>, PairId>,
@@ -33,9 +32,7 @@ pub(crate) struct Name {
 
 /// A label pair and its series.
 pub(crate) struct Pair {
-    /// The label's name.
     pub name: NameId,
-    /// The label's value.
     pub value: Arc<str>,
     /// The series that have it.
     pub posting: Posting,
@@ -100,7 +97,7 @@ impl PostingsLoader {
     /// Sets the postings of all pairs.
     pub fn finish(mut self, pairs: &mut LabelPairs) {
         self.push(pairs, &[]);
-        // Where the runs of each pair begin; then, while they are put there, where the next one goes.
+        // A counting sort of the runs by pair. `places` holds where the next run of each pair goes.
         let mut places = vec![0_u32; pairs.len() + 1];
         self.runs.iter().for_each(|(pair, ..)| places[*pair as usize + 1] += 1);
         for pair in 1..places.len() {
@@ -137,7 +134,7 @@ impl LabelPairs {
         self.pairs.len()
     }
 
-    /// Adds series that have a name; none was added before.
+    /// Adds series to those that have this label name. They must not be among them yet.
     pub fn add_to_name(&mut self, name: NameId, series: Range<SeriesId>) {
         self.names[name as usize].series.insert_range(series);
     }
@@ -147,7 +144,7 @@ impl LabelPairs {
         self.pairs[pair as usize].posting.push_range(series);
     }
 
-    /// The number of a pair. A new one has the posting of one series.
+    /// The number of a pair. A new pair's posting begins with `series`.
     pub fn intern_value(&mut self, name: NameId, value: &str, series: SeriesId) -> PairId {
         let hash = self.hasher.hash_one((name, value));
         let pairs = &self.pairs;

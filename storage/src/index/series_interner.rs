@@ -25,7 +25,7 @@ pub(super) struct InternedLabel {
     pub pair: PairId,
     pub is_metric: bool,
     name: NameId,
-    /// The first series that the posting of the name, and that of the pair, may lack.
+    /// The first series that has yet to be added to the posting of the name, and to that of the pair.
     name_since: SeriesId,
     pair_since: SeriesId,
 }
@@ -58,7 +58,7 @@ impl SeriesInterner {
                     let (pair, pair_since) = intern(pairs, name, value, series);
                     InternedLabel { pair, is_metric: text == METRIC_NAME, name, name_since: series, pair_since }
                 }
-                // Invariant: both remember the same series.
+                // Invariant: `reader` and `labels_before` hold the same previous series.
                 (ComparedLabel::Same | ComparedLabel::SameName { .. }, None) => unreachable!("a label like one that was not there"),
             };
             labels.push(known);

@@ -5,7 +5,8 @@
 //! far durable with one `fdatasync`, whichever groups it came from.
 //!
 //! Keys, big-endian, in one family so that no idle family pins old write-ahead logs:
-//! `0 group name` → meta value; `1 group` → purged index; `2 group index` → crc32c, term, payload; `3 group number` → part of a large value.
+//! `0 group name` → meta value; `1 group` → purged index; `2 group index` → crc32c, term, payload;
+//! `3 group number` → part of a large value.
 //!
 //! Invariants:
 //! - The checksum of an entry covers (group, index, term, payload), so an entry that turns up under a
@@ -51,7 +52,7 @@ pub struct LogOptions {
     /// Size of one memtable, in bytes. Default 128 MiB: at a few MB/s entries are mostly purged while
     /// still in memory, or written to an SST file once.
     pub memtable_bytes: usize,
-    /// How often at most a sync also rewrites the high-water mark. Default 250 ms.
+    /// The minimum time between two syncs of the high-water mark. Default 250 ms.
     pub high_water_interval: Duration,
     /// The minimum bytes of purged entries on disk for which `reclaim` rewrites files. Default 8 MiB.
     pub reclaim_bytes_min: u64,

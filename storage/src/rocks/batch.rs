@@ -1,7 +1,7 @@
 //! Atomic write batches, and their decoding for the in-memory disk.
 //!
-//! The Raft log changes the default family only, and its batches are built in RocksDB's own form, which needs no open instance: eight bytes of
-//! sequence, four of count, then records. A record is a tag and its slices, each with its length as a varint before it (RocksDB,
+//! The Raft log changes the default family only, and its batches are built in RocksDB's own form, which needs no open instance: eight bytes
+//! of sequence, four of count, then records. A record is a tag and its slices, each with its length as a varint before it (RocksDB,
 //! `db/write_batch.cc`). Only the records of the default family are known here.
 
 use std::sync::Arc;

@@ -27,7 +27,7 @@ use crate::fault::{DATABASE, Result, StorageError, TABLE_FILE};
 type RocksDb = DBWithThreadMode<MultiThreaded>;
 
 const MIB: usize = 1 << 20;
-/// Level-0 files of the log before RocksDB compacts them: more than three shards write between two seals. Every lookup checks all of them.
+/// RocksDB compacts the log at this many level-0 files. Three shards fill fewer between two seals. Every lookup checks all of them.
 const LOG_FILES_UNMERGED: i32 = 32;
 
 /// An open RocksDB instance.
@@ -52,7 +52,7 @@ impl Instance {
             options = options.get_options_from_string("avoid_flush_during_recovery=true").map_err(|e| failed("set options", e))?;
         }
         options.set_max_open_files(tuning.open_files_max);
-        // `allow_fallocate` stays on: if another program fills the disk, the log is written into that space until the reserve is freed.
+        // `allow_fallocate` stays on: if another program fills the disk, the log uses its preallocated space until the reserve is freed.
         options.set_manual_wal_flush(true);
         options.set_max_total_wal_size(tuning.wal_bytes_max);
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -97,7 +97,7 @@ impl Instance {
         options.set_max_open_files(tuning.open_files_max);
         let opened = Self::open(path, options.clone(), bulk.clone(), small.clone());
         let Err(error) = opened else { return opened };
-        // Missing tables are a different case: then the manifest is an old one.
+        // Retry only for a damaged table. A missing one means that the manifest is out of date.
         let text = error.to_string();
         if !error.is_damage() || !text.contains(".sst") || text.contains("No such file") {
             return Err(error);
@@ -400,7 +400,7 @@ fn classify(what: &'static str, action: &'static str, kind: rocksdb::ErrorKind, 
     StorageError::Database { action, reason }
 }
 
-/// While opening, a file that should be there and is not is damage too. (A lock that another process holds is not.)
+/// While opening, a file that is missing counts as damage too. (A lock that another process holds does not.)
 fn open_failed(action: &'static str, error: rocksdb::Error) -> StorageError {
     let text = error.as_ref();
     if error.kind() == rocksdb::ErrorKind::IOError && text.contains("No such file or directory") {

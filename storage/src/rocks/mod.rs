@@ -150,7 +150,7 @@ pub(crate) trait Database: Send + Sync {
     /// Rewrites the files of `from..to`, so that what was deleted in them frees its space.
     fn compact(&self, family: &str, from: &[u8], to: &[u8]) -> Result<()>;
 
-    /// Whether the files of a family are merged in the background.
+    /// Turns the background compaction of a family on or off.
     fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()>;
 
     /// A writer of one sorted file, for a later `ingest`.

@@ -9,8 +9,8 @@
 //! A bucket that is not past yet is merged too if seals leave many tables in it. Each late sample is looked up in all of them while its
 //! entry is applied, so their number must not grow with the frequency of seals.
 //!
-//! A query over weeks pays for each table (a file, an iterator) and each chunk (a checksum, a header) more than for the samples of two hours. So
-//! a past day becomes one *day table*. Late samples stay in tables of their buckets, until there are enough to rewrite the day.
+//! For a query over weeks, opening a table (a file, an iterator) and a chunk (a checksum, a header) costs more than decoding two hours of
+//! samples. So a past day becomes one *day table*. Late samples stay in tables of their buckets, until there are enough to rewrite the day.
 //! The price: each sample is written once more, a short range of a past day reads chunks of the whole day, and a day expires as a whole.
 //!
 //! Tombstones are applied to each input table by its own seal number, because the new table gets the newest one.
@@ -54,7 +54,7 @@ const LARGE_TABLES_MAX: usize = 160;
 const TOMBSTONES_MAX: usize = 64;
 
 impl ShardState {
-    /// Buckets that are worth merging, oldest first; with many tombstones, past ones that hold hidden samples too.
+    /// Buckets that are worth merging, oldest first. With many tombstones, it includes past buckets that hold deleted samples.
     pub fn compactable(&self, now_ms: i64) -> Vec<TimeBucket> {
         let list = self.tables.list();
         let past = |bucket: TimeBucket| bucket_last(bucket).saturating_add(SETTLED_MS) < now_ms;
@@ -72,7 +72,7 @@ impl ShardState {
         list.buckets().map(|(bucket, _)| bucket).filter(|bucket| has_too_many(list.in_bucket(*bucket))).collect()
     }
 
-    /// Past days that are worth merging, newest first; with many tombstones, those whose day table holds hidden samples too.
+    /// Past days that are worth merging, newest first. With many tombstones, it includes days whose day table holds deleted samples.
     pub fn compactable_days(&self, now_ms: i64, bytes_max: u64) -> Vec<i64> {
         let list = self.tables.list();
         let clean = list.tombstones.len() > TOMBSTONES_MAX;

@@ -23,8 +23,8 @@ use crate::shard::state::ShardState;
 
 /// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
 pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
-/// Two hours of a series can have millions of samples, and most searches end at the first. So its first read is short, and each further
-/// one is twice as long.
+/// Two hours of a series can have millions of samples, and most searches end at the first sample. So the first read is short, and each
+/// further one is twice as long.
 const READ_SPAN_MS_MIN: i64 = 1 << 17;
 const READ_SPAN_MS_MAX: i64 = 7_200_000;
 
@@ -198,7 +198,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Adds the last of `times` before each of `around`, the first from it on, and the last of all. Both are sorted.
+/// For each of `around`, adds the nearest of `times` before it and the nearest at or after it. Also adds the last of `times`. Both inputs
+/// are sorted.
 fn add_nearest(times: impl Iterator<Item = i64>, around: impl Iterator<Item = i64>, nearest: &mut BTreeSet<i64>) {
     let (mut around, mut previous) = (around.peekable(), None);
     for time_ms in times {
@@ -210,7 +211,8 @@ fn add_nearest(times: impl Iterator<Item = i64>, around: impl Iterator<Item = i6
     nearest.extend(previous);
 }
 
-/// Samples at most this far apart count as one scrape. Those of one server are never this close; with two servers, some always are.
+/// Samples at most this far apart count as one scrape. Two scrapes of one server are never this close, but each has a scrape of the other
+/// server within this distance.
 fn same_scrape_ms(interval_ms: i64) -> i64 {
     (interval_ms * 3 / 5 - 1).max(0)
 }

@@ -41,8 +41,8 @@ impl ShardState {
         Ok(count)
     }
 
-    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A histogram of a larger size
-    /// class than what `columns` have at its time cannot be equal to that, and gets a marker that no histogram has.
+    /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A sealed histogram of a larger size
+    /// class than the incoming one cannot equal it, so it is not decoded and gets a marker that matches no histogram.
     pub fn look_up(
         self: &Arc<Self>,
         late: &[(SeriesId, i64)],

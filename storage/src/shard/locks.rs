@@ -1,7 +1,7 @@
 //! The locks of a shard's content, and the one order in which a thread takes them.
 //!
-//! A thread that holds one of them takes only those that [`Rank`] lists below it; so no two threads ever wait for each other. Unit tests and
-//! builds with debug assertions check that whenever a lock is taken.
+//! A thread that holds one of them takes only those that [`Rank`] lists below it; so no two threads ever wait for each other. Unit tests
+//! and builds with debug assertions check that whenever a lock is taken.
 //!
 //! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. Locks outside `ShardState`
 //! are taken first: the engine's table of shards, and the lock that `apply` and `freeze` share.

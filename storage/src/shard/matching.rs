@@ -2,7 +2,8 @@
 //! them.
 //!
 //! Regular expressions come from clients, and one can take minutes over the values of a label. So they have a deadline under the lock. If
-//! they miss it, or one match might, they run on a copy of the values without the lock, and the index is read again with the values that matched.
+//! they miss it, or a single match could exceed it, they run without the lock on a copy of the values. The index is then read again with
+//! the values that matched.
 
 use std::time::{Duration, Instant};
 

@@ -118,7 +118,7 @@ impl Shard {
         self.state().series.applied().index
     }
 
-    /// No sample that was stored after this entry is older, in Unix milliseconds; `None` when none was stored.
+    /// A lower bound on the timestamps of the samples stored after this entry, in Unix milliseconds; `None` when none was stored.
     pub fn oldest_stored_after(&self, index: u64) -> Option<i64> {
         self.state().series.applied().journal.oldest_after(index)
     }
@@ -297,7 +297,7 @@ impl Shard {
         self.state().series.index().new_series_count(day_of(now_ms))
     }
 
-    /// About the memory of all series and their labels, without samples, in bytes. Takes no lock.
+    /// The approximate memory of all series and their labels, without samples, in bytes. Does not wait for the index.
     pub fn series_bytes(&self) -> usize {
         self.state().series.bytes()
     }
@@ -307,7 +307,7 @@ impl Shard {
         self.state().head.open_bytes()
     }
 
-    /// The head's size in bytes with one sample per series. A seal frees that much only until the next scrape.
+    /// The head's size in bytes with one sample per series. After a seal, the next scrape brings it back to this size.
     pub fn head_bytes_min(&self) -> u64 {
         self.series_count() * BLOCK_BYTES as u64
     }
@@ -361,7 +361,7 @@ impl Shard {
         self.state().compactable_days(now_ms, bytes_max)
     }
 
-    /// Merges the tables of one day into one. Returns the samples written. Runs on any thread. If `should_continue` returns false, it changes
+    /// Merges the tables of one day into one, on any thread. Returns the samples written. If `should_continue` returns false, it changes
     /// nothing and returns 0.
     pub fn compact_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<u64> {
         let state = self.state();
@@ -383,7 +383,8 @@ impl Shard {
         self.state().tables.list().in_day(day).map(|table| table.bytes).sum()
     }
 
-    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `should_continue` returns false.
+    /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `should_continue` returns
+    /// false.
     pub fn day_bytes(&self, day: i64, now_ms: i64, should_continue: &dyn Fn() -> bool) -> Result<DayBytes> {
         let state = self.state();
         state.record_damage(state.day_bytes(day, now_ms, should_continue))

@@ -462,7 +462,7 @@ fn skip_damage(read: Result<()>) -> Result<()> {
     read.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
 }
 
-/// No branch per sample, because times nearly always increase.
+/// Whether the times increase strictly. They nearly always do, so it does not exit early.
 fn rises(timestamps: &[i64]) -> bool {
     let later = timestamps.get(1..).unwrap_or_default();
     model::vectorized!(timestamps.iter().zip(later).fold(0u64, |falls, (left, right)| falls + u64::from(left >= right))) == 0

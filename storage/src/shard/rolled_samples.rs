@@ -164,7 +164,7 @@ fn downsampled_range((resolution, first, last): &(Resolution, i64, i64)) -> Down
     }
 }
 
-/// The rolled days of a range of time, cut where month or resolution change.
+/// The rolled days of a time range, as runs that end where month or resolution change.
 fn day_ranges(days: &RolledDays, wanted: Resolution, start_ms: i64, end_ms: i64) -> Vec<(Resolution, i64, i64)> {
     let mut day_ranges: Vec<(Resolution, i64, i64)> = Vec::new();
     for (day, rolled) in days.days_between(start_ms, end_ms) {

@@ -143,7 +143,7 @@ impl Frozen {
             let day = day_of_bucket(key.bucket);
             if whole_days.contains(&day) { TableKey { bucket: *buckets_of_day(day).start(), level: LEVEL_DAY, ..key } } else { key }
         };
-        // The second is for day tables. Other tables get the fast one, because compaction encodes their chunks again.
+        // Day tables get the thorough encoder. Other tables get the fast one, because compaction encodes their chunks again.
         let mut encoders = [Encoder::fast(), Encoder::new()];
         let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
         // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.

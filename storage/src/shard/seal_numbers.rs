@@ -33,8 +33,7 @@ impl SealNumbers {
         Ok(Self { given: AtomicU32::new(given), durable: AtomicU32::new(durable) })
     }
 
-    /// The record of a seal's number, to be written with the rest of what it makes durable. A received content that was never sealed
-    /// counts as seal 1.
+    /// Encodes a seal's number, which is written when the seal commits. A received snapshot without tables counts as seal 1.
     pub fn record(seal: u32) -> [u8; 4] {
         seal.max(1).to_le_bytes()
     }

@@ -16,7 +16,7 @@ use crate::shard::locks::{Held, Rank, Ranked};
 const COPIED_AT_ONCE: u32 = 4096;
 /// Labels that are added to the index at a time; queries and lookups wait meanwhile.
 const DEFINED_AT_ONCE_BYTES: usize = 256 << 10;
-/// The index is rebuilt when one in this many series, or of their bytes, has been removed.
+/// The index is rebuilt when one in this many series, or the same share of their bytes, has been removed.
 const GONE_SHARE: usize = 8;
 
 /// The series of one shard. Their numbers are assigned here, in log order (ARCHITECTURE.md, decision 2).

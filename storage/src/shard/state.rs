@@ -145,7 +145,7 @@ impl ShardState {
             None => ExemplarsAndMetadata::default(),
         };
         exemplars.forget_series(index.removed());
-        // Tables and tombstones may be newer than the record, or gone.
+        // Tables and tombstones may have a greater seal number than the seal record, or may all be gone.
         let met = tables.all().map(|table| u64::from(table.key.seal)).max().unwrap_or(0);
         // Above every tombstone's bound, so that all tombstones on disk count as durable.
         let met = met.max(tables.tombstones.bound_max() + u64::from(!tables.tombstones.is_empty())).max(u64::from(number_max));
@@ -176,7 +176,6 @@ impl ShardState {
         self.owner
     }
 
-    /// Marks the content as replaced.
     pub fn set_replaced(&self) {
         self.is_replaced.store(true, Ordering::SeqCst);
     }

@@ -1,8 +1,7 @@
 //! The small records beside the chunks: shards, series definitions, newest times, activity.
 //!
-//! Written in one batch per seal and then flushed. A crash may leave these records newer than the Raft
-//! log's applied marker; replay then finds definitions that exist already, and they get the numbers
-//! they had.
+//! Every seal writes and flushes them. A crash may leave these records newer than the Raft log's applied marker; replay then finds
+//! definitions that exist already, and they get the numbers they had.
 
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
@@ -70,13 +69,12 @@ pub(crate) struct CatalogWriter<'a> {
 }
 
 impl<'a> CatalogWriter<'a> {
-    /// Starts writing.
     pub fn new(rocks: &'a Rocks, owner: Owner) -> Self {
         Self { rocks, owner, batch: Batch::default(), value: Vec::new(), segment: Default::default() }
     }
 
-    /// Writes the definition of a series, which follows the one before; a removed one has no labels. Definitions are written in the order of their
-    /// numbers, so that a crash leaves no gap. [`Self::end_definitions`] comes after the last.
+    /// Writes the definition of the next series; a removed one has no labels. Definitions are written in the order of their numbers, so
+    /// that a crash leaves no gap. Call [`Self::end_definitions`] after the last.
     pub fn put_definition(&mut self, key: &HashKey, series: SeriesId, metric: MetricId, canonical: &[u8]) -> Result<()> {
         if self.segment.1.is_full() {
             self.end_definitions();

@@ -3,7 +3,7 @@
 //! All numbers are big-endian, so that RocksDB's byte order is their order.
 //!
 //! - family `raw_<day>`: `shard generation bucket seal level` is one *table*, the chunks that one seal (or
-//!   one compaction) left in one bucket of two hours, in one file. A *day table* has the chunks of a whole day; it is filed
+//!   one compaction) left in one bucket of two hours. A *day table* has the chunks of a whole day; it is filed
 //!   under the day's first bucket, with a level from 128 on. Within a table come the shared blocks of
 //!   timestamps (`0 id`), then the chunks (`1 metric series part`), so that a scan over a metric is contiguous, then the
 //!   chunks of native histograms (`2 metric series part`).
@@ -217,7 +217,8 @@ impl ChunkKind {
 pub(crate) struct ChunkPosition {
     pub metric: MetricId,
     pub series: SeriesId,
-    /// Series with more samples than a chunk holds have several, counted from 0 in the order of time. Among rollups it is the day of the month.
+    /// Series with more samples than a chunk holds have several, counted from 0 in the order of time. For rollups it is the day of the
+    /// month.
     pub part: u16,
 }
 

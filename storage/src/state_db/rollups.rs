@@ -6,7 +6,7 @@
 //! A written bucket is closed: a later sample for it may already be included (a replay, an import), which cannot be detected. Late floats
 //! are added only where a series has no bucket. So writing a day again changes nothing.
 //!
-//! The records of a month are sorted by series, so that a query over weeks reads them in one scan.
+//! The records of a *month* (32 days) are sorted by series, so that a query over weeks reads them in one scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +109,7 @@ impl RollupMonth {
         key
     }
 
-    /// Counted since 1970.
+    /// The month's first day, counted since 1970.
     pub fn first_day(&self) -> i64 {
         self.month * MONTH_DAYS
     }
@@ -360,7 +360,7 @@ pub(crate) fn remove_day(rocks: &Rocks, owner: Owner, day: i64) -> Result<()> {
     rocks.flush(FAMILY_ROLLUPS)
 }
 
-/// Removes the rollups of an owner before a month; all of them, without one.
+/// Removes an owner's rollups of one resolution before a month; with `None`, all its rollups.
 pub(crate) fn remove(rocks: &Rocks, owner: Owner, before: Option<(Resolution, i64)>) -> Result<()> {
     let ranges: Vec<(Vec<u8>, Vec<u8>)> = match before {
         None => vec![(owner.prefix().to_vec(), owner.end().to_vec())],

@@ -1,7 +1,7 @@
 //! A table: the chunks of one seal (or compaction) in one bucket, or one whole day, of one shard.
 //!
-//! A table is one file in RocksDB, written once and removed as a whole. The chunks of recent tables also stay
-//! in memory, encoded as they are on disk, so that dashboards over the last hours never touch RocksDB.
+//! A table is one SST file (several if it is large), written once and removed as a whole. The chunks of recent tables also stay in memory,
+//! encoded as they are on disk, so that dashboards over the last hours never touch RocksDB.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, RangeInclusive};
@@ -29,7 +29,6 @@ pub(crate) type TableMemory = Arc<AtomicU64>;
 
 /// A table that is on disk.
 pub(crate) struct SortedTable {
-    /// The table's identity.
     pub key: TableKey,
     /// Unlike the key, it is never reused.
     pub id: CacheId,
@@ -53,7 +52,7 @@ pub struct TableInfo {
     pub shard: ShardId,
     pub generation: u32,
     pub seal: u32,
-    /// 0 for a seal. How often its newest samples were merged into longer chunks.
+    /// The compaction level: how often its newest samples were merged into longer chunks; 0 for a seal.
     pub level: u8,
     /// Its samples lie in `start_ms..end_ms`.
     pub start_ms: i64,
@@ -102,7 +101,7 @@ impl SortedTable {
         }
     }
 
-    /// The table, known to hold nothing that tombstones up to this number hide.
+    /// Records that the table holds no samples that tombstones up to this number hide.
     pub fn without_hidden(mut self, cleaned: u64) -> Self {
         self.cleaned = cleaned;
         self
@@ -374,7 +373,6 @@ impl ChunkTable {
         Self { bytes, chunks, starts, first_series }
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }

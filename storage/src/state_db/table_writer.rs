@@ -48,7 +48,6 @@ pub(crate) struct TableWriter {
 }
 
 impl TableWriter {
-    /// An empty table.
     pub fn new(key: TableKey) -> Self {
         let (bytes, chunks, histograms, times, blocks, spilled) = Default::default();
         Self { key, bytes, chunks, histograms, times, blocks, shared_times: 0, shared_uses: 0, samples: 0, spilled, spilled_bytes: 0 }

@@ -21,7 +21,7 @@ const AHEAD_MAX: usize = 1 << 16;
 /// The largest buffer, in bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 
-/// Adjacent entries of a family. Their places sort like their keys.
+/// Adjacent entries of a column family. Their positions sort like their keys.
 pub(crate) trait Entries {
     fn family(&self) -> String;
     fn key(&self, place: ChunkPosition) -> Vec<u8>;
@@ -94,7 +94,7 @@ impl Entries for MonthRecords {
     }
 }
 
-/// Read-ahead buffers by the name of their entries and the places that were asked for.
+/// Read-ahead buffers by [`Entries::name`] and the first and last position that were requested.
 pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), ReadAheadBuffer>;
 
 /// The consecutive entries that one fetch read.
@@ -119,7 +119,8 @@ impl ReadAheadBuffer {
         self.from <= first && self.until.is_none_or(|until| last < until)
     }
 
-    /// Reads the entries of `first..=last`, and of the next `ahead_max` entries those with the same parts.
+    /// Reads the entries of `first..=last`, and up to `ahead_max` further ones. Keeps only those whose `part` is in
+    /// `first.part..=last.part`.
     fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPosition, ChunkPosition), ahead_max: usize) -> Result<Self> {
         let (mut buffer, mut ahead) = (ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
         let family = entries.family();

@@ -11,7 +11,7 @@ use crate::labels::SeriesId;
 
 /// Longer intervals count as this one.
 pub(crate) const INTERVAL_MS_MAX: u32 = 3_600_000;
-/// Assumed for a second server until any has sent two samples: Prometheus' lookback delta.
+/// The interval assumed for a series with two servers until one of them has sent two samples: Prometheus' lookback delta.
 const INTERVAL_MS_UNKNOWN: u32 = 300_000;
 /// A series is forgotten when it got no sample in a whole period. Periods are counted by the timestamps of samples.
 const PERIOD_MS: i64 = 2 * INTERVAL_MS_MAX as i64;

@@ -32,7 +32,7 @@ impl Skipped {
         is_stored.contains(&false).then(|| if is_stored.contains(&true) { some() } else { Self::all() })
     }
 
-    /// Whether nothing of the batch was stored. It may be malformed then.
+    /// Whether nothing of the batch was stored. This is also the case for a malformed batch.
     pub fn is_all(&self) -> bool {
         self.bits.is_empty()
     }
@@ -50,7 +50,8 @@ pub(crate) struct Journal {
     purged: u64,
     /// (entry, position of the batch in it, samples), in log order.
     skipped: VecDeque<(u64, usize, Skipped)>,
-    /// (entry, minute): no sample stored after the entry of the previous element is older than this minute. Both rise. It is not purged.
+    /// (entry, minute), both increasing. No sample that was stored after the previous element's entry is older than this minute. `purge`
+    /// does not affect it.
     oldest: VecDeque<(u64, i64)>,
 }
 
@@ -87,7 +88,7 @@ impl Journal {
         (index > self.purged).then(|| of_entry.map(|(_, batch, skipped)| (*batch, skipped.clone())).collect())
     }
 
-    /// No sample stored after this entry is older; `None` when none was stored.
+    /// A lower bound on the timestamps of the samples stored after this entry; `None` when none was stored.
     pub fn oldest_after(&self, index: u64) -> Option<i64> {
         let (_, minute) = self.oldest.get(self.oldest.partition_point(|(at, _)| *at <= index))?;
         Some(minute.saturating_mul(MINUTE_MS))

@@ -1,7 +1,7 @@
 //! The state that `apply` carries from one log entry to the next, beside series and samples.
 //!
-//! A seal writes it in the same atomic step that commits the seal's tables, and snapshots carry it. So an image is exactly the result of the
-//! log up to [`AppliedState::index`], and every later entry is applied to the same state on every replica.
+//! A seal writes it in the same atomic step that commits the seal's tables, and snapshots carry it. So an image is exactly the result of
+//! the log up to [`AppliedState::index`], and every later entry is applied to the same state on every replica.
 //!
 //! ```text
 //! varint(index)  varint(token)  candidates as a Roaring bitmap

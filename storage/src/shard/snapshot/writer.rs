@@ -1,8 +1,7 @@
 //! Imports a shard's image from frames.
 //!
-//! Everything is written under a fresh generation, which nothing refers to until `finish` points the
-//! shard at it in one durable step. A crash before that leaves the old content (or none) and some
-//! garbage, which the next opening of the shard removes.
+//! Everything is written under a fresh generation, which nothing refers to until `finish` points the shard at it in one durable step. A
+//! crash before that leaves the old content (or none) and some garbage, which the next start removes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
