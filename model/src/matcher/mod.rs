@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_pattern_matches_the_same_values_once_its_shape_is_known() {
-        for pattern in [".*", ".+", "", "a?", "a|b", "a|b.*", "(?i)ab", "a.c", "x(1|2)", "[ab]{2}"] {
+        for pattern in [".*", ".+", "", "a?", "a|b", "a|b.*", "(?i)ab", "a.c", "x(1|2)", "[ab]{2}", "a?b?c?", "x1{1,2}2?"] {
             let (matcher, values) = (matcher(MatchOp::Regex, pattern), ["", "a", "b", "ab", "Ab", "bc", "a\nc", "\n", "x1", "x12"]);
             let before = values.map(|value| matcher.matches(value));
             matcher.shape();
@@ -282,6 +282,22 @@ mod tests {
         assert_eq!(shape(&format!("[a-p]{{3}}{}", "x".repeat(400))), Shape::Opaque);
         let pods: Vec<String> = (0..1400).map(|number| format!("web-{:x}", number * 7919)).collect();
         assert!(matches!(shape(&format!("({}):9100", pods.join("|"))), Shape::Literals(literals) if literals.len() == 1400));
+    }
+
+    #[test]
+    fn finding_the_literals_takes_work_in_proportion_to_the_text() {
+        // Each group copies all literals.
+        assert!(matches!(shape("[a-p]{2}()"), Shape::Literals(literals) if literals.len() == 256));
+        assert_eq!(shape(&format!("[a-p]{{2}}{}", "()".repeat(100))), Shape::Opaque);
+    }
+
+    #[test]
+    fn repetitions_are_literals_only_as_far_as_they_are_bounded() {
+        assert_eq!(shape("a{3}b?"), Shape::Literals(texts(&["aaa", "aaab"])));
+        assert_eq!(shape("a{2,3}b"), Shape::Prefixes(texts(&["aa"])));
+        assert_eq!(shape("a*b"), Shape::Prefixes(texts(&["a", "b"])));
+        assert_eq!(shape("a{0,2}"), Shape::Opaque);
+        assert_eq!(shape("a.?c|d"), Shape::Prefixes(texts(&["a", "d"])));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Recognises patterns that stand for a few literal values or begin with literals, so that an index can seek in its sorted values instead
 //! of trying every one.
 
+use std::iter::repeat_n;
 use std::sync::OnceLock;
 
 use go_regex::AnchoredRegex;
-use regex_syntax::hir::Hir;
-use regex_syntax::hir::literal::{ExtractKind, Extractor};
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::cost::PatternCost;
 
@@ -14,6 +14,10 @@ const LITERALS_MAX: usize = 4096;
 /// The memory limit for these literals: a fixed amount, plus an amount per byte of the pattern.
 const LITERAL_BYTES: usize = 8 << 10;
 const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
+/// Finding them may allocate this many times as much, which also bounds its time.
+const ALLOCATED_FACTOR: usize = 8;
+/// A larger class is not expanded to its characters.
+const CLASS_CHARACTERS_MAX: usize = 64;
 
 /// A regular expression and what is known about the values it accepts. Compiling one costs more than most selections.
 #[derive(Debug)]
@@ -55,13 +59,13 @@ impl Pattern {
 
     pub fn shape(&self) -> &Shape {
         self.shape.get_or_init(|| {
+            let bytes_max = LITERAL_BYTES + LITERAL_BYTES_PER_PATTERN_BYTE * self.regex.pattern().len();
             let shape = match self.regex.pattern() {
                 ".*" => Shape::Everything,
                 ".+" => Shape::NonEmpty,
-                _ => self.regex.tree().map_or(Shape::Opaque, |tree| Shape::of(&tree)),
+                _ => self.regex.tree().and_then(|tree| Shape::of(&tree, ALLOCATED_FACTOR * bytes_max)).unwrap_or(Shape::Opaque),
             };
-            let fits = shape.bytes() <= LITERAL_BYTES + LITERAL_BYTES_PER_PATTERN_BYTE * self.regex.pattern().len();
-            if fits { shape } else { Shape::Opaque }
+            if shape.bytes() <= bytes_max { shape } else { Shape::Opaque }
         })
     }
 }
@@ -69,36 +73,106 @@ impl Pattern {
 impl Shape {
     fn bytes(&self) -> usize {
         match self {
-            Self::Literals(texts) | Self::Prefixes(texts) => texts.iter().map(|text| size_of::<String>() + text.len()).sum(),
+            Self::Literals(texts) | Self::Prefixes(texts) => texts.iter().map(|text| bytes_of(text)).sum(),
             Self::Everything | Self::NonEmpty | Self::Opaque => 0,
         }
     }
 
-    fn of(tree: &Hir) -> Self {
-        if !tree.properties().look_set().is_empty() {
-            // Assertions are invisible to the extraction of literals below.
-            return Self::Opaque;
-        }
-        let mut extractor = Extractor::new();
-        extractor.kind(ExtractKind::Prefix).limit_total(LITERALS_MAX).limit_literal_len(512).limit_class(64).limit_repeat(64);
-        let sequence = extractor.extract(tree);
-        let Some(literals) = sequence.literals() else {
-            return Self::Opaque;
-        };
-        let texts = literals.iter().map(|literal| String::from_utf8(literal.as_bytes().to_vec()));
-        let Ok(mut texts) = texts.collect::<Result<Vec<_>, _>>() else {
-            return Self::Opaque;
-        };
+    /// `None` if the pattern has no useful literals, or if finding them allocates more than `room` bytes.
+    fn of(tree: &Hir, mut room: usize) -> Option<Self> {
+        let Literals { exact: mut texts, mut prefixes } = Literals::of(tree, &mut room)?;
+        let is_exact = prefixes.is_empty();
+        texts.append(&mut prefixes);
         texts.sort_unstable();
         texts.dedup();
-        if sequence.is_exact() {
-            Self::Literals(texts)
-        } else if texts.iter().all(|text| !text.is_empty()) {
-            Self::Prefixes(without_extensions(texts))
+        if texts.len() > LITERALS_MAX {
+            None
+        } else if is_exact {
+            Some(Self::Literals(texts))
         } else {
-            Self::Opaque
+            texts.iter().all(|text| !text.is_empty()).then(|| Self::Prefixes(without_extensions(texts)))
         }
     }
+}
+
+fn bytes_of(text: &str) -> usize {
+    size_of::<String>() + text.len()
+}
+
+/// Every string that a part of a pattern matches is one of `exact`, or begins with one of `prefixes`.
+///
+/// The library's `Extractor` limits its result but not its work, which can be that of all literals for every part of the pattern.
+#[derive(Default)]
+struct Literals {
+    exact: Vec<String>,
+    prefixes: Vec<String>,
+}
+
+impl Literals {
+    /// Each string that is made is subtracted from `room`. `None` when that is used up, and for assertions.
+    fn of(tree: &Hir, room: &mut usize) -> Option<Self> {
+        let exact = |texts: Option<Vec<String>>| texts.map(|exact| Self { exact, prefixes: Vec::new() });
+        match tree.kind() {
+            HirKind::Look(_) => None,
+            HirKind::Empty => exact(counted([String::new()], room)),
+            HirKind::Literal(literal) => exact(counted([String::from_utf8(literal.0.to_vec()).ok()?], room)),
+            HirKind::Class(Class::Unicode(class)) if class.iter().map(|range| range.len()).sum::<usize>() <= CLASS_CHARACTERS_MAX => {
+                exact(counted(class.iter().flat_map(|range| range.start()..=range.end()).map(String::from), room))
+            }
+            HirKind::Class(_) => Some(Self { exact: Vec::new(), prefixes: counted([String::new()], room)? }),
+            HirKind::Capture(group) => Self::of(&group.sub, room),
+            HirKind::Concat(parts) => Self::of_sequence(parts.iter(), room),
+            HirKind::Alternation(branches) => {
+                let mut all = Self::default();
+                for branch in branches {
+                    let mut own = Self::of(branch, room)?;
+                    all.exact.append(&mut own.exact);
+                    all.prefixes.append(&mut own.prefixes);
+                }
+                Some(all)
+            }
+            HirKind::Repetition(repetition) => {
+                let rounds = repetition.min.max(1);
+                let mut all = Self::of_sequence(repeat_n(&*repetition.sub, rounds as usize), room)?;
+                if repetition.max != Some(rounds) {
+                    all.prefixes.append(&mut all.exact);
+                }
+                all.exact.extend((repetition.min == 0).then(String::new));
+                Some(all)
+            }
+        }
+    }
+
+    fn of_sequence<'a>(parts: impl Iterator<Item = &'a Hir>, room: &mut usize) -> Option<Self> {
+        let mut all = Self { exact: vec![String::new()], prefixes: Vec::new() };
+        for part in parts {
+            let next = Self::of(part, room)?;
+            if all.exact.len().saturating_mul(next.exact.len() + next.prefixes.len()) > LITERALS_MAX {
+                all.prefixes.append(&mut all.exact);
+                break;
+            }
+            all.prefixes.extend(joined(&all.exact, &next.prefixes, room)?);
+            all.exact = joined(&all.exact, &next.exact, room)?;
+            if all.exact.is_empty() {
+                break;
+            }
+        }
+        Some(all)
+    }
+}
+
+/// Each of `heads` followed by each of `tails`.
+fn joined(heads: &[String], tails: &[String], room: &mut usize) -> Option<Vec<String>> {
+    counted(heads.iter().flat_map(|head| tails.iter().map(move |tail| [head.as_str(), tail.as_str()].concat())), room)
+}
+
+fn counted(texts: impl IntoIterator<Item = String>, room: &mut usize) -> Option<Vec<String>> {
+    let mut kept = Vec::new();
+    for text in texts {
+        *room = room.checked_sub(bytes_of(&text))?;
+        kept.push(text);
+    }
+    Some(kept)
 }
 
 /// Drops every prefix that begins with another one, so that the ranges they span do not overlap.
