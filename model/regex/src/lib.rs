@@ -293,6 +293,15 @@ mod tests {
     }
 
     #[test]
+    fn merging_alternatives_and_groups_counts_as_work() {
+        let steps = |pattern: &str| AnchoredRegex::for_matching(pattern).unwrap().parse_steps;
+        let classes: Vec<String> = (1..=200).map(|number| format!(r"[\x{{{number}0}}\x{{{number}2}}]")).collect();
+        assert!(steps(&classes.join("|")) > 200 * 200);
+        assert!(steps(&format!("{}{}{}", "(?:".repeat(20), "a?".repeat(100), ")".repeat(20))) > 20 * 100);
+        assert_eq!(steps("first|second"), 0);
+    }
+
+    #[test]
     fn templates_name_groups() {
         let regex = AnchoredRegex::new("(a)(?P<second>b)?(.*)").expect("valid pattern");
         let replace = |template| regex.replace("abc", template);

@@ -1,6 +1,7 @@
 //! RE2's syntax, as Go's `regexp/syntax` reads it with the flags that `regexp.Compile` uses.
 
 mod bracket_class;
+mod merging;
 
 use std::cell::Cell;
 
@@ -121,6 +122,7 @@ impl<'a> Parser<'a> {
             (repeats, height) = (repeats.max(piece.repeats), height.max(piece.height));
             alternatives.push(piece.hir);
             if !self.accept('|') {
+                self.spend(merging::steps(&alternatives))?;
                 return Ok(Piece { hir: Hir::alternation(alternatives), repeats, height });
             }
         }
