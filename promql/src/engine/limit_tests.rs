@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use model::labels::Labels;
 
+use super::aggregate::count_values::ValueCounts;
 use super::aggregate::groups::{AggregationSite, Groups};
 use super::binary::matching::{NameRemoval, match_vectors};
 use super::binary::sets;
@@ -18,7 +19,7 @@ use super::functions::info::InfoQuery;
 use super::grid::Grid;
 use super::notes::Notes;
 use super::options::{EngineOptions, QueryOptions};
-use super::plan::{self, EvaluationTimes, Node, VectorVector};
+use super::plan::{self, EvaluationTimes, Node, Text, VectorVector};
 use crate::ast::{Grouping, GroupingMode, VectorMatching};
 use crate::function_signatures::Function;
 use crate::memory_source::MemorySource;
@@ -127,6 +128,13 @@ fn info_series_of_vectors() {
     let (base, grid) = (series("a", "n"), grid());
     let query = InfoQuery::new(&[]).expect("valid");
     ends_early(|budget| query.combine(&base, &series("target_info", "version")[..1], &grid, budget));
+}
+
+#[test]
+fn counts_of_values_by_many_names() {
+    let grouping = Grouping { mode: GroupingMode::By, labels: (0..5000).map(|number: u32| Arc::from(format!("l{number}"))).collect() };
+    let (label, columns) = (Text { value: Arc::from("value"), invalid_utf8: None }, series("a", "n"));
+    ends_early(|budget| ValueCounts::new(&grouping, &label, 1)?.add(&columns[0], &mut budget.charge()));
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl ValueCounts {
         // Values often stay the same from step to step, and then so does the group.
         let mut last: Option<(u64, usize)> = None;
         let mut ticker = charge.ticker();
-        let work = (series_bytes(&column.labels) + self.label.len()) / SAMPLE_BYTES;
+        let work = (series_bytes(&column.labels) + self.label.len()) / SAMPLE_BYTES + self.index.work(&column.labels);
         for step in 0..self.steps {
             let Some(value) = column.value(step) else { continue };
             let bits = value.float().map(f64::to_bits);

@@ -74,6 +74,11 @@ impl GroupIndex {
         group
     }
 
+    /// The cost of [`Self::group_of`], in samples: each label is compared with each name of the grouping.
+    pub fn work(&self, labels: &Labels) -> usize {
+        labels.len() * self.group_labels.names.len()
+    }
+
     /// The labels of all groups, by number.
     pub fn groups(&self) -> &[Labels] {
         &self.groups

@@ -51,7 +51,7 @@ pub fn match_vectors(
         }
         let mut unmatched: Vec<bool> = (0..grid.steps).map(|step| column.is_present(step)).collect();
         for partner in ones[*signature].iter().map(|at| &one[*at]) {
-            ticker.tick(grid.steps)?;
+            ticker.tick(grid.steps + work(column, &operation.matching))?;
             let steps = (0..grid.steps).filter(|step| column.is_present(*step) && partner.is_present(*step));
             let steps: Vec<usize> = steps.inspect(|step| unmatched[*step] = false).collect();
             matcher.pair(Side::Column(column), Side::Column(partner), *signature, &steps, notes)?;
@@ -64,7 +64,7 @@ pub fn match_vectors(
     }
     if let Some(fill) = operation.matching.fill.left {
         for (column, signature) in one.iter().zip(&signatures.right) {
-            ticker.tick(grid.steps)?;
+            ticker.tick(grid.steps + work(column, &operation.matching))?;
             let labels = matched_labels(&column.labels, &operation.matching);
             let free = |step: &usize| column.is_present(*step) && matcher.matched[*signature].get(*step).is_none_or(|pairs| *pairs == 0);
             let steps: Vec<usize> = (0..grid.steps).filter(free).collect();

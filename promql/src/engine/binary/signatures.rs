@@ -23,9 +23,10 @@ fn is_matched(name: &str, matching: &VectorMatching) -> bool {
     }
 }
 
-/// The cost, in samples, of matching a series' labels: each is compared with each name that the operator lists.
+/// The cost, in samples, of matching a series' labels: each is compared with each name that the operator lists. The names to include are
+/// looked up even for a series without labels.
 pub fn work(column: &Column, matching: &VectorMatching) -> usize {
-    column.labels.len() * (matching.labels.len() + matching.include.len())
+    column.labels.len().max(1) * (matching.labels.len() + matching.include.len())
 }
 
 /// A number for each series of both sides; series with the same number match.

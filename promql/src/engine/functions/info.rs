@@ -21,6 +21,8 @@ pub struct InfoQuery {
     name_matchers: Vec<Matcher>,
     /// Which of their labels; all when empty.
     label_matchers: Vec<Matcher>,
+    /// The names in `label_matchers`.
+    label_names: BTreeSet<Arc<str>>,
 }
 
 impl InfoQuery {
@@ -34,7 +36,8 @@ impl InfoQuery {
         } else if !name_matchers.iter().any(|matcher| matches!(matcher.op, MatchOp::Equal | MatchOp::Regex)) {
             name_matchers.insert(0, regex_matcher(METRIC_NAME, ".+_info")?);
         }
-        Ok(InfoQuery { name_matchers, label_matchers })
+        let label_names = label_matchers.iter().map(|matcher| Arc::clone(&matcher.name)).collect();
+        Ok(InfoQuery { name_matchers, label_matchers, label_names })
     }
 
     /// Info series themselves stay as they are.
@@ -94,9 +97,12 @@ impl InfoQuery {
                 continue;
             }
             let candidates = infos_by_target.get(&target_of(&column.labels));
+            let positions = candidates.into_iter().flat_map(BTreeMap::values).flatten();
+            let work: usize = positions.map(|at| infos[*at].labels.len()).sum();
             // Which info series apply may change from step to step, and with them the labels of the result.
             let mut results: Vec<Column> = Vec::new();
             for step in (0..grid.steps).filter(|step| column.is_present(*step)) {
+                ticker.tick(work)?;
                 let holding = candidates.map_or_else(Vec::new, |by_name| newest_of_each_name(by_name, infos, step));
                 if holding.is_empty() && !no_labels_demanded {
                     continue;
@@ -118,7 +124,7 @@ impl InfoQuery {
     fn enriched(&self, labels: &Labels, infos: &[&Labels]) -> Result<Labels, QueryError> {
         let mut added: BTreeMap<&str, &Label> = BTreeMap::new();
         for label in infos.iter().flat_map(|info| info.iter()).filter(|label| &*label.name != METRIC_NAME) {
-            let wanted = self.label_matchers.is_empty() || self.label_matchers.iter().any(|matcher| matcher.name == label.name);
+            let wanted = self.label_names.is_empty() || self.label_names.contains(&label.name);
             if !wanted {
                 continue;
             }
