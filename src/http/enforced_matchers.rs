@@ -44,6 +44,8 @@ pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
             return Err(Failure::parameter(name, format!("more than {MATCHERS_MAX} matchers or {BYTES_MAX} bytes in all; send fewer")));
         }
     }
+    // The query that they restrict may run on an async worker, so nothing is left to compute at first use.
+    Matcher::analyze(&matchers);
     Ok(matchers)
 }
 
