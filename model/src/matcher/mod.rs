@@ -285,6 +285,24 @@ mod tests {
     }
 
     #[test]
+    fn the_shape_of_every_small_pattern_agrees_with_the_pattern() {
+        let parts = ["", "a", "b?", "[ab]", ".", "a*", "b+", "(a|ab)", "(ab?){2}", "(a|b.*)?", "a{1,2}", "(|b)", "|"];
+        let words = |length| (0..1 << length).map(move |bits| (0..length).map(|at| ['a', 'b'][bits >> at & 1]).collect::<String>());
+        let values: Vec<String> = (0..=5_usize).flat_map(words).collect();
+        for pattern in parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.iter().map(move |c| format!("{a}{b}{c}")))) {
+            let (regex, shape) = (go_regex::AnchoredRegex::for_matching(&pattern).unwrap(), shape(&pattern));
+            for value in &values {
+                let matches = regex.is_match(value);
+                match &shape {
+                    Shape::Literals(literals) => assert_eq!(literals.contains(value), matches, "{pattern} {value}"),
+                    Shape::Prefixes(prefixes) => assert!(!matches || prefixes.iter().any(|p| value.starts_with(p)), "{pattern} {value}"),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    #[test]
     fn finding_the_literals_takes_work_in_proportion_to_the_text() {
         // Each group copies all literals.
         assert!(matches!(shape("[a-p]{2}()"), Shape::Literals(literals) if literals.len() == 256));

@@ -78,9 +78,9 @@ impl Shape {
         }
     }
 
-    /// `None` if the pattern has no useful literals, or if finding them allocates more than `room` bytes.
-    fn of(tree: &Hir, mut room: usize) -> Option<Self> {
-        let Literals { exact: mut texts, mut prefixes } = Literals::of(tree, &mut room)?;
+    /// `None` if the pattern has no useful literals, or if finding them allocates more than `budget` bytes.
+    fn of(tree: &Hir, mut budget: usize) -> Option<Self> {
+        let Literals { exact: mut texts, mut prefixes } = Literals::of(tree, &mut budget)?;
         let is_exact = prefixes.is_empty();
         texts.append(&mut prefixes);
         texts.sort_unstable();
@@ -101,7 +101,7 @@ fn bytes_of(text: &str) -> usize {
 
 /// Every string that a part of a pattern matches is one of `exact`, or begins with one of `prefixes`.
 ///
-/// The library's `Extractor` limits its result but not its work, which can be that of all literals for every part of the pattern.
+/// The library's `Extractor` is not used, because it limits its result but not its work.
 #[derive(Default)]
 struct Literals {
     exact: Vec<String>,
@@ -109,23 +109,23 @@ struct Literals {
 }
 
 impl Literals {
-    /// Each string that is made is subtracted from `room`. `None` when that is used up, and for assertions.
-    fn of(tree: &Hir, room: &mut usize) -> Option<Self> {
+    /// Each string that is made is subtracted from `budget`. `None` when that is used up, and for assertions.
+    fn of(tree: &Hir, budget: &mut usize) -> Option<Self> {
         let exact = |texts: Option<Vec<String>>| texts.map(|exact| Self { exact, prefixes: Vec::new() });
         match tree.kind() {
             HirKind::Look(_) => None,
-            HirKind::Empty => exact(counted([String::new()], room)),
-            HirKind::Literal(literal) => exact(counted([String::from_utf8(literal.0.to_vec()).ok()?], room)),
+            HirKind::Empty => exact(counted([String::new()], budget)),
+            HirKind::Literal(literal) => exact(counted([String::from_utf8(literal.0.to_vec()).ok()?], budget)),
             HirKind::Class(Class::Unicode(class)) if class.iter().map(|range| range.len()).sum::<usize>() <= CLASS_CHARACTERS_MAX => {
-                exact(counted(class.iter().flat_map(|range| range.start()..=range.end()).map(String::from), room))
+                exact(counted(class.iter().flat_map(|range| range.start()..=range.end()).map(String::from), budget))
             }
-            HirKind::Class(_) => Some(Self { exact: Vec::new(), prefixes: counted([String::new()], room)? }),
-            HirKind::Capture(group) => Self::of(&group.sub, room),
-            HirKind::Concat(parts) => Self::of_sequence(parts.iter(), room),
+            HirKind::Class(_) => Some(Self { exact: Vec::new(), prefixes: counted([String::new()], budget)? }),
+            HirKind::Capture(group) => Self::of(&group.sub, budget),
+            HirKind::Concat(parts) => Self::of_sequence(parts.iter(), budget),
             HirKind::Alternation(branches) => {
                 let mut all = Self::default();
                 for branch in branches {
-                    let mut own = Self::of(branch, room)?;
+                    let mut own = Self::of(branch, budget)?;
                     all.exact.append(&mut own.exact);
                     all.prefixes.append(&mut own.prefixes);
                 }
@@ -133,7 +133,7 @@ impl Literals {
             }
             HirKind::Repetition(repetition) => {
                 let rounds = repetition.min.max(1);
-                let mut all = Self::of_sequence(repeat_n(&*repetition.sub, rounds as usize), room)?;
+                let mut all = Self::of_sequence(repeat_n(&*repetition.sub, rounds as usize), budget)?;
                 if repetition.max != Some(rounds) {
                     all.prefixes.append(&mut all.exact);
                 }
@@ -143,16 +143,16 @@ impl Literals {
         }
     }
 
-    fn of_sequence<'a>(parts: impl Iterator<Item = &'a Hir>, room: &mut usize) -> Option<Self> {
+    fn of_sequence<'a>(parts: impl Iterator<Item = &'a Hir>, budget: &mut usize) -> Option<Self> {
         let mut all = Self { exact: vec![String::new()], prefixes: Vec::new() };
         for part in parts {
-            let next = Self::of(part, room)?;
+            let next = Self::of(part, budget)?;
             if all.exact.len().saturating_mul(next.exact.len() + next.prefixes.len()) > LITERALS_MAX {
                 all.prefixes.append(&mut all.exact);
                 break;
             }
-            all.prefixes.extend(joined(&all.exact, &next.prefixes, room)?);
-            all.exact = joined(&all.exact, &next.exact, room)?;
+            all.prefixes.extend(joined(&all.exact, &next.prefixes, budget)?);
+            all.exact = joined(&all.exact, &next.exact, budget)?;
             if all.exact.is_empty() {
                 break;
             }
@@ -162,14 +162,14 @@ impl Literals {
 }
 
 /// Each of `heads` followed by each of `tails`.
-fn joined(heads: &[String], tails: &[String], room: &mut usize) -> Option<Vec<String>> {
-    counted(heads.iter().flat_map(|head| tails.iter().map(move |tail| [head.as_str(), tail.as_str()].concat())), room)
+fn joined(heads: &[String], tails: &[String], budget: &mut usize) -> Option<Vec<String>> {
+    counted(heads.iter().flat_map(|head| tails.iter().map(move |tail| [head.as_str(), tail.as_str()].concat())), budget)
 }
 
-fn counted(texts: impl IntoIterator<Item = String>, room: &mut usize) -> Option<Vec<String>> {
+fn counted(texts: impl IntoIterator<Item = String>, budget: &mut usize) -> Option<Vec<String>> {
     let mut kept = Vec::new();
     for text in texts {
-        *room = room.checked_sub(bytes_of(&text))?;
+        *budget = budget.checked_sub(bytes_of(&text))?;
         kept.push(text);
     }
     Some(kept)
