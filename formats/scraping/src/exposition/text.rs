@@ -159,7 +159,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             return Ok(());
         }
         // Prometheus applies a `TYPE` to whatever names follow; the Pushgateway only to its family.
-        let is_of_family = S::IS_SCRAPE || rest.starts_with(b"{") || rest.starts_with(self.histograms.family.as_bytes());
+        let is_of_family = S::IS_SCRAPE || rest.starts_with(b"{") || line_starts_with(rest, self.histograms.family.as_bytes());
         let context = if is_of_family { self.context } else { Context::Plain };
         let expected = self.feed.cache_pass.expected(rest, context as u64, |end| series_text::can_end(rest, end));
         let handle = match expected {
@@ -402,5 +402,22 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             self.feed.composed(&part, &self.attached.float(*value))?;
         }
         Ok(())
+    }
+}
+
+/// Compares only the first line of `rest`: a quoted family name may hold line breaks, and repeat the next megabyte of the body.
+#[inline]
+fn line_starts_with(rest: &[u8], name: &[u8]) -> bool {
+    rest.get(..name.len()).is_some_and(|start| memchr(b'\n', start).is_none() && start == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::line_starts_with;
+
+    #[test]
+    fn a_family_name_is_compared_with_one_line() {
+        let names = ["", "a", "b", "a_sum 1\na", "a_name_longer_than_the_body"];
+        assert_eq!(names.map(|name| line_starts_with(b"a_sum 1\na 1\n", name.as_bytes())), [true, true, false, false, false]);
     }
 }
