@@ -5,6 +5,7 @@ pub mod cache;
 pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
+mod chunk_table;
 pub mod sorted_table;
 pub mod window;
 pub mod table_writer;

@@ -18,6 +18,7 @@ use crate::histogram::EncodedSamples;
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
+use crate::state_db::chunk_table::ChunkTable;
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -345,58 +346,6 @@ impl RecentChunks {
     pub fn memory_bytes(&self) -> u64 {
         let times: usize = self.times.iter().map(|times| times.capacity() * 8 + 24).sum();
         (self.floats.memory_bytes() + self.histograms.memory_bytes() + times) as u64
-    }
-}
-
-/// Encoded chunks, found by their series.
-#[derive(Default)]
-pub(crate) struct ChunkTable {
-    bytes: Vec<u8>,
-    /// (series, end of its chunk in `bytes`); parts of one series stand side by side.
-    chunks: Vec<(SeriesId, u32)>,
-    /// Position of a series' first chunk in `chunks`, by series number from `first_series` on.
-    starts: Vec<u32>,
-    first_series: SeriesId,
-}
-
-const NO_CHUNK: u32 = u32::MAX;
-
-impl ChunkTable {
-    /// Takes encoded chunks: (series, end of the chunk in `bytes`), parts side by side.
-    pub fn new(bytes: Vec<u8>, chunks: Vec<(SeriesId, u32)>) -> Self {
-        let first_series = chunks.iter().map(|chunk| chunk.0).min().unwrap_or(0);
-        let last_series = chunks.iter().map(|chunk| chunk.0).max().unwrap_or(0);
-        let mut starts = vec![NO_CHUNK; (last_series - first_series) as usize + 1];
-        for (position, (series, _)) in chunks.iter().enumerate().rev() {
-            starts[(series - first_series) as usize] = position as u32;
-        }
-        Self { bytes, chunks, starts, first_series }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
-    }
-
-    /// How many chunks there are, and of how many series.
-    fn count(&self) -> (u64, u64) {
-        let series = self.starts.iter().filter(|start| **start != NO_CHUNK).count();
-        (self.chunks.len() as u64, series as u64)
-    }
-
-    /// The chunks of one series.
-    fn of_series(&self, series: SeriesId) -> impl Iterator<Item = &[u8]> {
-        let slot = series.checked_sub(self.first_series).and_then(|slot| self.starts.get(slot as usize));
-        let first = slot.map_or(self.chunks.len(), |&start| (start as usize).min(self.chunks.len()));
-        let here = self.chunks[first..].iter().enumerate().take_while(move |(_, chunk)| chunk.0 == series);
-        here.map(move |(offset, chunk)| {
-            let position = first + offset;
-            let start = if position == 0 { 0 } else { self.chunks[position - 1].1 };
-            &self.bytes[start as usize..chunk.1 as usize]
-        })
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.chunks.capacity() * 8 + self.starts.capacity() * 4
     }
 }
 

@@ -19,8 +19,9 @@ use crate::histogram::{self, chunk::HistogramSample};
 use crate::index::MetricId;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
+use crate::state_db::chunk_table::ChunkTable;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, TableKey, bucket_of, bucket_start};
-use crate::state_db::sorted_table::{ChunkTable, RecentChunks, SortedTable, TableMemory};
+use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableMemory};
 
 /// A table stops sharing timestamps if, after this many blocks, they are used less than twice on average.
 const TIMES_TRIED: usize = 256;
