@@ -39,6 +39,10 @@ impl Grouping {
     /// If a name occurs twice, the later label wins. Fails if the labels are invalid.
     pub fn new(labels: impl IntoIterator<Item = (String, String)>) -> Result<Grouping, LabelProblem> {
         let mut grouping = Grouping { labels: labels.into_iter().collect(), push_time: Vec::new(), failure_time: Vec::new() };
+        // Empty ones count too: `key_of` visits them for each series.
+        if grouping.labels.len() > label_forms::LABELS_MAX {
+            return Err(LabelProblem::TooManyLabels);
+        }
         grouping.push_time = grouping.key_of([(METRIC_NAME, PUSH_TIME)].into_iter())?;
         grouping.failure_time = grouping.key_of([(METRIC_NAME, FAILURE_TIME)].into_iter())?;
         Ok(grouping)
@@ -239,4 +243,16 @@ pub fn too_large() -> PushFailure {
 
 fn damaged(error: impl std::fmt::Display) -> PushFailure {
     PushFailure::Internal(format!("pack or unpack a pushed group: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_labels_of_a_grouping_key_count_against_the_limit() {
+        let problem = |count: usize| Grouping::new((0..count).map(|number| (format!("l{number}"), String::new()))).err();
+        assert_eq!(problem(label_forms::LABELS_MAX), None);
+        assert_eq!(problem(label_forms::LABELS_MAX + 1), Some(LabelProblem::TooManyLabels));
+    }
 }
