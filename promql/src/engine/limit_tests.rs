@@ -16,6 +16,8 @@ use super::error::QueryError;
 use super::evaluator::Evaluator;
 use super::functions::histogram_calls::{HistogramFunction, Histograms, Naming};
 use super::functions::info::InfoQuery;
+use super::functions::range_call::RangeFunction;
+use super::functions::window::{SplitSeries, Subject};
 use super::grid::Grid;
 use super::notes::Notes;
 use super::options::{EngineOptions, QueryOptions};
@@ -53,10 +55,14 @@ fn ends_early<T: std::fmt::Debug>(work: impl Fn(&Budget) -> Result<T, QueryError
     assert_eq!(work(&budget(true)).expect_err("the query is over"), QueryError::Canceled("expression evaluation"));
 }
 
-fn operation(query: &str) -> VectorVector {
+fn compiled(query: &str) -> Node {
     let expr = parse(query, ParserOptions::default()).expect("valid");
     let times = EvaluationTimes { start_ms: 0, end_ms: 99_000, step_ms: 1000, subquery_step_ms: 1000 };
-    match plan::compile(&expr, times).expect("compiles") {
+    plan::compile(&expr, times).expect("compiles")
+}
+
+fn operation(query: &str) -> VectorVector {
+    match compiled(query) {
         Node::VectorVector(operation) => *operation,
         other => panic!("{other:?}"),
     }
@@ -135,6 +141,32 @@ fn counts_of_values_by_many_names() {
     let grouping = Grouping { mode: GroupingMode::By, labels: (0..5000).map(|number: u32| Arc::from(format!("l{number}"))).collect() };
     let (label, columns) = (Text { value: Arc::from("value"), invalid_utf8: None }, series("a", "n"));
     ends_early(|budget| ValueCounts::new(&grouping, &label, 1)?.add(&columns[0], &mut budget.charge()));
+}
+
+/// Evaluates a range function at 1000 steps. Each window has the same 1000 samples, and each sample is lower than the one before.
+fn over_falling_samples(query: &str, scalars: &[Vec<f64>], budget: &Budget) -> (Result<(), QueryError>, Notes) {
+    let Node::RangeCall(call) = compiled(query) else { panic!("{query} is no range function") };
+    let (grid, labels) = (Grid { steps: 1000, ..grid() }, Labels::empty());
+    let mut series = SplitSeries::default();
+    series.floats.times = (-1000..0).collect();
+    series.floats.values = (0..1000_u32).rev().map(f64::from).collect();
+    let (mut column, mut notes) = (Column::empty(labels.clone(), grid.steps), Notes::new(&grid));
+    let subject = Subject { labels: &labels, position: call.position, budget };
+    let function = RangeFunction::new(&call, grid, 1, scalars, budget);
+    (function.evaluate(&series, &mut Default::default(), &mut column, subject, &mut notes), notes)
+}
+
+#[test]
+fn resets_in_many_windows() {
+    ends_early(|budget| over_falling_samples("rate(a[1h])", &[], budget).0);
+}
+
+#[test]
+fn annotations_of_invalid_quantiles() {
+    let quantiles: [Vec<f64>; 1] = [(2..1002_u32).map(f64::from).collect()];
+    let noted = |is_over| over_falling_samples("quantile_over_time(2, a[1h])", &quantiles, &budget(is_over)).1.annotations.iter().count();
+    assert_eq!(noted(false), 1000);
+    assert!(noted(true) < 1000);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use model::histogram::FloatHistogram;
 use model::rollup::DownsampledRange;
 use model::sample::SampleValue;
 
-use super::super::budget::Budget;
+use super::super::budget::{Budget, Ticker};
 use super::super::column::{Column, SAMPLE_BYTES};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
@@ -29,6 +29,9 @@ use super::windows::Windows;
 use crate::annotations::AnnotationKind;
 use crate::ast::Extension;
 use crate::function_signatures::Function;
+
+/// Adding an annotation formats its text, which takes as long as this many samples.
+const ANNOTATION_SAMPLES: usize = 100;
 
 /// A call with its scalar arguments evaluated, ready to be applied to one series after the other.
 pub struct RangeFunction<'a> {
@@ -179,13 +182,13 @@ impl<'a> RangeFunction<'a> {
         }
         let (times, values) = (series.floats.times.as_slice(), series.floats.values.as_slice());
         windows.find(times, series.omitted, self.ranges());
+        let mut ticker = self.budget.ticker();
         if let Some(kind) = rate_kind_of(self.call.function) {
             windows.find_reaches(times, self.ranges());
-            rate_over_windows(values, kind, windows, self.call.source.range_ms(), column);
+            rate_over_windows(values, kind, windows, self.call.source.range_ms(), column, &mut ticker)?;
             notes.count_windows(windows.samples(), windows.read());
             return Ok(true);
         }
-        let mut ticker = self.budget.ticker();
         let mut room = std::mem::take(&mut windows.room);
         let bounds = windows.bounds();
         let time_of = |position: usize| times[position] as f64 / 1000.0;
@@ -202,7 +205,7 @@ impl<'a> RangeFunction<'a> {
             Function::Resets => sliding::events(values, bounds, Event::Reset, column),
             Function::QuantileOverTime => {
                 let quantiles = self.scalars.first().map_or(&[][..], Vec::as_slice);
-                self.note_quantiles(bounds, quantiles, subject, notes);
+                self.note_quantiles(bounds, quantiles, subject, notes, &mut ticker)?;
                 sliding::quantiles(values, bounds, quantiles, column, &mut ticker)?;
             }
             Function::CountOverTime => of_each(bounds, column, |window| (window.len() as u64 + series.omitted) as f64),
@@ -232,11 +235,20 @@ impl<'a> RangeFunction<'a> {
         (0..self.grid.steps as i64).map(move |step| (first.0 + step * step_ms, first.1 + step * step_ms))
     }
 
-    fn note_quantiles(&self, windows: &[Bounds], quantiles: &[f64], subject: Subject, notes: &mut Notes) {
+    fn note_quantiles(
+        &self,
+        windows: &[Bounds],
+        quantiles: &[f64],
+        subject: Subject,
+        notes: &mut Notes,
+        ticker: &mut Ticker,
+    ) -> Result<(), QueryError> {
         let used = windows.iter().zip(quantiles).filter(|(window, _)| window.len() > 0);
         for (_, quantile) in used.filter(|(_, quantile)| !(0.0..=1.0).contains(*quantile)) {
+            ticker.tick(ANNOTATION_SAMPLES)?;
             notes.push(AnnotationKind::InvalidQuantile { quantile: *quantile }, subject.position);
         }
+        Ok(())
     }
 
     /// The window of a step, still without samples.

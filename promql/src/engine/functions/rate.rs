@@ -2,7 +2,9 @@
 
 use model::{simd, vectorized};
 
+use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column};
+use super::super::error::QueryError;
 use super::super::notes::Notes;
 use super::extrapolation::{Extrapolation, RateKind};
 use super::start_time::{has_overlap, is_reset};
@@ -56,10 +58,16 @@ pub fn note_overlap(subject: Subject, notes: &mut Notes) {
     notes.push(AnnotationKind::StartTimeOverlap { metric: subject.metric(), occurrences: 1 }, subject.position);
 }
 
-/// The values of all windows for a series of floats without start times and without extension, in O(samples + steps): the increase in a
-/// window is its last value minus its first, plus the values before the resets in it, which are found once. `windows` provides the
-/// extrapolation.
-pub fn rate_over_windows(values: &[f64], kind: RateKind, windows: &mut Windows, range_ms: i64, column: &mut Column) {
+/// The values of all windows for a series of floats without start times and without extension: the increase in a window is its last value
+/// minus its first, plus the values before the resets in it, which are found once. `windows` provides the extrapolation.
+pub fn rate_over_windows(
+    values: &[f64],
+    kind: RateKind,
+    windows: &mut Windows,
+    range_ms: i64,
+    column: &mut Column,
+    ticker: &mut Ticker,
+) -> Result<(), QueryError> {
     let mut firsts = std::mem::take(&mut windows.room);
     let (floats, bounds) = (&mut column.floats[windows.filled()], &windows.bounds()[windows.filled()]);
     firsts.resize(floats.len(), 0.0);
@@ -71,30 +79,33 @@ pub fn rate_over_windows(values: &[f64], kind: RateKind, windows: &mut Windows, 
         }
     }
     if kind.is_counter() {
-        add_lost_in_resets(values, bounds, floats);
+        add_lost_in_resets(values, bounds, floats, ticker)?;
     }
     vectorized!(windows.extrapolate(floats, kind.is_counter().then_some(&firsts), kind.divisor(range_ms)));
     if has_gaps {
         floats.iter_mut().zip(bounds).filter(|(_, window)| window.len() < 2).for_each(|(value, _)| *value = ABSENT);
     }
     windows.room = firsts;
+    Ok(())
 }
 
-/// Adds to the increase in each window the values before the resets in it.
-fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64]) {
+/// Adds to the increase in each window the values before the resets in it. Every sample may be a reset, and lie in every window.
+fn add_lost_in_resets(values: &[f64], windows: &[Bounds], increases: &mut [f64], ticker: &mut Ticker) -> Result<(), QueryError> {
     let resets = resets_of(values);
     if resets.is_empty() {
-        return;
+        return Ok(());
     }
     let mut first_reset = 0;
     for (increase, window) in increases.iter_mut().zip(windows) {
         while first_reset < resets.len() && resets[first_reset] <= window.from {
             first_reset += 1;
         }
+        ticker.tick(window.len().min(resets.len() - first_reset))?;
         for reset in resets[first_reset..].iter().take_while(|reset| **reset < window.to) {
             *increase += values[*reset - 1];
         }
     }
+    Ok(())
 }
 
 /// The positions of the samples that are lower than the one before. Most blocks of samples have none, which is found without a branch per
