@@ -8,6 +8,7 @@ use model::labels::Labels;
 
 use super::aggregate::count_values::ValueCounts;
 use super::aggregate::groups::{AggregationSite, Groups};
+use super::aggregate::selection::select;
 use super::binary::matching::{NameRemoval, match_vectors};
 use super::binary::sets;
 use super::budget::Budget;
@@ -167,6 +168,14 @@ fn annotations_of_invalid_quantiles() {
     let noted = |is_over| over_falling_samples("quantile_over_time(2, a[1h])", &quantiles, &budget(is_over)).1.annotations.iter().count();
     assert_eq!(noted(false), 1000);
     assert!(noted(true) < 1000);
+}
+
+#[test]
+fn ties_between_long_labels() {
+    let Node::Aggregate(aggregate) = compiled("topk(1, a)") else { panic!("no aggregation") };
+    let long = |column: &Column| Column { labels: column.labels.with("long", "x".repeat(10_000)), ..column.clone() };
+    let columns: Vec<Column> = series("a", "n")[..2].iter().map(long).collect();
+    ends_early(|budget| select(&aggregate, &[1.0; STEPS], columns.clone(), budget.ticker(), &mut Notes::new(&grid())));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use model::number::general;
 
 use super::super::budget::Ticker;
-use super::super::column::{Column, is_absent};
+use super::super::column::{Column, SAMPLE_BYTES, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::notes::Notes;
 use super::super::plan::Aggregate;
@@ -44,8 +44,10 @@ pub fn select(
         return Ok(chosen.into_iter().map(|at| columns[at].clone()).collect());
     }
     let mut keep = vec![vec![false; parameter.len()]; columns.len()];
+    // Labels are compared at a tie, and `limit_ratio` hashes them.
+    let step_work: usize = columns.iter().map(|column| series_bytes(&column.labels) / SAMPLE_BYTES).sum();
     for (step, parameter) in parameter.iter().enumerate() {
-        ticker.tick(columns.len())?;
+        ticker.tick(step_work)?;
         selection.choose(step, *parameter).into_iter().for_each(|at| keep[at][step] = true);
     }
     let mut columns = columns;
