@@ -9,6 +9,12 @@ use model::time_text::rfc3339;
 
 use crate::position::{LineAndColumn, PositionRange};
 
+/// The beginning of a label's value, to be quoted in an annotation. One may be formatted at every step, and a query can make long values.
+pub(crate) fn excerpt(value: &str) -> String {
+    const BYTES_MAX: usize = 256;
+    value[..value.floor_char_boundary(BYTES_MAX)].to_owned()
+}
+
 /// How much an annotation matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Severity {

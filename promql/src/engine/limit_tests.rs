@@ -179,6 +179,16 @@ fn ties_between_long_labels() {
 }
 
 #[test]
+fn annotations_quote_the_beginning_of_long_labels() {
+    let (long, mut notes) = ("x".repeat(5000), Notes::new(&grid()));
+    let labels = Labels::from_pairs([("__name__", long.as_str()), ("le", long.as_str())]);
+    Subject { labels: &labels, position: PositionRange::default(), budget: &budget(false) }.not_a_counter(&mut notes);
+    let columns = [Column { labels, floats: vec![1.0; STEPS], ..Column::default() }];
+    Histograms::gather(&columns, PositionRange::default(), Naming::Known, &mut notes);
+    assert_eq!(notes.annotations.warnings("", 0).iter().filter(|text| text.len() < 1000).count(), 2);
+}
+
+#[test]
 fn the_end_of_aggregations() {
     let columns = series("a", "n");
     for (op, labels) in [(AggregateOp::Quantile, vec![]), (AggregateOp::Sum, vec![Arc::from("n")])] {

@@ -4,7 +4,7 @@ use model::histogram::{FloatHistogram, IncompatibleSchemas};
 
 use super::super::functions::{HistogramMean, HistogramSum};
 use super::super::notes::Notes;
-use crate::annotations::AnnotationKind;
+use crate::annotations::{AnnotationKind, excerpt};
 use crate::position::PositionRange;
 
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl HistogramTotal {
 
     fn check(&mut self, outcome: Result<(), IncompatibleSchemas>, metric: &str, position: PositionRange, notes: &mut Notes) {
         if outcome.is_err() {
-            notes.push(AnnotationKind::MixedExponentialCustomHistograms { metric: metric.to_owned() }, position);
+            notes.push(AnnotationKind::MixedExponentialCustomHistograms { metric: excerpt(metric) }, position);
             *self = HistogramTotal::Incompatible;
         }
     }

@@ -8,7 +8,7 @@ use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 use model::sample::is_stale;
 use model::simd;
 
-use crate::annotations::AnnotationKind;
+use crate::annotations::{AnnotationKind, excerpt};
 use crate::ast::Extension;
 use crate::position::PositionRange;
 use crate::source::SeriesBuffer;
@@ -299,7 +299,7 @@ impl Subject<'_> {
     }
 
     pub fn metric(&self) -> String {
-        self.labels.metric_name().to_owned()
+        excerpt(self.labels.metric_name())
     }
 
     pub fn mixed_floats_histograms(&self, notes: &mut Notes) {

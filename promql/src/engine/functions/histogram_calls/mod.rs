@@ -12,12 +12,9 @@ use super::super::column::{Column, is_absent};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
-use crate::annotations::{AnnotationKind, ForcedMonotonicity};
+use crate::annotations::{AnnotationKind, ForcedMonotonicity, excerpt};
 use crate::position::PositionRange;
 use classic_histogram::ClassicBucket;
-
-/// So much of a label is quoted in a warning. No stored value is longer.
-const QUOTED_BYTES_MAX: usize = 16 << 10;
 
 /// What to compute for each histogram; parameters have one value per step.
 pub enum HistogramFunction<'a> {
@@ -54,8 +51,7 @@ impl<'a> Histograms<'a> {
         for (at, column) in columns.iter().enumerate().filter(|(_, column)| column.has_floats()) {
             let bound = column.labels.get(BUCKET_LABEL);
             let Ok(upper) = bound.parse::<f64>() else {
-                let value = bound[..bound.floor_char_boundary(QUOTED_BYTES_MAX)].to_owned();
-                let kind = AnnotationKind::BadBucketLabel { metric: histograms.metric(&column.labels), value };
+                let kind = AnnotationKind::BadBucketLabel { metric: histograms.metric(&column.labels), value: excerpt(bound) };
                 notes.push(kind, position);
                 continue;
             };
@@ -70,7 +66,7 @@ impl<'a> Histograms<'a> {
     }
 
     fn metric(&self, labels: &Labels) -> String {
-        if self.naming == Naming::Known { labels.metric_name().to_owned() } else { String::new() }
+        if self.naming == Naming::Known { excerpt(labels.metric_name()) } else { String::new() }
     }
 
     /// The results for all histograms at all steps.
@@ -121,7 +117,7 @@ impl<'a> Histograms<'a> {
         labels: &Labels,
         notes: &mut Notes,
     ) -> f64 {
-        let metric = || labels.metric_name().to_owned();
+        let metric = || excerpt(labels.metric_name());
         match question {
             HistogramFunction::Quantile(quantiles) => {
                 let result = histogram.quantile(quantiles[step]);
