@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use model::labels::{Label, Labels, METRIC_NAME};
 
+use super::super::plan::{has_name, sort_names};
 use crate::ast::{Grouping, GroupingMode};
 
 /// The labels that a grouping keeps.
@@ -17,7 +18,9 @@ pub struct GroupLabels {
 
 impl GroupLabels {
     pub fn new(grouping: &Grouping) -> GroupLabels {
-        GroupLabels { mode: grouping.mode, names: grouping.labels.clone() }
+        let mut names = grouping.labels.clone();
+        sort_names(&mut names);
+        GroupLabels { mode: grouping.mode, names }
     }
 
     /// Like `new`, but `name` is always a grouping label, whatever the mode.
@@ -25,12 +28,13 @@ impl GroupLabels {
         let mut labels = GroupLabels::new(grouping);
         if labels.mode == GroupingMode::By {
             labels.names.push(name.clone());
+            sort_names(&mut labels.names);
         }
         labels
     }
 
     fn keeps(&self, name: &str) -> bool {
-        let named = self.names.iter().any(|listed| &**listed == name);
+        let named = has_name(&self.names, name);
         match self.mode {
             GroupingMode::By => named,
             GroupingMode::Without => !named && name != METRIC_NAME,
@@ -74,7 +78,7 @@ impl GroupIndex {
         group
     }
 
-    /// The cost of [`Self::group_of`], in samples: each label is compared with each name of the grouping.
+    /// An upper bound on the cost of [`Self::group_of`], in samples.
     pub fn work(&self, labels: &Labels) -> usize {
         labels.len() * self.group_labels.names.len()
     }
@@ -105,6 +109,7 @@ mod tests {
         assert_eq!(groups(GroupingMode::By, &["x"]), ([0, 0], vec![r#"{x="1"}"#.to_owned()]));
         assert_eq!(groups(GroupingMode::Without, &["y"]), ([0, 0], vec![r#"{x="1"}"#.to_owned()]));
         assert_eq!(groups(GroupingMode::By, &["y", "z"]).0, [0, 1]);
+        assert_eq!(groups(GroupingMode::Without, &["y", "absent", "z", "x", "y"]), ([0, 0], vec!["{}".to_owned()]));
         assert_eq!(groups(GroupingMode::By, &[]), ([0, 0], vec!["{}".to_owned()]));
     }
 }

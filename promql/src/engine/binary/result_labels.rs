@@ -6,7 +6,7 @@ use super::super::column::is_metadata;
 use super::element::changes_meaning;
 use crate::ast::{Cardinality, MatchingMode};
 
-use super::super::plan::VectorVector;
+use super::super::plan::{VectorVector, has_name};
 
 /// Whether the metric name is dropped at once or at the end of the query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum NameRemoval {
 pub fn result_labels(operation: &VectorVector, many: &Labels, one: &Labels, removal: NameRemoval) -> Labels {
     let matching = &operation.matching;
     let drops_metadata = changes_meaning(operation.op) || (operation.return_bool && removal == NameRemoval::Now);
-    let listed = |name: &str| matching.labels.iter().any(|label| &**label == name);
+    let listed = |name: &str| has_name(&matching.labels, name);
     let is_kept = |name: &str| {
         !(drops_metadata && is_metadata(name))
             && (matching.cardinality != Cardinality::OneToOne || listed(name) == (matching.mode == MatchingMode::On))

@@ -8,6 +8,7 @@ use model::labels::{Label, Labels, METRIC_NAME};
 use super::super::budget::Ticker;
 use super::super::column::Column;
 use super::super::error::QueryError;
+use super::super::plan::has_name;
 use crate::ast::{MatchingMode, VectorMatching};
 
 /// The labels that are matched on.
@@ -16,15 +17,15 @@ pub fn matched_labels(labels: &Labels, matching: &VectorMatching) -> Labels {
 }
 
 fn is_matched(name: &str, matching: &VectorMatching) -> bool {
-    let is_listed = || matching.labels.iter().any(|label| &**label == name);
+    let is_listed = || has_name(&matching.labels, name);
     match matching.mode {
         MatchingMode::On => is_listed(),
         MatchingMode::Ignoring => name != METRIC_NAME && !is_listed(),
     }
 }
 
-/// The cost, in samples, of matching a series' labels: each is compared with each name that the operator lists. The names to include are
-/// looked up even for a series without labels.
+/// An upper bound on the cost, in samples, of matching a series' labels. The names to include are looked up even for a series without
+/// labels.
 pub fn work(column: &Column, matching: &VectorMatching) -> usize {
     column.labels.len().max(1) * (matching.labels.len() + matching.include.len())
 }

@@ -15,7 +15,7 @@ use super::super::error::QueryError;
 use super::durations::{EvaluationTimes, Sign, seconds_of_ms};
 use super::{
     Aggregate, Argument, Call, HistogramDetail, Node, RangeCall, RangeSource, SampleTime, ScalarSide, Selector, Subquery, Text,
-    VectorScalar, VectorVector,
+    VectorScalar, VectorVector, sort_names,
 };
 
 /// Compiles `expr` for one run.
@@ -153,7 +153,8 @@ impl Compiler {
             (ValueType::Scalar, _) => vector_scalar(right, left, ScalarSide::Left),
             (_, ValueType::Scalar) => vector_scalar(left, right, ScalarSide::Right),
             _ => {
-                let matching = binary.matching.clone().unwrap_or_default();
+                let mut matching = binary.matching.clone().unwrap_or_default();
+                sort_names(&mut matching.labels);
                 Node::VectorVector(Box::new(VectorVector { op, left, right, matching, return_bool, position }))
             }
         };

@@ -173,6 +173,7 @@ pub struct VectorVector {
     pub op: BinaryOp,
     pub left: Node,
     pub right: Node,
+    /// Its `labels` are sorted by [`sort_names`].
     pub matching: VectorMatching,
     pub return_bool: bool,
     pub position: PositionRange,
@@ -186,6 +187,16 @@ pub struct Aggregate {
     pub parameter: Option<Argument>,
     pub grouping: Grouping,
     pub position: PositionRange,
+}
+
+/// Sorts the names of `by`, `on` and the like for [`has_name`]: by length first, so that few names are compared byte by byte.
+pub fn sort_names(names: &mut [Arc<str>]) {
+    names.sort_unstable_by(|left, right| left.len().cmp(&right.len()).then_with(|| left.cmp(right)));
+}
+
+/// Whether `name` is one of `names`, which were sorted by [`sort_names`].
+pub fn has_name(names: &[Arc<str>], name: &str) -> bool {
+    names.binary_search_by(|listed| listed.len().cmp(&name.len()).then_with(|| listed.as_bytes().cmp(name.as_bytes()))).is_ok()
 }
 
 /// An argument and its position.
