@@ -33,6 +33,7 @@ pub fn router(app: Arc<App>) -> Router {
     Gate::new(app)
         .add(Policy::new(READ, Lane::Query).with_cors().with_tenants(), queries())
         .add(Policy::new(READ, Lane::Metadata).with_cors().with_tenants(), metadata())
+        .add(Policy::new(READ, Lane::Metadata).with_cors(), name_use())
         .add(Policy::new(READ, Lane::BulkRead).with_cors().with_tenants(), bulk_reads())
         .add(Policy::new(READ, Lane::Federation).with_cors().with_tenants(), federation())
         .add(Policy::new(READ, Lane::List).with_cors(), rules().merge(targets()).merge(activity()).merge(documents()))
@@ -139,8 +140,12 @@ fn metadata() -> Routes {
         .route("/api/v1/search/label_values", get(search::label_values).post(search::label_values))
         .route("/api/v1/query_exemplars", get(exemplars::exemplars).post(exemplars::exemplars))
         .route("/api/v1/metadata", get(exemplars::metadata))
-        .route("/api/v1/status/metric_names_stats", get(status_queries::metric_names))
         .route("/api/v1/status/tsdb", get(status_tsdb::tsdb))
+}
+
+/// Counts the queries of all users.
+fn name_use() -> Routes {
+    Router::new().route("/api/v1/status/metric_names_stats", get(status_queries::metric_names))
 }
 
 /// The state and the definitions of rules.

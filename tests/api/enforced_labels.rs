@@ -46,6 +46,7 @@ async fn enforced_conditions_hold_for_every_call() -> TestResult {
         "/api/v1/status/flags",
         "/api/v1/notifications",
         "/api/v1/status/self_metrics",
+        "/api/v1/status/metric_names_stats",
         "/api/v1/rules",
         "/api/v1/targets",
         "/api/v2/alerts",

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admission::Read;
-use crate::http::enforced_matchers;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_array};
@@ -86,8 +85,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let requests_max = if params.get("le") == Some("0") { Some(0) } else { requests_max };
     let pattern = params.get("match_pattern").map(|pattern| Matcher::new(MatchOp::Regex, "__name__", pattern)).transpose();
     let pattern = pattern.map_err(|error| Failure::parameter("match_pattern", error))?;
-    let mut selectors = pattern.into_iter().map(|pattern| vec![pattern]).collect();
-    enforced_matchers::enforce(&mut selectors, &app, &params)?;
+    let selectors = pattern.into_iter().map(|pattern| vec![pattern]).collect();
     let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
     let found = app.queries.labels(scope, &read.admitted, LabelQuery::Values("__name__".to_string()), usize::MAX).await?;
     let mut records: Vec<_> = found.answer.into_iter().map(|name| (app.queries.names().of(&name), name)).collect();
