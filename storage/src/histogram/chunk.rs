@@ -43,12 +43,16 @@ pub type HistogramSample = (i64, Histogram);
 /// Appends the samples, which are in the order of time, to `out`: as one chunk, or as more where frames change.
 pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSample], out: &mut Vec<u8>) {
     while !samples.is_empty() {
-        let (length, buckets) = next_chunk_layout(samples);
-        let (now, later) = samples.split_at(length);
-        let chunk = encode_one(encoder, base_ms, now, &buckets);
-        varint::put_bytes(out, &chunk);
-        samples = later;
+        samples = encode_first(encoder, base_ms, samples, out);
     }
+}
+
+/// Appends only the first chunk that [`encode`] would, and returns the samples that are left. `samples` must not be empty.
+pub fn encode_first<'a>(encoder: &mut Encoder, base_ms: i64, samples: &'a [HistogramSample], out: &mut Vec<u8>) -> &'a [HistogramSample] {
+    let (length, buckets) = next_chunk_layout(samples);
+    let (now, later) = samples.split_at(length);
+    varint::put_bytes(out, &encode_one(encoder, base_ms, now, &buckets));
+    later
 }
 
 /// The buckets of all samples of a chunk, by rising index.

@@ -2,35 +2,81 @@
 //!
 //! A bucket that does not change takes less than a bit on disk and eight bytes decoded, so the histograms of a day can be far larger than
 //! memory. Whatever reads tables or rollups merges and filters their times, and decodes only while it iterates.
+//!
+//! Even encoded, they have no limit: a sample may take a megabyte. So the chunks of a large series are not held, but read again when their
+//! samples are decoded.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::ops::{Range, RangeInclusive};
 
 use model::histogram::Histogram;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::chunk::{self, DecodedChunk, HistogramSample, Outline};
 use crate::chunk::Encoder;
-use crate::error::Result;
+use crate::fault::{Result, StorageError};
 
 /// A batch ends when its histograms take this much memory.
 const BATCH_BYTES: usize = 16 << 20;
 /// The memory limit for decoded chunks that overlap in time. Samples decoded ahead from further chunks may take as much again.
 const OPEN_BYTES_MAX: usize = 32 << 20;
+/// The memory limit for records that were read again.
+const REREAD_BYTES_MAX: usize = 48 << 20;
 
 /// Histograms of one series.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct EncodedSamples {
+    records: Vec<Record>,
     chunks: Vec<EncodedChunk>,
+    held_bytes: usize,
     /// The samples in the order in which they are decoded. They may be filtered and sorted.
     pub rows: Vec<Row>,
 }
 
-#[derive(Clone)]
+/// Reads a record from the database again; `None` if it is gone.
+pub(crate) type Reread = Box<dyn Fn() -> Result<Option<Vec<u8>>> + Send + Sync>;
+
+/// Consecutive chunks.
+enum Record {
+    Held(Box<[u8]>),
+    OnDisk { reread: Reread, hash: u64 },
+}
+
 struct EncodedChunk {
-    bytes: Arc<[u8]>,
+    record: usize,
+    bytes: Range<usize>,
     base_ms: i64,
     last_ms: i64,
+}
+
+/// Gives the bytes of chunks, and keeps the records that it has read for the next ones.
+struct ChunkReader<'a> {
+    records: &'a [Record],
+    reread: BTreeMap<usize, Vec<u8>>,
+    reread_bytes: usize,
+}
+
+impl<'a> ChunkReader<'a> {
+    fn new(records: &'a [Record]) -> Self {
+        Self { records, reread: BTreeMap::new(), reread_bytes: 0 }
+    }
+
+    fn bytes(&mut self, chunk: &EncodedChunk) -> Result<&[u8]> {
+        let (reread, hash) = match &self.records[chunk.record] {
+            Record::Held(record) => return Ok(&record[chunk.bytes.clone()]),
+            Record::OnDisk { reread, hash } => (reread, *hash),
+        };
+        if !self.reread.contains_key(&chunk.record) {
+            if self.reread_bytes >= REREAD_BYTES_MAX {
+                (self.reread, self.reread_bytes) = Default::default();
+            }
+            let changed = || StorageError::Refused("histograms expired or were rewritten while they were read; try again".into());
+            let record = reread()?.filter(|record| xxh3_64(record) == hash).ok_or_else(changed)?;
+            self.reread_bytes += record.len();
+            self.reread.insert(chunk.record, record);
+        }
+        Ok(&self.reread[&chunk.record][chunk.bytes.clone()])
+    }
 }
 
 /// The time of a sample, and where it is.
@@ -43,33 +89,53 @@ pub(crate) struct Row {
 
 impl EncodedSamples {
     pub fn clear(&mut self) {
+        self.records.clear();
         self.chunks.clear();
         self.rows.clear();
+        self.held_bytes = 0;
     }
 
-    /// Appends the samples in `range` of chunks that [`chunk::encode`] wrote with this `base_ms`.
+    /// The bytes of the chunks that are in memory.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Appends the samples in `range` of chunks that [`chunk::encode`] wrote with this `base_ms`. With `reread`, the chunks are not copied.
     ///
-    /// Errors: a chunk's checksum or header is wrong.
-    pub fn add(&mut self, record: &[u8], base_ms: i64, range: RangeInclusive<i64>) -> Result<()> {
-        for bytes in chunk::parts(record) {
+    /// Errors: a chunk's checksum or header is wrong. Then nothing is appended.
+    pub fn add(&mut self, record: &[u8], base_ms: i64, range: RangeInclusive<i64>, reread: Option<Reread>) -> Result<()> {
+        let (first_chunk, first_row) = (self.chunks.len(), self.rows.len());
+        let added = chunk::parts(record).try_for_each(|bytes| {
             let (bytes, chunk, before) = (bytes?, self.chunks.len() as u32, self.rows.len());
             let times = chunk::times(bytes, base_ms)?.into_iter().zip(0..);
             self.rows.extend(times.filter(|(time_ms, _)| range.contains(time_ms)).map(|(time_ms, row)| Row { time_ms, chunk, row }));
             if let Some(last) = self.rows[before..].last() {
-                self.chunks.push(EncodedChunk { bytes: bytes.into(), base_ms, last_ms: last.time_ms });
+                let start = bytes.as_ptr().addr() - record.as_ptr().addr();
+                self.chunks.push(EncodedChunk {
+                    record: self.records.len(),
+                    bytes: start..start + bytes.len(),
+                    base_ms,
+                    last_ms: last.time_ms,
+                });
             }
+            Ok(())
+        });
+        if added.is_err() {
+            self.chunks.truncate(first_chunk);
+            self.rows.truncate(first_row);
         }
+        let chunks = &mut self.chunks[first_chunk..];
+        let Some((first, last)) = chunks.first().zip(chunks.last()) else { return added };
+        let (start, end) = (first.bytes.start, last.bytes.end);
+        self.records.push(match reread {
+            Some(reread) => Record::OnDisk { reread, hash: xxh3_64(record) },
+            None => {
+                chunks.iter_mut().for_each(|chunk| chunk.bytes = chunk.bytes.start - start..chunk.bytes.end - start);
+                self.held_bytes += end - start;
+                Record::Held(record[start..end].into())
+            }
+        });
         Ok(())
-    }
-
-    /// Appends the samples of `other` in these rows.
-    pub fn add_rows(&mut self, other: &Self, rows: &[Row]) {
-        if rows.is_empty() {
-            return;
-        }
-        let before = self.chunks.len() as u32;
-        self.chunks.extend_from_slice(&other.chunks);
-        self.rows.extend(rows.iter().map(|row| Row { chunk: before + row.chunk, ..*row }));
     }
 
     /// Moves to the columns those samples for which `value_of`, given a time and an outline, has a value.
@@ -79,9 +145,10 @@ impl EncodedSamples {
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<()> {
+        let mut reader = ChunkReader::new(&self.records);
         for rows in std::mem::take(&mut self.rows).chunk_by(|left, right| left.chunk == right.chunk) {
             let chunk = &self.chunks[rows[0].chunk as usize];
-            let outlines = chunk::outlines(&chunk.bytes, chunk.base_ms)?;
+            let outlines = chunk::outlines(reader.bytes(chunk)?, chunk.base_ms)?;
             for row in rows {
                 if let Some(value) = value_of(row.time_ms, outlines[row.row as usize]) {
                     timestamps.push(row.time_ms);
@@ -97,6 +164,7 @@ impl EncodedSamples {
     /// Decodes the samples. If they are in the order of time, each chunk is decoded once, and only chunks that overlap are held together.
     /// Those that overlap beyond [`OPEN_BYTES_MAX`] are decoded several times, each time for their next few samples.
     pub fn iter(&self) -> impl Iterator<Item = Result<HistogramSample>> {
+        let mut reader = ChunkReader::new(&self.records);
         let mut open: Vec<(u32, DecodedChunk)> = Vec::new();
         // Samples of chunks that are not open, by their position in `rows`.
         let (mut ahead, mut ahead_bytes) = (BTreeMap::<usize, Histogram>::new(), 0);
@@ -110,7 +178,7 @@ impl EncodedSamples {
                 return Ok((row.time_ms, decoded.histogram(row.row as usize)));
             }
             let chunk = &self.chunks[row.chunk as usize];
-            let decoded = DecodedChunk::of(&chunk.bytes, chunk.base_ms)?;
+            let decoded = DecodedChunk::of(reader.bytes(chunk)?, chunk.base_ms)?;
             let histogram = decoded.histogram(row.row as usize);
             if open.iter().map(|(_, it)| it.memory_bytes()).sum::<usize>() < OPEN_BYTES_MAX {
                 open.push((row.chunk, decoded));
@@ -131,30 +199,33 @@ impl EncodedSamples {
     }
 
     /// Decodes the samples, and calls `take` with some megabytes of them at a time.
-    pub fn in_batches(&self, take: impl FnMut(&[HistogramSample])) -> Result<()> {
+    pub fn in_batches(&self, take: impl FnMut(&[HistogramSample]) -> Result<()>) -> Result<()> {
         in_batches(self.iter(), take)
     }
 
     /// Appends the samples, which must be in the order of time, to `out` as new chunks.
     pub fn encode(&self, encoder: &mut Encoder, base_ms: i64, out: &mut Vec<u8>) -> Result<()> {
-        self.in_batches(|batch| chunk::encode(encoder, base_ms, batch, out))
+        self.in_batches(|batch| {
+            chunk::encode(encoder, base_ms, batch, out);
+            Ok(())
+        })
     }
 }
 
 /// Calls `take` with some megabytes of `samples` at a time.
-pub(crate) fn in_batches(samples: impl Iterator<Item = Result<HistogramSample>>, mut take: impl FnMut(&[HistogramSample])) -> Result<()> {
+pub(crate) fn in_batches(
+    samples: impl Iterator<Item = Result<HistogramSample>>,
+    mut take: impl FnMut(&[HistogramSample]) -> Result<()>,
+) -> Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for sample in samples {
         let sample = sample?;
         bytes += sample.1.memory_bytes();
         batch.push(sample);
         if bytes >= BATCH_BYTES {
-            take(&std::mem::take(&mut batch));
+            take(&std::mem::take(&mut batch))?;
             bytes = 0;
         }
     }
-    if !batch.is_empty() {
-        take(&batch);
-    }
-    Ok(())
+    if batch.is_empty() { Ok(()) } else { take(&batch) }
 }

@@ -16,7 +16,7 @@ pub(crate) mod samples;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use encoded_samples::{EncodedSamples, in_batches};
+pub(crate) use encoded_samples::{EncodedSamples, Reread, in_batches};
 use model::histogram::Histogram;
 use xxhash_rust::xxh3::xxh3_64;
 

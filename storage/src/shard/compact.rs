@@ -28,10 +28,11 @@ use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
 use crate::state_db::keys::{
-    ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, buckets_of_day, day_of_bucket,
+    ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
 use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
 use crate::state_db::table_writer::TableWriter;
+use crate::state_db::window::TableChunks;
 use crate::tombstones::Tombstones;
 
 /// A bucket is compacted this long after its end, so that late samples have arrived.
@@ -168,7 +169,7 @@ impl ShardState {
     ) -> Result<Option<u64>> {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
         let mut hints = self.sealing.lock().hints.clone();
-        let (mut writer, mut encoder) = (TableWriter::new(key), Encoder::new());
+        let (mut writer, mut encoder) = (TableWriter::new(key, db.options.spill_bytes), Encoder::new());
         let mut merged = MergedTables::open(self, tables, &tombstones, samples_max)?;
         loop {
             let (metric, series) = match merged.read_next()? {
@@ -179,8 +180,11 @@ impl ShardState {
             let mut fresh = Hint::default();
             let hint = hints.get_mut(series as usize).unwrap_or(&mut fresh);
             writer.push(&mut encoder, metric, series, &merged.samples.timestamps, &merged.samples.values, hint);
-            merged.samples.histograms.in_batches(|batch| writer.push_histograms(&mut encoder, metric, series, batch))?;
-            writer.spill_if_large(&db.rocks, &db.files, db.options.spill_bytes)?;
+            merged.samples.histograms.in_batches(|batch| {
+                writer.push_histograms(&mut encoder, metric, series, batch);
+                writer.spill_if_large(&db.rocks, &db.files)
+            })?;
+            writer.spill_if_large(&db.rocks, &db.files)?;
         }
         // Open scans would keep the old files on disk.
         drop(merged);
@@ -281,7 +285,7 @@ impl<'a> MergedTables<'a> {
         let deleted = self.tombstones.of_series(series.1);
         for cursor in &mut self.cursors {
             let from = samples.timestamps.len();
-            cursor.take_series(&self.state.db.rocks, series, &range, samples_max, samples)?;
+            cursor.take_series(self.state, series, &range, samples_max, samples)?;
             if samples.timestamps.len() > samples_max {
                 return Ok(false);
             }
@@ -364,22 +368,25 @@ impl<'a> TableCursor<'a> {
     /// Appends the series' samples in the range if the cursor is at that series, and advances past it. Stops at more than `samples_max`.
     fn take_series(
         &mut self,
-        rocks: &Rocks,
+        state: &ShardState,
         series: (MetricId, SeriesId),
         range: &RangeInclusive<i64>,
         samples_max: usize,
         samples: &mut SeriesSamples,
     ) -> Result<()> {
-        while self.place.is_some_and(|place| (place.metric, place.series) == series) && samples.timestamps.len() <= samples_max {
+        while let Some(place) = self.place.filter(|place| (place.metric, place.series) == series)
+            && samples.timestamps.len() <= samples_max
+        {
             if let Some((_, chunk)) = self.scan.item()? {
                 match self.kind {
                     ChunkKind::Floats => {
                         let wanted = WantedTimes::Range(*range.start(), *range.end());
-                        self.table.decode(rocks, chunk, wanted, &mut samples.timestamps, &mut samples.values)?;
+                        self.table.decode(&state.db.rocks, chunk, wanted, &mut samples.timestamps, &mut samples.values)?;
                     }
                     ChunkKind::Histograms => {
                         let from = samples.histograms.rows.len();
-                        self.table.add_histograms(chunk, range.clone(), &mut samples.histograms)?;
+                        let reread = state.reread(&samples.histograms, &TableChunks { table: self.table, kind: self.kind }, place, chunk);
+                        samples.histograms.add(chunk, bucket_start(self.table.key.bucket), range.clone(), reread)?;
                         for place in from..samples.histograms.rows.len() {
                             samples.timestamps.push(samples.histograms.rows[place].time_ms);
                             samples.values.push(histogram::mark_of_place(place));

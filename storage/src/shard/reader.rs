@@ -64,6 +64,14 @@ impl Found {
         }
     }
 
+    /// Like [`Self::append`], but decodes only the samples that [`Self::of_outline`] has no value for.
+    fn append_sealed(&mut self, series: SeriesId, samples: &mut EncodedSamples, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+        if let Some(value_of) = &self.of_outline {
+            samples.extract(|time_ms, outline| value_of(series, time_ms, outline), times, values)?;
+        }
+        self.append(samples, times, values)
+    }
+
     fn append(&mut self, samples: &EncodedSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         for sample in samples.iter() {
             let (time_ms, histogram) = sample?;
@@ -373,8 +381,9 @@ impl Reader {
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome = more.each((rocks, cache), &chunks, all_parts, |_, chunk| {
-                            table.add_histograms(chunk, start_ms..=end_ms, histograms)
+                        outcome = more.each((rocks, cache), &chunks, all_parts, |place, chunk| {
+                            let reread = state.reread(histograms, &chunks, place, chunk);
+                            histograms.add(chunk, bucket_start(table.key.bucket), start_ms..=end_ms, reread)
                         });
                     }
                     if let Err(error) = outcome {
@@ -405,10 +414,9 @@ impl Reader {
                 reserve_until(end_ms.min(sealed_end_ms), timestamps, values);
             }
             if !histograms.rows.is_empty() {
-                if let Some(value_of) = &self.found.of_outline {
-                    histograms.extract(|time_ms, outline| value_of(series, time_ms, outline), timestamps, values)?;
-                }
-                self.found.append(histograms, timestamps, values)?;
+                // Large series are read from disk again, unless the day has expired meanwhile.
+                let appended = self.found.append_sealed(series, histograms, timestamps, values);
+                appended.or_else(|error| if state.db.rocks.has_family(&table.key.family()) { Err(error) } else { Ok(()) })?;
             }
             if !deleted.is_empty() {
                 deleted.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);

@@ -67,7 +67,7 @@ impl ShardState {
         let kept = Resolution::ALL.map(|resolution| !self.is_past(day, now_ms, resolution));
         let mut merged = MergedTables::open(self, &tables, &list.tombstones, SERIES_SAMPLES_MAX)?;
         while let Some((_, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
-            rollups::add_record_bytes(&mut encoder, day, &rolled, &mut bytes.rollups)?;
+            rollups::add_record_bytes(&mut encoder, day, &rolled, &mut bytes.rollups);
         }
         self.measured_days.lock().insert(day, bytes);
         Ok(bytes)
@@ -279,7 +279,7 @@ impl ShardState {
                     }
                     RollupKind::Histograms => {
                         let mut samples = EncodedSamples::default();
-                        samples.add(record, base_of(place.day), i64::MIN..=i64::MAX)?;
+                        samples.add(record, base_of(place.day), i64::MIN..=i64::MAX, None)?;
                         samples.rows.retain(|row| !touches(row.time_ms, row.time_ms));
                         writer.replace_histograms(key, place.day, &samples)?;
                     }

@@ -147,7 +147,8 @@ impl RolledSamples {
                 let from = self.histograms.rows.len();
                 // Include histograms just outside the range: the engine may interpolate between downsampled ones.
                 let (first_ms, last_ms) = (start_ms.saturating_sub(self.reach_ms), end_ms.saturating_add(self.reach_ms));
-                self.histograms.add(record, base_of(day), first_ms..=last_ms)?;
+                let reread = state.reread(&self.histograms, &records(RollupKind::Histograms), place, record);
+                self.histograms.add(record, base_of(day), first_ms..=last_ms, reread)?;
                 self.histograms.rows.extract_if(from.., |row| deleted.touches(cleaned, row.time_ms, row.time_ms)).for_each(drop);
                 Ok(())
             })?;

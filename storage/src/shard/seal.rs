@@ -150,7 +150,7 @@ impl Frozen {
         let tombstones = self.state.tables.list().tombstones.before(head.seal);
         sealing.hints.resize(self.series.count as usize, Hint::default());
         let mut writers: BTreeMap<TableKey, TableWriter> = BTreeMap::new();
-        let mut samples = HeadSamples::default();
+        let (mut samples, spill_bytes) = (HeadSamples::default(), self.state.db.options.spill_bytes);
         let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
         for (number, series) in head.series(self.series.count).enumerate() {
             while number % 64 == 0 && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
@@ -166,15 +166,16 @@ impl Frozen {
                 let decoded = histograms.iter().map(|&(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?)));
                 histogram::in_batches(decoded, |batch| {
                     for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
-                        let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key));
+                        let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
                         writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
                     }
+                    Ok(())
                 })?;
             }
             let HeadSamples { timestamps, values, .. } = &samples;
             for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
                 let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
-                let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key));
+                let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
                 writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
             }
         }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::exemplars::ExemplarsAndMetadata;
 use crate::fault::{Result, StorageError};
 use crate::head::{Head, HeadSamples};
+use crate::histogram::{EncodedSamples, Reread};
 use crate::index::{DAY_MS, Index, IndexLoader, day_of};
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -26,9 +27,10 @@ use crate::shard::series::ShardSeries;
 use crate::shard::tables::ShardTables;
 use crate::state_db::StateDb;
 use crate::state_db::catalog::{self, CatalogRecord};
-use crate::state_db::keys::{FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
+use crate::state_db::keys::{ChunkPosition, FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
 use crate::state_db::rollups::{self, DayBytes, RolledDays};
 use crate::state_db::sorted_table::{SortedTable, TableList};
+use crate::state_db::window::Entries;
 use crate::tombstones::Tombstones;
 
 /// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
@@ -234,6 +236,15 @@ impl ShardState {
     /// Removes the files of replaced tables that nobody reads any more.
     pub fn remove_retired(&self) -> Result<()> {
         self.tables.remove_retired(&self.db.rocks)
+    }
+
+    /// How to read the record at `place` again, if `samples` should not hold that many more bytes.
+    pub fn reread(&self, samples: &EncodedSamples, entries: &impl Entries, place: ChunkPosition, record: &[u8]) -> Option<Reread> {
+        if samples.held_bytes() + record.len() <= self.db.options.spill_bytes / 8 {
+            return None;
+        }
+        let (db, family, key) = (Arc::clone(&self.db), entries.family(), entries.key(place));
+        Some(Box::new(move || db.rocks.get(&family, &key)))
     }
 
     /// Keeps what tables hold in memory within its budget: the oldest buckets of this shard go first.

@@ -5,13 +5,27 @@ use model::rollup::RollupBucket;
 
 use crate::fault::Result;
 use crate::histogram::EncodedSamples;
+use crate::histogram::chunk::HistogramSample;
 use crate::rollup::{self, Resolution};
+
+/// Once the histograms that a series keeps of a day take this much memory, it keeps only the last of each further hour. They are one
+/// record, which is read, and sent to other replicas, as a whole.
+pub(crate) const HISTOGRAM_BYTES_MAX: usize = 32 << 20;
+
+/// The histograms that one resolution keeps of a day.
+#[derive(Default)]
+pub(crate) struct KeptHistograms {
+    pub samples: Vec<HistogramSample>,
+    bytes: usize,
+    /// Whether some were omitted because of [`HISTOGRAM_BYTES_MAX`].
+    pub is_incomplete: bool,
+}
 
 /// The rollups of the pieces so far. They do not depend on how the day was cut into pieces.
 pub(crate) struct RolledSeries {
     /// The aggregates of floats. Of histograms, the last of each interval and those around each reset of the counter, so that rates stay
     /// what they were.
-    pub resolutions: Vec<(Resolution, Vec<RollupBucket>, EncodedSamples)>,
+    pub resolutions: Vec<(Resolution, Vec<RollupBucket>, KeptHistograms)>,
     last_histogram: Option<Histogram>,
 }
 
@@ -20,29 +34,39 @@ impl RolledSeries {
     pub fn new(kept: [bool; 2]) -> Self {
         let resolutions = Resolution::ALL.into_iter().filter(|resolution| kept[*resolution as usize]);
         Self {
-            resolutions: resolutions.map(|resolution| (resolution, Vec::new(), EncodedSamples::default())).collect(),
+            resolutions: resolutions.map(|resolution| (resolution, Vec::new(), KeptHistograms::default())).collect(),
             last_histogram: None,
         }
     }
 
     /// Adds samples in the order of time. No interval may have samples in two pieces.
     pub fn add(&mut self, times: &[i64], values: &[f64], histograms: &EncodedSamples) -> Result<()> {
-        // For each histogram: whether it is stale, and whether the counter was reset just before it.
-        let mut facts = Vec::with_capacity(histograms.rows.len());
-        for sample in histograms.iter() {
-            let (_, histogram) = sample?;
-            facts.push((histogram.is_stale(), self.last_histogram.as_ref().is_some_and(|before| has_reset(before, &histogram))));
-            self.last_histogram = Some(histogram);
-        }
-        for (resolution, buckets, kept) in &mut self.resolutions {
+        for (resolution, buckets, _) in &mut self.resolutions {
             rollup::fold(times, values, resolution.width_ms(), buckets);
-            let bucket = |at: usize| histograms.rows.get(at).map(|row| rollup::bucket_of(row.time_ms, resolution.width_ms()));
-            let stays = |at: &usize| {
-                let (is_stale, follows_reset) = facts[*at];
-                let precedes_reset = facts.get(at + 1).is_some_and(|(_, follows_reset)| *follows_reset);
-                !is_stale && (bucket(at + 1) != bucket(*at) || follows_reset || precedes_reset)
+        }
+        let mut samples = histograms.iter();
+        let mut next = samples.next().transpose()?;
+        let mut follows_reset =
+            self.last_histogram.as_ref().zip(next.as_ref()).is_some_and(|(before, (_, first))| has_reset(before, first));
+        while let Some((time_ms, histogram)) = next {
+            next = samples.next().transpose()?;
+            let precedes_reset = next.as_ref().is_some_and(|(_, after)| has_reset(&histogram, after));
+            let is_last_of = |resolution: Resolution| {
+                let bucket = |time_ms: i64| rollup::bucket_of(time_ms, resolution.width_ms());
+                next.as_ref().is_none_or(|(next_ms, _)| bucket(*next_ms) != bucket(time_ms))
             };
-            kept.add_rows(histograms, &(0..facts.len()).filter(stays).map(|at| histograms.rows[at]).collect::<Vec<_>>());
+            for (resolution, _, kept) in &mut self.resolutions {
+                if histogram.is_stale() || !(is_last_of(*resolution) || follows_reset || precedes_reset) {
+                    continue;
+                }
+                if kept.bytes < HISTOGRAM_BYTES_MAX || is_last_of(Resolution::Hour) {
+                    kept.bytes += histogram.memory_bytes();
+                    kept.samples.push((time_ms, histogram.clone()));
+                } else {
+                    kept.is_incomplete = true;
+                }
+            }
+            (self.last_histogram, follows_reset) = (Some(histogram), precedes_reset);
         }
         Ok(())
     }

@@ -15,13 +15,13 @@ use model::rollup::RollupBucket;
 use crate::chunk::Encoder;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
-use crate::histogram::EncodedSamples;
+use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Batch, Caching, Durability, Rocks};
 use crate::rollup::{self, Resolution};
 use crate::state_db::keys::{FAMILY_ROLLUPS, Owner};
-use crate::state_db::rolled_series::RolledSeries;
+use crate::state_db::rolled_series::{HISTOGRAM_BYTES_MAX, KeptHistograms, RolledSeries};
 
 const FORMAT: &str = "rolled days";
 /// Days that are stored together; rollups expire month by month.
@@ -292,19 +292,32 @@ impl<'a> RollupWriter<'a> {
         self.batch.put(FAMILY_ROLLUPS, key, &record);
     }
 
-    fn put_histograms(&mut self, resolution: Resolution, place: RollupPosition, mut samples: EncodedSamples) -> Result<()> {
-        if samples.rows.is_empty() {
+    fn put_histograms(&mut self, resolution: Resolution, place: RollupPosition, histograms: KeptHistograms) -> Result<()> {
+        if histograms.samples.is_empty() {
             return Ok(());
         }
+        let (mut samples, mut is_incomplete) = (histograms.samples, histograms.is_incomplete);
         let key = self.month(resolution, RollupKind::Histograms).key(place);
         if self.merges
             && let Some(known) = self.rocks.get(FAMILY_ROLLUPS, &key)?
         {
-            samples.add(&known, base_of(self.day), i64::MIN..=i64::MAX)?;
-            samples.rows.sort_by_key(|row| row.time_ms);
-            samples.rows.dedup_by_key(|row| row.time_ms);
+            match histogram::chunk::decode_within(&known, base_of(self.day), HISTOGRAM_BYTES_MAX)? {
+                Some(known) => samples.extend(known),
+                None => (samples, is_incomplete) = (Vec::new(), true),
+            }
+            samples.sort_by_key(|sample| sample.0);
+            samples.dedup_by_key(|sample| sample.0);
         }
-        self.replace_histograms(&key, self.day, &samples)
+        if is_incomplete {
+            let (shard, series, day) = (self.owner.shard, place.series, self.day);
+            tracing::warn!(shard, series, day, "the histograms of a series exceed 32 MiB in a day; its rollups omit some of them");
+        }
+        if !samples.is_empty() {
+            let mut record = Vec::new();
+            histogram::chunk::encode(&mut self.encoder, base_of(self.day), &samples, &mut record);
+            self.batch.put(FAMILY_ROLLUPS, &key, &record);
+        }
+        Ok(())
     }
 
     /// Replaces a record of a day; removes it when nothing is left.
@@ -324,16 +337,15 @@ impl<'a> RollupWriter<'a> {
 }
 
 /// Adds the bytes that the records of a series take, before compression, to those of each [`Resolution`].
-pub(crate) fn add_record_bytes(encoder: &mut Encoder, day: i64, rolled: &RolledSeries, bytes: &mut [u64; 2]) -> Result<()> {
+pub(crate) fn add_record_bytes(encoder: &mut Encoder, day: i64, rolled: &RolledSeries, bytes: &mut [u64; 2]) {
     for (resolution, buckets, histograms) in &rolled.resolutions {
         let mut records = Vec::new();
         if !buckets.is_empty() {
             rollup::encode(base_of(day), buckets, encoder, &mut records);
         }
-        histograms.encode(encoder, base_of(day), &mut records)?;
+        histogram::chunk::encode(encoder, base_of(day), &histograms.samples, &mut records);
         bytes[*resolution as usize] += (STORED_KEY_BYTES + records.len()) as u64;
     }
-    Ok(())
 }
 
 /// What the times in the records of a day are counted from.

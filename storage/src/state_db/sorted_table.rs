@@ -194,13 +194,10 @@ impl SortedTable {
         }
         match self.chunks() {
             Some(chunks) => chunks.read_histograms(series, range, samples),
-            None => self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| self.add_histograms(chunk, range.clone(), samples)),
+            None => self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| {
+                samples.add(chunk, bucket_start(self.key.bucket), range.clone(), None)
+            }),
         }
-    }
-
-    /// Appends the histograms of one chunk of this table that lie in the range.
-    pub fn add_histograms(&self, chunk: &[u8], range: RangeInclusive<i64>, samples: &mut EncodedSamples) -> Result<()> {
-        Ok(samples.add(chunk, bucket_start(self.key.bucket), range)?)
     }
 
     /// Calls `each` with every chunk of one kind that a series has on disk.
@@ -331,7 +328,7 @@ impl RecentChunks {
     /// Appends the histograms of a series that lie in the range.
     pub fn read_histograms(&self, series: SeriesId, range: RangeInclusive<i64>, samples: &mut EncodedSamples) -> Result<()> {
         for chunk in self.histograms.of_series(series) {
-            samples.add(chunk, bucket_start(self.bucket), range.clone())?;
+            samples.add(chunk, bucket_start(self.bucket), range.clone(), None)?;
         }
         Ok(())
     }

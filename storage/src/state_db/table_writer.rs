@@ -34,8 +34,12 @@ pub(crate) struct TableWriter {
     bytes: Vec<u8>,
     /// Each chunk with its place and where it stands in `bytes`.
     chunks: Vec<(ChunkPosition, Range<usize>)>,
-    /// Chunks of histograms, likewise.
+    /// Chunks of histograms, likewise; several small ones of a series are one part.
     histograms: Vec<(ChunkPosition, Range<usize>)>,
+    /// The position of the last of them, even if it was spilled.
+    last_histograms: Option<ChunkPosition>,
+    /// See [`EngineOptions::spill_bytes`](crate::EngineOptions).
+    spill_bytes: usize,
     /// By hash: position in `blocks`.
     times: HashMap<u64, u32>,
     blocks: Vec<Vec<i64>>,
@@ -49,9 +53,23 @@ pub(crate) struct TableWriter {
 }
 
 impl TableWriter {
-    pub fn new(key: TableKey) -> Self {
-        let (bytes, chunks, histograms, times, blocks, spilled) = Default::default();
-        Self { key, bytes, chunks, histograms, times, blocks, shared_times: 0, shared_uses: 0, samples: 0, spilled, spilled_bytes: 0 }
+    pub fn new(key: TableKey, spill_bytes: usize) -> Self {
+        let (bytes, chunks, histograms, last_histograms, times, blocks, spilled) = Default::default();
+        Self {
+            key,
+            bytes,
+            chunks,
+            histograms,
+            last_histograms,
+            spill_bytes,
+            times,
+            blocks,
+            shared_times: 0,
+            shared_uses: 0,
+            samples: 0,
+            spilled,
+            spilled_bytes: 0,
+        }
     }
 
     /// Adds all samples that a series has in this table.
@@ -69,16 +87,28 @@ impl TableWriter {
     /// Adds histograms of a series. Those of one series must come one call after the other, in the order of time.
     pub fn push_histograms(&mut self, encoder: &mut Encoder, metric: MetricId, series: SeriesId, samples: &[HistogramSample]) {
         self.samples += samples.len() as u64;
-        let start = self.bytes.len();
         // A chunk of histograms is decoded as a whole, so none is longer than two hours.
-        for samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
-            histogram::chunk::encode(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
+        for mut samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
+            while !samples.is_empty() {
+                let start = self.bytes.len();
+                samples = histogram::chunk::encode_first(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
+                self.add_histogram_chunk(metric, series, start..self.bytes.len());
+            }
         }
-        let (place, end) = (ChunkPosition { metric, series, part: 0 }, self.bytes.len());
+    }
+
+    /// Appends a chunk to the series' last part, or begins the next part. RocksDB reads a part as a whole.
+    fn add_histogram_chunk(&mut self, metric: MetricId, series: SeriesId, chunk: Range<usize>) {
+        let before = self.last_histograms.filter(|last| last.series == series);
+        // 256 KiB by default. It doubles every 4096 parts, so that their numbers last for terabytes.
+        let part_bytes = |part: u16| (self.spill_bytes / 1024) << (part / 4096);
         match self.histograms.last_mut() {
-            Some((last, bytes)) if *last == place => bytes.end = end,
-            _ if start < end => self.histograms.push((place, start..end)),
-            _ => {}
+            Some((last, bytes)) if before.is_some() && chunk.end - bytes.start <= part_bytes(last.part) => bytes.end = chunk.end,
+            _ => {
+                let place = ChunkPosition { metric, series, part: before.map_or(0, |before| before.part.strict_add(1)) };
+                self.histograms.push((place, chunk));
+                self.last_histograms = Some(place);
+            }
         }
     }
 
@@ -126,10 +156,11 @@ impl TableWriter {
 
     /// Spills the collected chunks to a file when they are large, so that a bucket of any size can be compacted. The caller's series must
     /// come in the order of (metric, series).
-    pub fn spill_if_large(&mut self, rocks: &Rocks, files: &SortedFiles, bytes_max: usize) -> Result<()> {
-        if self.bytes.len() < bytes_max {
-            return Ok(());
-        }
+    pub fn spill_if_large(&mut self, rocks: &Rocks, files: &SortedFiles) -> Result<()> {
+        if self.bytes.len() < self.spill_bytes { Ok(()) } else { self.spill(rocks, files) }
+    }
+
+    fn spill(&mut self, rocks: &Rocks, files: &SortedFiles) -> Result<()> {
         // One file for each kind, so that the ranges of the files of a table do not overlap.
         for (kind, chunks) in [(ChunkKind::Floats, &mut self.chunks), (ChunkKind::Histograms, &mut self.histograms)] {
             if chunks.is_empty() {
@@ -152,7 +183,7 @@ impl TableWriter {
         let mut paths = std::mem::take(&mut self.spilled);
         let is_whole = paths.is_empty() && u32::try_from(self.bytes.len()).is_ok();
         if !paths.is_empty() {
-            self.spill_if_large(rocks, files, 1)?;
+            self.spill(rocks, files)?;
             paths.append(&mut self.spilled);
         }
         self.chunks.sort_unstable_by_key(|chunk| chunk.0);

@@ -18,8 +18,10 @@ const AHEAD_MIN: usize = 4;
 const AHEAD_GROWTH: usize = 4;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
-/// The largest buffer, in bytes.
+/// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
+/// The entries of a series beyond this many bytes are not buffered.
+const SERIES_BYTES_MAX: usize = 8 << 20;
 
 /// Adjacent entries of a column family. Their positions sort like their keys.
 pub(crate) trait Entries {
@@ -131,7 +133,8 @@ impl ReadAheadBuffer {
         while let Some((key, value)) = scan.item()? {
             let place = entries.place(key)?;
             ahead += usize::from(place > Some(last));
-            if place > Some(last) && (ahead > ahead_max || buffer.bytes.len() >= WINDOW_BYTES_MAX) {
+            let bytes_max = if place > Some(last) { WINDOW_BYTES_MAX } else { SERIES_BYTES_MAX };
+            if place.is_some() && (ahead > ahead_max || buffer.bytes.len() >= bytes_max) {
                 buffer.until = place;
                 break;
             }
@@ -181,15 +184,23 @@ impl Window {
                 }
             }
         };
-        let ReadAheadBuffer { bytes, entries, .. } = &**self.buffer.insert(buffer);
+        let ReadAheadBuffer { bytes, entries: buffered, until, .. } = &**self.buffer.insert(buffer);
         let is_next =
-            matches!(entries.get(self.next.wrapping_sub(1)..self.next + 1), Some([before, at]) if before.0 < first && first <= at.0);
-        let position = if is_next { self.next } else { entries.partition_point(|(place, _)| *place < first) };
+            matches!(buffered.get(self.next.wrapping_sub(1)..self.next + 1), Some([before, at]) if before.0 < first && first <= at.0);
+        let position = if is_next { self.next } else { buffered.partition_point(|(place, _)| *place < first) };
         self.next = position;
-        let mut start = if position == 0 { 0 } else { entries[position - 1].1 };
-        for (place, end) in entries[position..].iter().take_while(|(place, _)| *place <= last) {
+        let mut start = if position == 0 { 0 } else { buffered[position - 1].1 };
+        for (place, end) in buffered[position..].iter().take_while(|(place, _)| *place <= last) {
             each(*place, &bytes[start..*end])?;
             (start, self.next) = (*end, self.next + 1);
+        }
+        let Some(rest) = until.filter(|until| *until <= last) else { return Ok(()) };
+        let mut scan = rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
+        while let Some((key, value)) = scan.item()?
+            && let Some(place) = entries.place(key)?.filter(|place| *place <= last)
+        {
+            each(place, value)?;
+            scan.advance();
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use tern_storage::batch::{BatchBuilder, ConflictPolicy};
 use tern_storage::histogram::Encoded;
 use tern_storage::index::DAY_MS;
 use tern_storage::rollup::Resolution;
-use tern_storage::{EngineOptions, batch, labels, rollup};
+use tern_storage::{Engine, EngineOptions, HashKey, batch, labels, rollup};
 
 use crate::allocator::peak_of;
 use crate::world::{FIRST_DAY, STEP_MS, World, count, open_with, options, read};
@@ -126,6 +126,55 @@ fn overlapping_chunks_of_histograms_are_not_decoded_together() {
         reader.read(0, expected[0].0, expected[199].0, &mut times, &mut Vec::new()).unwrap();
         assert!(reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram)).eq(expected), "from {first}");
     }
+}
+
+/// Neighbours have different bounds, so each sample is a chunk of 64 KiB, 400 MiB in all. Each resets the counter, too.
+#[test]
+fn the_chunks_of_a_large_series_of_histograms_are_not_held_together() {
+    const SAMPLES: u64 = 6400;
+    const PEAK_MAX: usize = 256 << 20;
+    let sample = |at: u64| {
+        let custom_values = (0..8192).map(|bound| (bound + at % 2) as f64).collect();
+        let counts = Counts::Integer { count: SAMPLES - at, zero_count: 0, positive: vec![SAMPLES - at], negative: Vec::new() };
+        let (schema, positive_spans) = (model::histogram::CUSTOM_BUCKETS_SCHEMA, vec![Span { offset: 0, length: 1 }]);
+        (
+            FIRST_DAY * DAY_MS + 1 + at as i64 * 1000,
+            Histogram { sum: 1.0, schema, counts, positive_spans, custom_values, ..Histogram::stale() },
+        )
+    };
+    let write = |world: &mut World, samples: &mut dyn Iterator<Item = u64>| {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "wide")], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        samples.map(sample).for_each(|(time_ms, histogram)| builder.push_defined_histogram(series, time_ms, &histogram.encoded()));
+        world.apply(builder);
+    };
+    let read = |world: &World, first: u64, last: u64| {
+        let (mut reader, mut times) = (world.shard.reader().with_rollups(Resolution::FiveMinutes).at_most(64 << 20), Vec::new());
+        reader.read(0, sample(first).0, sample(last).0, &mut times, &mut Vec::new())?;
+        Ok::<_, tern_storage::StorageError>(Vec::from_iter(reader.histograms().drain(..).map(|(at, it)| (times[at as usize], it))))
+    };
+    // On a real disk, whose files the allocator does not count.
+    let (folder, mut world) = (tempfile::tempdir().unwrap(), World::new());
+    world.engine = Engine::open(folder.path(), EngineOptions { spill_bytes: 16 << 20, recent_bytes_max: 0, ..options() }).unwrap();
+    world.engine.set_hash_key(HashKey([7; 16])).unwrap();
+    world.shard = world.engine.open_shard(0).unwrap();
+    for table in 0..32 {
+        write(&mut world, &mut (0..SAMPLES).filter(|at| at / 2 % 32 == table));
+        world.seal();
+    }
+    let peak = peak_of(|| assert_eq!(world.shard.compact(world.shard.compactable(i64::MAX)[0]).unwrap(), SAMPLES));
+    assert!(peak < PEAK_MAX, "compaction took {peak} bytes");
+    assert!(peak_of(|| write(&mut world, &mut [0, SAMPLES - 1].into_iter())) < PEAK_MAX, "a repeated write");
+    assert!(peak_of(|| assert!(read(&world, 0, SAMPLES).is_err())) < PEAK_MAX, "a query");
+    for first in [0, 3000, SAMPLES - 200] {
+        assert!(read(&world, first, first + 199).unwrap().into_iter().eq((first..first + 200).map(sample)), "from {first}");
+    }
+    let peak = peak_of(|| assert_eq!(world.maintain(FIRST_DAY + 3), 1));
+    assert!(peak < PEAK_MAX, "the rollup took {peak} bytes");
+    // The first 32 MiB, then the last of each hour.
+    let kept = (32_usize << 20).div_ceil(sample(0).1.memory_bytes()) as u64;
+    assert!(read(&world, 0, SAMPLES).unwrap().into_iter().eq((0..kept).chain([3599, SAMPLES - 1]).map(sample)));
 }
 
 /// Every sample is a chunk, and there are more than a seal collects at once.
