@@ -45,6 +45,8 @@ pub struct History {
     /// The start time and size of each closed piece.
     pieces: VecDeque<(i64, usize)>,
     open: Option<OpenPiece>,
+    /// The newest piece that was deleted since the last scan.
+    forgotten: Option<i64>,
     /// Firing alerts, each with the piece that has its labels.
     firing: BTreeMap<u64, i64>,
     /// The last notifications of large groups.
@@ -193,25 +195,31 @@ impl History {
         self.pieces.push_back((open.begins_ms, value.len()));
         self.changes.push(KvChange::Put { key: piece_key(open.begins_ms), value });
         self.changes.extend((0..open.parts).map(|number| KvChange::Delete { key: part_key(open.begins_ms, number) }));
+        // Not left to the next scan: one flush can record all alerts, and a commit that the store refuses stops all notifications.
+        while self.pieces.iter().map(|(_, bytes)| bytes).sum::<usize>() > BYTES_MAX {
+            self.delete_oldest();
+        }
+    }
+
+    /// The oldest piece is deleted before newer ones are written. If it is not written yet, it never is.
+    fn delete_oldest(&mut self) {
+        let Some((piece, _)) = self.pieces.pop_front() else { return };
+        let oldest = piece_key(piece);
+        self.changes.retain(|change| !matches!(change, KvChange::Put { key, .. } if *key == oldest));
+        self.changes.insert(0, KvChange::Delete { key: oldest });
+        self.forgotten = Some(piece);
     }
 
     fn forget(&mut self, manager: &Manager, oldest_ms: i64, now_ms: i64) {
         let noted_bytes = self.noted_bytes;
         self.last_attempts.retain(|_, last| now_ms - last.listed.0 < FULL_LIST_MS && noted_bytes - last.listed.1 < FULL_LIST_BYTES);
-        let mut bytes: usize = self.pieces.iter().map(|(_, bytes)| bytes).sum();
-        let mut forgotten = Vec::new();
-        while let Some((piece, piece_bytes)) = self.pieces.front().copied() {
+        for _ in 0..FORGOTTEN_AT_ONCE {
             let next_ms = self.pieces.get(1).map(|(next_ms, _)| *next_ms).or(self.open.as_ref().map(|open| open.begins_ms));
-            let is_old = next_ms.is_some_and(|next_ms| next_ms < oldest_ms) && forgotten.len() < FORGOTTEN_AT_ONCE;
-            if bytes <= BYTES_MAX && !is_old {
-                break;
+            if next_ms.is_some_and(|next_ms| next_ms < oldest_ms) {
+                self.delete_oldest();
             }
-            bytes -= piece_bytes;
-            self.pieces.pop_front();
-            self.changes.push(KvChange::Delete { key: piece_key(piece) });
-            forgotten.push(piece);
         }
-        let Some(newest_forgotten) = forgotten.last().copied() else { return };
+        let Some(newest_forgotten) = self.forgotten.take() else { return };
         // Firing alerts are recorded again in a newer piece, unless they are so large that they would keep evicting themselves.
         let firing = || manager.alerts().filter(|(_, alert)| !alert.is_resolved(now_ms));
         if firing().map(|(_, alert)| pairs_bytes(&alert.labels) + 64).sum::<usize>() <= BYTES_MAX / 2 {
@@ -373,6 +381,24 @@ mod tests {
         let written: Vec<usize> = (1..15).map(&mut look).collect();
         assert_eq!(written.last(), Some(&0), "{written:?}");
         assert!(store.values().map(Vec::len).sum::<usize>() < BYTES_MAX + 100_000);
+    }
+
+    #[test]
+    fn the_store_never_has_more_than_the_limit_between_two_scans() {
+        let (mut manager, mut store, mut history) = (manager(), BTreeMap::new(), History::default());
+        (0..400).for_each(|number| post(&mut manager, &format!("{number}{}", "x".repeat(50_000)), DAY_MS, 1_000));
+        for _ in 0..2 {
+            // As a flush does for the alerts that no scan has recorded.
+            manager.alerts().for_each(|(fingerprint, alert)| history.begin(fingerprint, alert, 2_000));
+            for change in history.changes() {
+                match change {
+                    KvChange::Put { key, value } => drop(store.insert(key, value.len())),
+                    KvChange::Delete { key } => drop(store.remove(&key)),
+                }
+                assert!(store.values().sum::<usize>() < BYTES_MAX + 200_000);
+            }
+        }
+        assert!(store.values().sum::<usize>() > BYTES_MAX - 200_000);
     }
 
     #[test]
