@@ -5,6 +5,10 @@ use yaml::{Node, YamlError};
 
 /// The label that holds the address of a target.
 pub const ADDRESS: &str = "__address__";
+/// The prefix of labels that are removed after relabelling.
+pub(crate) const META: &str = "__meta_";
+/// Any other label is copied to the target's own labels and its scrape cache, or to its URL, where escaping can triple it.
+const LABEL_COPIES: usize = 4;
 
 /// Memory of a target on every node, apart from its discovered labels: the job's labels, its URL, its entries in lists.
 pub const TARGET_BYTES: usize = 2 << 10;
@@ -29,8 +33,12 @@ impl TargetGroup {
 
     /// The approximate memory of its targets once built: each gets a copy of the common labels.
     pub fn expanded_bytes(&self) -> usize {
-        let target_bytes: usize = self.targets.iter().map(MutableLabels::bytes).sum();
-        let common = self.labels.bytes();
+        let label_bytes = |(name, value): (&str, &str)| {
+            let copies = if name.starts_with(META) { 1 } else { LABEL_COPIES };
+            copies * (size_of::<(String, String)>() + name.len() + value.len())
+        };
+        let target_bytes: usize = self.targets.iter().flat_map(|target| target.iter()).map(label_bytes).sum();
+        let common: usize = self.labels.iter().map(label_bytes).sum();
         size_of::<TargetGroup>() + self.source.len() + common + target_bytes + self.targets.len() * (TARGET_BYTES + common)
     }
 

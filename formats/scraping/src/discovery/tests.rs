@@ -324,6 +324,15 @@ fn ordinary_pods_fit_in_large_numbers() {
 }
 
 #[test]
+fn labels_that_outlast_relabelling_are_charged_with_their_copies() {
+    let fits = |name: &str| {
+        let body = serde_json::json!([{"targets": vec!["a:1"; 40], "labels": {name: "%".repeat(10_000)}}]).to_string();
+        target_list::read_answer("u", body.as_bytes(), DiscoveryBudget::new(1 << 20)).is_ok()
+    };
+    assert_eq!(["__meta_a", "a", "__metrics_path__"].map(fits), [true, false, false]);
+}
+
+#[test]
 fn instances_of_ec2_are_charged_as_they_are_built() {
     let (owner, instances) = ("o".repeat(10_000), "<item><privateIpAddress>1</privateIpAddress></item>".repeat(1000));
     let body =

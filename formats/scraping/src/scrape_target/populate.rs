@@ -9,7 +9,7 @@ use crate::exposition::HistogramOptions;
 use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::{LabelsTooLarge, try_relabel};
-use crate::target_group::{ADDRESS, TargetGroup};
+use crate::target_group::{ADDRESS, META, TargetGroup};
 use storage::labels::LABELS_MAX;
 
 use super::target::Target;
@@ -21,7 +21,6 @@ const PATH: &str = "__metrics_path__";
 const SCHEME: &str = "__scheme__";
 const PARAMETER: &str = "__param_";
 const UNIX_SOCKET: &str = "__unix_socket__";
-const META: &str = "__meta_";
 const NATIVE: &str = "__scrape_native_histograms__";
 const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
