@@ -9,6 +9,7 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::ec2;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use scraping::target_group::TargetGroup;
@@ -31,7 +32,8 @@ type Parameters = BTreeMap<String, String>;
 
 pub async fn look(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
-    let service = Service { client, region: &region, keys: keys(config, client, &region).await?, endpoint: &config.endpoint };
+    let keys = keys(config, client, &region, results.room).await?;
+    let service = Service { client, region: &region, keys, endpoint: &config.endpoint, room: results.room };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
     // Zones only add a label, and some accounts may not list them.
     let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_else(|_| known_zones(results));
@@ -74,6 +76,7 @@ struct Service<'a> {
     keys: sigv4::Credentials,
     /// Empty: the default endpoint.
     endpoint: &'a str,
+    room: DiscoveryBudget,
 }
 
 impl Service<'_> {
@@ -95,6 +98,7 @@ impl Service<'_> {
         let response = self.client.get(&signed.url, None, header_map(proof)?).await?;
         let status = response.status().as_u16();
         let body = String::from_utf8_lossy(&read_whole(response, 64 * ANSWER_BYTES_MAX).await?).into_owned();
+        self.room.check_xml(&body).map_err(|error| format!("{action}: {error}"))?;
         match status {
             200 => Ok(body),
             _ => Err(format!("{action}: status {status}, {}", ec2::error_message(&body).unwrap_or_default())),
@@ -112,7 +116,7 @@ async fn region(config: &Ec2Sd) -> Result<String, String> {
     }
 }
 
-async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<sigv4::Credentials, String> {
+async fn keys(config: &Ec2Sd, client: &WebClient, region: &str, room: DiscoveryBudget) -> Result<sigv4::Credentials, String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let keys = if !config.access_key.is_empty() {
         sigv4::Credentials { access_key: config.access_key.clone(), secret_key: config.secret_key.0.clone(), session_token: None }
@@ -127,7 +131,7 @@ async fn keys(config: &Ec2Sd, client: &WebClient, region: &str) -> Result<sigv4:
     } else {
         return Err(format!("the profile {:?} has no keys", config.profile));
     };
-    if config.role_arn.is_zero() { Ok(keys) } else { assume_role(config, client, region, keys).await }
+    if config.role_arn.is_zero() { Ok(keys) } else { assume_role(config, client, region, keys, room).await }
 }
 
 /// Reads credentials from the shared credentials file.
@@ -176,13 +180,19 @@ async fn of_instance(path: &str) -> Result<String, String> {
 }
 
 /// Assumes the role `role_arn`.
-async fn assume_role(config: &Ec2Sd, client: &WebClient, region: &str, keys: sigv4::Credentials) -> Result<sigv4::Credentials, String> {
+async fn assume_role(
+    config: &Ec2Sd,
+    client: &WebClient,
+    region: &str,
+    keys: sigv4::Credentials,
+    room: DiscoveryBudget,
+) -> Result<sigv4::Credentials, String> {
     let mut parameters =
         Parameters::from([("RoleArn".to_owned(), config.role_arn.clone()), ("RoleSessionName".to_owned(), "tern".to_owned())]);
     if !config.external_id.is_empty() {
         parameters.insert("ExternalId".to_owned(), config.external_id.clone());
     }
-    let answer = Service { client, region, keys, endpoint: "" }.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
+    let answer = Service { client, region, keys, endpoint: "", room }.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
     let field = |name: &str| {
         let (_, rest) = answer.split_once(&format!("<{name}>"))?;
         Some(rest.split_once("</")?.0.trim().to_owned())

@@ -10,6 +10,8 @@ use super::json::DiscoveryError;
 /// Memory overhead of a parsed JSON value and of a JSON object.
 const VALUE_BYTES: usize = 80;
 const OBJECT_BYTES: usize = 640;
+/// The same for a tag or an attribute of XML.
+const XML_NODE_BYTES: usize = 64;
 
 /// One object of many may take this fraction of a budget.
 const OBJECT_SHARE: usize = 16;
@@ -69,6 +71,11 @@ impl DiscoveryBudget {
             }
         }
         self.take(bytes)
+    }
+
+    /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a `=`.
+    pub fn check_xml(self, text: &str) -> Result<(), DiscoveryError> {
+        self.check_bytes(text.bytes().filter(|byte| matches!(*byte, b'<' | b'=')).count().saturating_mul(XML_NODE_BYTES))
     }
 
     /// Fails if this many targets would not fit. Reserves nothing.

@@ -333,6 +333,12 @@ fn labels_that_outlast_relabelling_are_charged_with_their_copies() {
 }
 
 #[test]
+fn the_tree_of_xml_is_charged_before_it_is_built() {
+    let fits = |items: usize| DiscoveryBudget::new(1 << 20).check_xml(&"<item>a</item>".repeat(items)).is_ok();
+    assert_eq!([1_000, 10_000].map(fits), [true, false]);
+}
+
+#[test]
 fn instances_of_ec2_are_charged_as_they_are_built() {
     let (owner, instances) = ("o".repeat(10_000), "<item><privateIpAddress>1</privateIpAddress></item>".repeat(1000));
     let body =
