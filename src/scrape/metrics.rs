@@ -9,6 +9,9 @@ use scraping::scrape_target::{Failure, Report};
 
 use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
 
+/// How many scrape intervals get a histogram. Service discovery can give each target its own.
+const INTERVALS_MAX: usize = 64;
+
 /// Counters of one node.
 #[derive(Default)]
 pub struct ScrapeMetrics {
@@ -65,7 +68,10 @@ impl ScrapeMetrics {
     }
 
     pub fn began_after(&self, planned: Duration, actual: Duration) {
-        self.intervals.lock().entry(planned).or_default().observe(actual);
+        let mut intervals = self.intervals.lock();
+        if intervals.len() < INTERVALS_MAX || intervals.contains_key(&planned) {
+            intervals.entry(planned).or_default().observe(actual);
+        }
     }
 
     pub fn discovery_updated(&self, kind: &'static str) {
@@ -145,6 +151,13 @@ impl ScrapeMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_some_intervals_get_a_histogram() {
+        let metrics = ScrapeMetrics::default();
+        (1..1000).map(Duration::from_millis).for_each(|interval| metrics.began_after(interval, interval));
+        assert_eq!(metrics.intervals.lock().len(), INTERVALS_MAX);
+    }
 
     #[test]
     fn metrics_have_the_names_that_dashboards_know() {
