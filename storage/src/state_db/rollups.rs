@@ -15,6 +15,7 @@ use model::rollup::RollupBucket;
 use crate::chunk::Encoder;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
+use crate::histogram::chunk::HistogramSample;
 use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
@@ -296,28 +297,36 @@ impl<'a> RollupWriter<'a> {
         if histograms.samples.is_empty() {
             return Ok(());
         }
-        let (mut samples, mut is_incomplete) = (histograms.samples, histograms.is_incomplete);
         let key = self.month(resolution, RollupKind::Histograms).key(place);
-        if self.merges
-            && let Some(known) = self.rocks.get(FAMILY_ROLLUPS, &key)?
-        {
-            match histogram::chunk::decode_within(&known, base_of(self.day), HISTOGRAM_BYTES_MAX)? {
-                Some(known) => samples.extend(known),
-                None => (samples, is_incomplete) = (Vec::new(), true),
-            }
-            samples.sort_by_key(|sample| sample.0);
-            samples.dedup_by_key(|sample| sample.0);
-        }
-        if is_incomplete {
+        let known = if self.merges { self.rocks.get(FAMILY_ROLLUPS, &key)?.unwrap_or_default() } else { Vec::new() };
+        let decoded = histogram::chunk::decode_within(&known, base_of(self.day), HISTOGRAM_BYTES_MAX)?;
+        if histograms.is_incomplete || decoded.is_none() {
             let (shard, series, day) = (self.owner.shard, place.series, self.day);
             tracing::warn!(shard, series, day, "the histograms of a series exceed 32 MiB in a day; its rollups omit some of them");
         }
-        if !samples.is_empty() {
-            let mut record = Vec::new();
-            histogram::chunk::encode(&mut self.encoder, base_of(self.day), &samples, &mut record);
-            self.batch.put(FAMILY_ROLLUPS, &key, &record);
-        }
+        let (mut samples, mut record) = (histograms.samples, Vec::new());
+        let Some(decoded) = decoded else { return self.add_missing_hours(&key, &known, samples) };
+        samples.extend(decoded);
+        samples.sort_by_key(|sample| sample.0);
+        samples.dedup_by_key(|sample| sample.0);
+        histogram::chunk::encode(&mut self.encoder, base_of(self.day), &samples, &mut record);
+        self.batch.put(FAMILY_ROLLUPS, &key, &record);
         Ok(())
+    }
+
+    /// Adds to a record beyond [`HISTOGRAM_BYTES_MAX`] the last late histogram of each hour of which it has none.
+    fn add_missing_hours(&mut self, key: &[u8], known: &[u8], mut late: Vec<HistogramSample>) -> Result<()> {
+        let hour_of = |time_ms: i64| rollup::bucket_of(time_ms, Resolution::Hour.width_ms());
+        let (mut all, mut added) = (EncodedSamples::default(), Vec::new());
+        all.add(known, base_of(self.day), i64::MIN..=i64::MAX, None)?;
+        let mut closed: BTreeSet<i64> = all.rows.iter().map(|row| hour_of(row.time_ms)).collect();
+        late.reverse();
+        late.retain(|sample| closed.insert(hour_of(sample.0)));
+        late.reverse();
+        histogram::chunk::encode(&mut self.encoder, base_of(self.day), &late, &mut added);
+        all.add(&added, base_of(self.day), i64::MIN..=i64::MAX, None)?;
+        all.rows.sort_by_key(|row| row.time_ms);
+        self.replace_histograms(key, self.day, &all)
     }
 
     /// Replaces a record of a day; removes it when nothing is left.

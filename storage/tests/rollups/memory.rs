@@ -135,7 +135,8 @@ fn the_chunks_of_a_large_series_of_histograms_are_not_held_together() {
     const PEAK_MAX: usize = 256 << 20;
     let sample = |at: u64| {
         let custom_values = (0..8192).map(|bound| (bound + at % 2) as f64).collect();
-        let counts = Counts::Integer { count: SAMPLES - at, zero_count: 0, positive: vec![SAMPLES - at], negative: Vec::new() };
+        let count = 2 * SAMPLES - at;
+        let counts = Counts::Integer { count, zero_count: 0, positive: vec![count], negative: Vec::new() };
         let (schema, positive_spans) = (model::histogram::CUSTOM_BUCKETS_SCHEMA, vec![Span { offset: 0, length: 1 }]);
         (
             FIRST_DAY * DAY_MS + 1 + at as i64 * 1000,
@@ -175,6 +176,11 @@ fn the_chunks_of_a_large_series_of_histograms_are_not_held_together() {
     // The first 32 MiB, then the last of each hour.
     let kept = (32_usize << 20).div_ceil(sample(0).1.memory_bytes()) as u64;
     assert!(read(&world, 0, SAMPLES).unwrap().into_iter().eq((0..kept).chain([3599, SAMPLES - 1]).map(sample)));
+    // Late ones are added only in an hour that has none.
+    write(&mut world, &mut [6000, 7200, 7201].into_iter());
+    world.seal();
+    assert_eq!(world.maintain(FIRST_DAY + 3), 1);
+    assert!(read(&world, 0, 7201).unwrap().into_iter().eq((0..kept).chain([3599, SAMPLES - 1, 7201]).map(sample)));
 }
 
 /// Every sample is a chunk, and there are more than a seal collects at once.
