@@ -287,7 +287,8 @@ mod tests {
     #[test]
     fn the_shape_of_every_small_pattern_agrees_with_the_pattern() {
         let parts = ["", "a", "b?", "[ab]", ".", "a*", "b+", "(a|ab)", "(ab?){2}", "(a|b.*)?", "a{1,2}", "(|b)", "|"];
-        let words = |length| (0..1 << length).map(move |bits| (0..length).map(|at| ['a', 'b'][bits >> at & 1]).collect::<String>());
+        let words =
+            |length: usize| (0..1_usize << length).map(move |bits| (0..length).map(|at| ['a', 'b'][bits >> at & 1]).collect::<String>());
         let values: Vec<String> = (0..=5_usize).flat_map(words).collect();
         for pattern in parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.iter().map(move |c| format!("{a}{b}{c}")))) {
             let (regex, shape) = (go_regex::AnchoredRegex::for_matching(&pattern).unwrap(), shape(&pattern));
