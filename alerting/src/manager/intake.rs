@@ -257,7 +257,7 @@ impl Manager {
         self.join_groups(fingerprint, now_ms);
     }
 
-    /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that saw them firing, and
+    /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that may see them firing, and
     /// removes empty groups. Adds the alerts that have no room for this to `lacking`.
     fn retire_groups(&mut self, lacking: &mut BTreeSet<u64>) {
         let (config, mut removed) = (Arc::clone(&self.current.setup.config), Vec::new());
@@ -266,7 +266,9 @@ impl Manager {
                 removed.push(id.clone());
                 continue;
             }
-            let notified: BTreeSet<u64> = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0)).copied().collect();
+            let logged = group.log.values().flat_map(|entry| entry.firing.0.union(&entry.owed.0));
+            let pending = group.log.values().filter_map(|entry| entry.pending.as_ref()).flat_map(|pending| &pending.firing.0);
+            let notified: BTreeSet<u64> = logged.chain(pending).copied().collect();
             for fingerprint in &notified - &group.members {
                 let Some(record) = self.current.record_mut(fingerprint).filter(|record| !record.left.contains(id)) else { continue };
                 let bytes = member_bytes(&config, &group.route, &group.labels);

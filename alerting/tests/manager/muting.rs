@@ -135,7 +135,18 @@ fn a_reload_keeps_the_rhythm_and_what_was_told() {
 
 #[test]
 fn who_was_told_a_beginning_is_told_the_end_though_the_route_has_gone() {
+    reroute_and_resolve(0);
+}
+
+#[test]
+fn a_reload_during_the_first_notification_keeps_its_resolution() {
+    reroute_and_resolve(1000);
+}
+
+/// The reload comes half a second after the first notification, whose response takes `delay_ms`.
+fn reroute_and_resolve(delay_ms: i64) {
     let mut world = World::new(HOURLY);
+    world.troubles.insert("hook".to_owned(), Trouble { answer: None, delay_ms, until_ms: START_MS + 2500 });
     post(&mut world, 1.0, "A", false);
     at(&mut world, 2.5);
     let moved = "
