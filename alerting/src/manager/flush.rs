@@ -114,6 +114,12 @@ impl Manager {
                 group.log.insert(recipient.name.clone(), entry);
             }
         }
+        if is_flush {
+            // Not left to `settle`, which waits for as long as a receiver fails: evicted alerts are charged to nobody.
+            for entry in group.log.values_mut() {
+                changed |= entry.forget_all_but(|fingerprint| self.current.alerts.contains_key(fingerprint));
+            }
+        }
         if is_flush || are_ends_due {
             self.expect_next_end(&mut group, now_ms);
         }

@@ -40,7 +40,7 @@ pub struct Group {
     #[serde(skip)]
     pub members: BTreeSet<u64>,
     /// Alerts that a reload has routed elsewhere. Only their resolution is still sent from here, to integrations that were notified of
-    /// their firing. Also evicted alerts, until the next flush.
+    /// their firing.
     #[serde(skip)]
     pub former: BTreeSet<u64>,
     #[serde(skip)]

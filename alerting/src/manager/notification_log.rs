@@ -239,6 +239,17 @@ impl NotificationLogEntry {
         }
         changed
     }
+
+    /// Like [`Self::forget`], for every alert that is not kept.
+    pub fn forget_all_but(&mut self, is_kept: impl Fn(&u64) -> bool) -> bool {
+        let mut changed = false;
+        for set in [&mut self.firing, &mut self.owed, &mut self.ended] {
+            let before = set.0.len();
+            set.0.retain(&is_kept);
+            changed |= set.0.len() < before;
+        }
+        changed
+    }
 }
 
 #[cfg(test)]

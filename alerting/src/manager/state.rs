@@ -255,8 +255,8 @@ impl Manager {
             let node = &self.current.tree.nodes()[*index];
             let id = group_id(&RouteName::of(node), &record.group_labels(node));
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            // Moved out of `members`, so that `charge_or_remove_group` finds a remaining alert quickly. The next flush removes it.
-            group.former.extend(group.members.take(&fingerprint));
+            // The next flush removes it from the notification log.
+            group.members.remove(&fingerprint);
         }
         for (id, _) in &record.charged_groups {
             self.charge_or_remove_group(id);

@@ -2,9 +2,11 @@
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::labels::LabelSet;
+use alerting::manager::notification_log::Fingerprints;
 use alerting::manager::{Manager, Sender};
 
 use crate::bounds::{NEAR_MS, alert, flood, post, receiver};
+use crate::scenario_file::Trouble;
 use crate::world::{World, setup};
 
 /// With 100 webhooks a group is charged 33 KB and each of its alerts 5 KB, so about 2650 groups fit.
@@ -89,4 +91,24 @@ fn an_alert_that_grows_takes_over_the_group_of_the_one_that_it_evicts() {
     assert_eq!(post(&mut world, Sender::RULES, [with_text(30_000, member(0, "second", NEAR_MS))]), [""; 0]);
     assert_eq!(world.manager.take_increments().alerts_dropped, 1);
     assert_a_new_leader_counts_the_same(&mut world, &config);
+}
+
+#[test]
+fn an_evicted_alert_leaves_the_notification_log_while_the_receiver_fails() {
+    let config = "
+route: {receiver: r, group_by: [team], group_wait: 10s, group_interval: 10s, routes: [{matchers: ['team!=0'], receiver: quiet}]}
+receivers: [{name: r, webhook_configs: [{url: '${sink}/hook'}]}, {name: quiet}]";
+    let mut world = World::new(config);
+    world.troubles.insert("hook".to_owned(), Trouble { answer: Some(503), delay_ms: 0, until_ms: i64::MAX });
+    post(&mut world, Sender::RULES, [member(0, "evicted", 15_000), member(0, "stays", NEAR_MS)]);
+    world.run_until(world.now_ms + 35_000);
+    // The quota is filled by alerts of the same share, which evict those that have ended.
+    flood(&mut world, Sender::RULES, |_| String::new(), NEAR_MS);
+    assert_eq!(world.manager.take_increments().alerts_dropped, 1);
+    world.run_until(world.now_ms + 30_000);
+    let groups = world.store.iter().filter(|(key, _)| key.starts_with("group/"));
+    let mut groups = groups.map(|(_, value)| serde_json::from_slice::<serde_json::Value>(value).unwrap());
+    let group = groups.find(|group| group["labels"]["team"] == "0").unwrap();
+    let owed: Fingerprints = serde_json::from_value(group["told"]["webhook[0]"]["owed"].clone()).unwrap();
+    assert_eq!(owed.0.len(), 1);
 }
