@@ -306,7 +306,7 @@ scraping:
   # Memory for scrape responses, decompressed and parsed, and for scraped samples that wait for a shard without a leader. One target may use
   # three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
-  # Memory for the targets of one service discovery section before relabelling: 2 KiB each, plus their labels, four times unless they
+  # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
   # begin with __meta_. Kubernetes, which lists everything, may use eight times as much. A larger list is rejected and the previous one is
   # kept. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of this setting is skipped.
   discovery_bytes_max: 256MiB

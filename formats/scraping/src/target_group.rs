@@ -10,8 +10,9 @@ pub(crate) const META: &str = "__meta_";
 /// Any other label is copied to the target's own labels and its scrape cache, or to its URL, where escaping can triple it.
 const LABEL_COPIES: usize = 4;
 
-/// Memory of a target on every node, apart from its discovered labels: the job's labels, its URL, its entries in lists.
-pub const TARGET_BYTES: usize = 2 << 10;
+/// Memory of a target apart from its discovered labels: the job's labels, its URL, its entries in lists, and its scrape loop. One node may
+/// own all targets.
+pub const TARGET_BYTES: usize = 8 << 10;
 
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
 /// deletes it.

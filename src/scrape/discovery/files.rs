@@ -24,6 +24,8 @@ struct KnownFile {
     stamp: (i64, i64, u64, u64),
     read_at: Instant,
     groups: Vec<TargetGroup>,
+    /// What its groups are charged.
+    bytes: usize,
 }
 
 /// Runs until it is aborted.
@@ -59,11 +61,14 @@ fn look(config: &FileSd, room: DiscoveryBudget, before: &[TargetGroup], known: &
         }
     }
     known.retain(|path, _| there.contains(path));
+    let mut used: usize = known.values().map(|file| file.bytes).sum();
     for path in there {
-        if let Err(error) = refresh_file(&path, config.refresh_interval, room, known) {
+        let of_others = used - known.get(&path).map_or(0, |file| file.bytes);
+        if let Err(error) = refresh_file(&path, config.refresh_interval, room.without(of_others), known) {
             errors.push(error);
             refresh.unanswered.insert(path.to_string_lossy().into_owned());
         }
+        used = of_others + known.get(&path).map_or(0, |file| file.bytes);
     }
     refresh.groups = known.values().flat_map(|file| file.groups.clone()).collect();
     (refresh, errors)
@@ -81,7 +86,8 @@ fn refresh_file(path: &Path, refresh_interval: Duration, room: DiscoveryBudget, 
     }
     let text = std::fs::read(path).and_then(yaml::decode).map_err(wrong)?;
     let groups = target_list::read_file(&path.to_string_lossy(), &text, room).map_err(|error| error.to_string())?;
-    known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups });
+    let bytes = groups.iter().map(TargetGroup::expanded_bytes).sum();
+    known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups, bytes });
     Ok(())
 }
 
@@ -117,6 +123,19 @@ mod tests {
         let (targets, errors) = refreshed(file("*.json"), &mut leader);
         assert!(errors.len() == 1 && errors[0].contains("a.json"), "{errors:?}");
         assert_eq!(targets, [2]);
+    }
+
+    #[test]
+    fn the_files_of_a_section_share_its_memory() {
+        let folder = tempfile::tempdir().expect("temporary folder");
+        let file = |name: &str| folder.path().join(name);
+        let list = serde_json::json!([{"targets": vec!["h:1"; 80]}]).to_string();
+        let mut leader = section(None);
+        for name in ["b.json", "a.json", "c.json"] {
+            std::fs::write(file(name), &list).expect("write");
+            assert_eq!(refreshed(file("*.json"), &mut leader).0, [80]);
+            assert_eq!(leader.1.len(), 1);
+        }
     }
 
     #[test]

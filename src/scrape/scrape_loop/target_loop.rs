@@ -216,7 +216,8 @@ impl TargetLoop {
                 self.context.metrics.began_after(assignment.target.interval, began - before);
             }
             let is_first = last.replace((planned_ms, began)).is_none();
-            self.scrape(&assignment, planned_ms, is_first, began, &commands).await;
+            // Boxed, so that a loop has the memory of a scrape only while it scrapes.
+            Box::pin(self.scrape(&assignment, planned_ms, is_first, began, &commands)).await;
         }
     }
 
@@ -500,6 +501,14 @@ mod tests {
     use scraping::prometheus_config::{Global, ScrapeConfig};
     use scraping::scrape_target::targets_of;
     use scraping::target_group::TargetGroup;
+
+    #[test]
+    fn a_waiting_loop_is_small() {
+        fn future_bytes<F>(_: impl Fn(Arc<TargetLoop>, watch::Receiver<Command>) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(future_bytes(TargetLoop::follow) < 2 << 10);
+    }
 
     #[test]
     fn one_missed_moment_is_made_up_for() {

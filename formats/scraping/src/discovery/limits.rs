@@ -50,6 +50,11 @@ impl DiscoveryBudget {
         DiscoveryBudget::new(self.bytes_max / OBJECT_SHARE)
     }
 
+    /// What is left when this many bytes are in use elsewhere.
+    pub fn without(self, bytes: usize) -> DiscoveryBudget {
+        DiscoveryBudget { taken: self.taken.saturating_add(bytes), ..self }
+    }
+
     /// Fails if this many bytes would not fit. Reserves nothing.
     pub fn check_bytes(mut self, bytes: usize) -> Result<(), DiscoveryError> {
         self.take(bytes)

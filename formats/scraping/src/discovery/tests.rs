@@ -314,13 +314,13 @@ fn the_objects_of_a_cluster_are_charged_while_they_are_kept() {
 
 #[test]
 fn ordinary_pods_fit_in_large_numbers() {
-    // A hundredth of 80,000 pods in a hundredth of the default budget.
+    // A hundredth of 50,000 pods with three targets each in a hundredth of the default budget.
     let managed = format!(r#""managedFields": [{}{{}}]"#, r#"{"f:a": {}},"#.repeat(100));
-    let pods: Vec<String> = (0..800).map(|number| POD.replace("cart-7f", &number.to_string()).replace(r#""uid": "u""#, &managed)).collect();
+    let pods: Vec<String> = (0..500).map(|number| POD.replace("cart-7f", &number.to_string()).replace(r#""uid": "u""#, &managed)).collect();
     let room = DiscoveryBudget::new((2 << 30) / 100);
     let mut cluster = Cluster::new(room);
     cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room).0.len(), 800);
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room).0.len(), 500);
 }
 
 #[test]
