@@ -33,8 +33,8 @@ const HEAD_START: Duration = Duration::from_millis(300);
 const ADDRESSES_MAX: usize = 16;
 /// The most headers in one response.
 const HEADERS_MAX: usize = 1000;
-/// Their size over HTTP/2: what hyper allows over HTTP/1.
-const HEADER_BYTES_MAX: u32 = 400 << 10;
+/// Their size. Over HTTP/1 it also bounds the read buffer, which an idle connection keeps and no budget counts.
+const HEADER_BYTES_MAX: u32 = 32 << 10;
 
 /// The allowed destinations and the connection timeouts. The caller sets the timeout for a response.
 #[derive(Clone, Copy, Debug)]
@@ -200,7 +200,6 @@ impl Connection {
             Sender::Http1(sender) => sender.try_send_request(message).await,
             Sender::Http2(sender) => sender.try_send_request(message).await,
         };
-        self.first_bytes.end_head();
         let mut response = sent.map_err(|mut error| match error.take_message() {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
             None => self.broken(&error.into_error()),
@@ -253,6 +252,7 @@ impl Connection {
 async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.title_case_headers(true).max_headers(HEADERS_MAX).ignore_invalid_headers_in_responses(true);
+    builder.max_buf_size(HEADER_BYTES_MAX as usize);
     builder.allow_obsolete_multiline_headers_in_responses(true).allow_spaces_after_header_name_in_responses(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     // The task ends when the sender is dropped and the last response has been read.

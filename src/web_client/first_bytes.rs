@@ -11,27 +11,14 @@ use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 const KEPT_BYTES: usize = 80;
 /// `HTTP/1.1` and a blank.
 const STATUS_CODE_AT: usize = 9;
-/// How many connections may wait for the end of headers over [`LONG_HEAD_BYTES`]. Each holds up to 400 KiB, which no budget counts.
-static LONG_HEADS: Semaphore = Semaphore::const_new(256);
-const LONG_HEAD_BYTES: usize = 16 << 10;
 
 /// The beginning of the answer to the last request of a connection.
 #[derive(Clone, Default)]
-pub struct FirstBytes(Arc<Mutex<State>>);
-
-#[derive(Default)]
-struct State {
-    first: Vec<u8>,
-    /// The bytes that were read, until the headers are complete.
-    head_bytes: Option<usize>,
-    /// See [`LONG_HEADS`].
-    long_head: Option<SemaphorePermit<'static>>,
-}
+pub struct FirstBytes(Arc<Mutex<Vec<u8>>>);
 
 /// A connection that keeps its [`FirstBytes`].
 pub struct WatchedStream<S> {
@@ -49,35 +36,16 @@ impl FirstBytes {
 
     /// Call before each request.
     pub fn clear(&self) {
-        let mut state = self.0.lock();
-        state.first.clear();
-        state.head_bytes = Some(0);
-    }
-
-    /// Call when the headers of the answer have arrived.
-    pub fn end_head(&self) {
-        let mut state = self.0.lock();
-        (state.head_bytes, state.long_head) = (None, None);
-    }
-
-    /// Fails if the headers are long and incomplete, and too many other connections are reading long headers.
-    fn check_head(&self) -> io::Result<()> {
-        let mut state = self.0.lock();
-        if state.head_bytes > Some(LONG_HEAD_BYTES) && state.long_head.is_none() {
-            state.long_head = Some(LONG_HEADS.try_acquire().map_err(|_| io::Error::other("too many servers send headers over 16 KiB"))?);
-        }
-        Ok(())
+        self.0.lock().clear();
     }
 
     pub fn get(&self) -> Vec<u8> {
-        self.0.lock().first.clone()
+        self.0.lock().clone()
     }
 
     /// Records bytes that were read, normalises the status line in place, and returns the new length.
     fn note(&self, bytes: &mut [u8]) -> usize {
-        let State { first, head_bytes, .. } = &mut *self.0.lock();
-        // The first read may include much of the body.
-        *head_bytes = head_bytes.map(|before| before + bytes.len().min(LONG_HEAD_BYTES));
+        let first = &mut *self.0.lock();
         let (mut looked_at, mut left) = (0, 0);
         while looked_at < bytes.len() && first.len() < KEPT_BYTES {
             let byte = bytes[looked_at];
@@ -111,7 +79,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
         }
         let before = buffer.filled().len();
         loop {
-            self.first.check_head()?;
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
             let is_end = buffer.filled().len() == before;
             let left = self.first.note(&mut buffer.filled_mut()[before..]);

@@ -94,6 +94,14 @@ async fn heads_are_read_as_devices_write_them() {
 }
 
 #[tokio::test]
+async fn the_read_buffer_bounds_the_head() {
+    for (bytes, fits) in [(30_000, true), (100_000, false)] {
+        let text = format!("HTTP/1.0 200 OK\r\nA: {0}\r\nB: {0}\r\n\r\npage", "a".repeat(bytes / 2));
+        assert_eq!(answered_with(&text).await.is_ok(), fits, "{bytes}");
+    }
+}
+
+#[tokio::test]
 async fn what_is_no_whole_answer_fails_and_is_quoted() {
     for (text, words) in [
         ("a_metric 1\n", "it begins with \"a_metric 1\\n\""),
