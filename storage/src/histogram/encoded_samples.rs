@@ -104,11 +104,31 @@ impl EncodedSamples {
     ///
     /// Errors: a chunk's checksum or header is wrong. Then nothing is appended.
     pub fn add(&mut self, record: &[u8], base_ms: i64, range: RangeInclusive<i64>, reread: Option<Reread>) -> Result<()> {
+        self.add_chunks(record, chunk::parts(record), base_ms, |time_ms| range.contains(time_ms), reread)
+    }
+
+    /// Like [`Self::add`], for the samples at `times`, which are sorted. Their chunks are found by a binary search: each sample of a series
+    /// may be a chunk of its own.
+    pub fn add_at(&mut self, record: &[u8], base_ms: i64, times: &[i64], reread: Option<Reread>) -> Result<()> {
+        let (all, mut found) = (chunk::parts(record).collect::<std::result::Result<Vec<_>, _>>()?, Vec::new());
+        find_chunks(&all, base_ms, times, &mut found)?;
+        self.add_chunks(record, found.into_iter().map(Ok), base_ms, |time_ms| times.binary_search(time_ms).is_ok(), reread)
+    }
+
+    /// `chunks` are slices of `record`, in its order.
+    fn add_chunks<'a>(
+        &mut self,
+        record: &[u8],
+        mut chunks: impl Iterator<Item = crate::error::Result<&'a [u8]>>,
+        base_ms: i64,
+        is_wanted: impl Fn(&i64) -> bool,
+        reread: Option<Reread>,
+    ) -> Result<()> {
         let (first_chunk, first_row) = (self.chunks.len(), self.rows.len());
-        let added = chunk::parts(record).try_for_each(|bytes| {
+        let added: Result<()> = chunks.try_for_each(|bytes| {
             let (bytes, chunk, before) = (bytes?, self.chunks.len() as u32, self.rows.len());
             let times = chunk::times(bytes, base_ms)?.into_iter().zip(0..);
-            self.rows.extend(times.filter(|(time_ms, _)| range.contains(time_ms)).map(|(time_ms, row)| Row { time_ms, chunk, row }));
+            self.rows.extend(times.filter(|(time_ms, _)| is_wanted(time_ms)).map(|(time_ms, row)| Row { time_ms, chunk, row }));
             if let Some(last) = self.rows[before..].last() {
                 let start = bytes.as_ptr().addr() - record.as_ptr().addr();
                 self.chunks.push(EncodedChunk {
@@ -212,6 +232,22 @@ impl EncodedSamples {
     }
 }
 
+/// Appends those of `chunks` that may have a sample at one of `wanted`. Both are in the order of time.
+fn find_chunks<'a>(chunks: &[&'a [u8]], base_ms: i64, wanted: &[i64], found: &mut Vec<&'a [u8]>) -> Result<()> {
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    if chunks.len() <= 1 {
+        found.extend_from_slice(chunks);
+        return Ok(());
+    }
+    let (earlier, later) = chunks.split_at(chunks.len() / 2);
+    let border_ms = chunk::times(later[0], base_ms)?[0];
+    let (before, after) = wanted.split_at(wanted.partition_point(|time_ms| *time_ms < border_ms));
+    find_chunks(earlier, base_ms, before, found)?;
+    find_chunks(later, base_ms, after, found)
+}
+
 /// Calls `take` with some megabytes of `samples` at a time.
 pub(crate) fn in_batches(
     samples: impl Iterator<Item = Result<HistogramSample>>,
@@ -228,4 +264,32 @@ pub(crate) fn in_batches(
         }
     }
     if batch.is_empty() { Ok(()) } else { take(&batch) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::histogram::samples;
+
+    #[test]
+    fn samples_are_found_without_opening_every_chunk() {
+        // The frame changes with every second sample, so these are 50 chunks.
+        let sample = |at: u64| (10 * at as i64, if at % 4 < 2 { samples::latencies(at + 1) } else { samples::custom(at + 1) });
+        let (all, mut record): (Vec<HistogramSample>, Vec<u8>) = ((0..100).map(sample).collect(), Vec::new());
+        chunk::encode(&mut Encoder::new(), 0, &all, &mut record);
+        let found_at = |record: &[u8], times: &[i64]| {
+            let mut found = EncodedSamples::default();
+            found.add_at(record, 0, times, None).expect("intact chunks");
+            found.iter().collect::<Result<Vec<_>>>().expect("intact chunks")
+        };
+        assert_eq!(found_at(&record, &(-5..1005).collect::<Vec<i64>>()), all);
+        for one in &all {
+            assert_eq!(found_at(&record, &[one.0 - 1, one.0, one.0, one.0 + 1]), std::slice::from_ref(one));
+        }
+
+        // The checksum of the last chunk fails if it is opened.
+        *record.last_mut().expect("a checksum") ^= 1;
+        assert!(EncodedSamples::default().add(&record, 0, 0..=990, None).is_err());
+        assert_eq!(found_at(&record, &[0, 500]), [all[0].clone(), all[50].clone()]);
+    }
 }

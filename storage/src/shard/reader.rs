@@ -367,7 +367,7 @@ impl Reader {
             match source {
                 Source::Memory(chunks) => {
                     chunks.read(series, wanted, timestamps, values)?;
-                    chunks.read_histograms(series, start_ms..=end_ms, histograms)?;
+                    chunks.read_histograms(series, wanted, histograms)?;
                 }
                 Source::Disk(floats, more) => {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
@@ -383,7 +383,7 @@ impl Reader {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
                         outcome = more.each((rocks, cache), &chunks, all_parts, |place, chunk| {
                             let reread = state.reread(histograms, &chunks, place, chunk);
-                            histograms.add(chunk, bucket_start(table.key.bucket), start_ms..=end_ms, reread)
+                            wanted.add_histograms(chunk, bucket_start(table.key.bucket), reread, histograms)
                         });
                     }
                     if let Err(error) = outcome {

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::chunk::{ChunkView, TimesLocation, TimesView, positions_of};
 use crate::fault::{Result, StorageError};
-use crate::histogram::EncodedSamples;
+use crate::histogram::{EncodedSamples, Reread};
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
@@ -193,7 +193,7 @@ impl SortedTable {
             return Ok(());
         }
         match self.chunks() {
-            Some(chunks) => chunks.read_histograms(series, range, samples),
+            Some(chunks) => chunks.read_histograms(series, WantedTimes::Range(*range.start(), *range.end()), samples),
             None => self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| {
                 samples.add(chunk, bucket_start(self.key.bucket), range.clone(), None)
             }),
@@ -247,6 +247,14 @@ pub(crate) enum WantedTimes<'a> {
 }
 
 impl WantedTimes<'_> {
+    /// Appends the wanted histograms of a record; see [`EncodedSamples::add`].
+    pub fn add_histograms(self, record: &[u8], base_ms: i64, reread: Option<Reread>, samples: &mut EncodedSamples) -> Result<()> {
+        match self {
+            WantedTimes::Range(start_ms, end_ms) => samples.add(record, base_ms, start_ms..=end_ms, reread),
+            WantedTimes::At(times) => samples.add_at(record, base_ms, times, reread),
+        }
+    }
+
     /// The range to decode of a chunk from `first_ms` to `last_ms`.
     #[inline]
     fn of_chunk(self, first_ms: i64, last_ms: i64) -> Option<(i64, i64)> {
@@ -325,10 +333,10 @@ impl RecentChunks {
         Ok(())
     }
 
-    /// Appends the histograms of a series that lie in the range.
-    pub fn read_histograms(&self, series: SeriesId, range: RangeInclusive<i64>, samples: &mut EncodedSamples) -> Result<()> {
+    /// Appends the wanted histograms of a series.
+    pub fn read_histograms(&self, series: SeriesId, wanted: WantedTimes, samples: &mut EncodedSamples) -> Result<()> {
         for chunk in self.histograms.of_series(series) {
-            samples.add(chunk, bucket_start(self.bucket), range.clone(), None)?;
+            wanted.add_histograms(chunk, bucket_start(self.bucket), None, samples)?;
         }
         Ok(())
     }
