@@ -44,7 +44,7 @@ pub struct Settings {
 
     /// The head of a shard is sealed to disk when it holds this many samples,
     pub seal_samples: u64,
-    /// provided that these are at least this many for each series: a seal costs by series, however few samples each has;
+    /// provided that one series has that many, or each this many on average: a seal costs by series, however few samples each has;
     pub seal_samples_per_series: u64,
     /// or this many bytes (up to four times as many, if there are millions of series),
     pub seal_bytes: u64,

@@ -168,7 +168,8 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
-            is_full || shard.head_bytes() >= settings.seal_bytes_of(&shard) || is_backfill && has_paused
+            let has_long_series = shard.head_longest_series() >= settings.seal_samples;
+            is_full || has_long_series || shard.head_bytes() >= settings.seal_bytes_of(&shard) || is_backfill && has_paused
         }
         // The meta group's image is its whole store, so a few small writes must not cause a large image to be rewritten.
         None => {

@@ -33,6 +33,8 @@ pub(super) struct Arena {
     free: Vec<u32>,
     /// By the last block of a long chain: its earlier blocks in the order of time, except the first few.
     directories: HashMap<u32, Vec<u32>>,
+    /// The most samples that a chain had when it got another block.
+    pub longest: u32,
 }
 
 impl Arena {
@@ -52,6 +54,7 @@ impl Arena {
     #[cold]
     fn extend(&mut self, chain: &mut Chain, timestamp_ms: i64, bits: u64) {
         let full = chain.last;
+        self.longest = self.longest.max(chain.count);
         chain.last = self.push_to_new_block(full, timestamp_ms, bits);
         if chain.count >= DIRECTORY_FROM {
             let mut directory = self.directories.remove(&full).unwrap_or_default();

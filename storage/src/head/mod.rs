@@ -107,6 +107,7 @@ pub(crate) struct Head {
     stripes: RwLock<Vec<RwLock<Stripe>>>,
     open_samples: AtomicU64,
     open_bytes: AtomicU64,
+    open_longest: AtomicU64,
 }
 
 /// The samples that were frozen and not released yet.
@@ -260,6 +261,7 @@ impl Head {
             should_continue = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
             marks.extend(stripe_marks.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
+            self.open_longest.fetch_max(stripe.open_longest(), Ordering::Relaxed);
             // The size shrinks when a histogram is replaced by a smaller one; the addition wraps.
             self.open_bytes.fetch_add((stripe.open_bytes() as u64).wrapping_sub(before.1 as u64), Ordering::Relaxed);
         }
@@ -329,6 +331,7 @@ impl Head {
         let stripes: Vec<_> = self.stripes.read().iter().map(|stripe| stripe.write().freeze(seal)).collect();
         self.open_samples.store(0, Ordering::Relaxed);
         self.open_bytes.store(0, Ordering::Relaxed);
+        self.open_longest.store(0, Ordering::Relaxed);
         let samples = stripes.iter().flatten().map(|stripe: &Arc<FrozenStripe>| stripe.samples()).sum();
         (samples > 0).then_some(FrozenHead { seal, stripes, samples })
     }
@@ -353,6 +356,11 @@ impl Head {
     /// Samples in the open generation.
     pub fn open_samples(&self) -> u64 {
         self.open_samples.load(Ordering::Relaxed)
+    }
+
+    /// The in-order samples of the open generation's longest series, roughly.
+    pub fn open_longest(&self) -> u64 {
+        self.open_longest.load(Ordering::Relaxed)
     }
 
     /// Bytes of memory in the open generation.

@@ -360,6 +360,11 @@ impl Stripe {
         self.open.samples
     }
 
+    /// The in-order samples of the open generation's longest series, roughly.
+    pub fn open_longest(&self) -> u64 {
+        self.open.arena.longest.into()
+    }
+
     /// Bytes of memory of the open generation.
     pub fn open_bytes(&self) -> usize {
         self.open.memory_bytes()

@@ -205,3 +205,16 @@ fn late_samples_meet_what_is_in_any_block() {
         assert!(even.eq((0..count).map(|at| (at * 2, (at as f64 + 0.5).to_bits()))), "{count}");
     }
 }
+
+#[test]
+fn the_longest_series_of_the_open_generation_is_known() {
+    let head = Head::default();
+    head.reserve(5000);
+    let of_series = |(series, count): (u32, i64)| (0..count).map(move |time| (series, time, 1.0));
+    let samples: Vec<(u32, i64, f64)> = [(0, 3000), (1, 2000), (4999, 1000)].into_iter().flat_map(of_series).collect();
+    let (tombstones, mut marks) = (Tombstones::default(), Vec::new());
+    head.append(&columns(&samples), 5000, ConflictPolicy::Reject, &mut nothing_sealed, &tombstones, &mut marks).expect("nothing is read");
+    assert!((3000 - 255..=3000).contains(&head.open_longest()), "{}", head.open_longest());
+    assert!(head.freeze(1).is_some());
+    assert_eq!(head.open_longest(), 0);
+}

@@ -266,8 +266,7 @@ impl Shard {
         self.skips_damage
     }
 
-    /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest
-    /// first.
+    /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest first.
     pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Arc<Exemplar>>)> {
         let state = self.state();
         let mut selected = SeriesSet::default();
@@ -315,6 +314,11 @@ impl Shard {
     /// Samples applied since the last freeze.
     pub fn head_samples(&self) -> u64 {
         self.state().head.open_samples()
+    }
+
+    /// Roughly the most that one series has of them. A seal decodes all samples of a series at once.
+    pub fn head_longest_series(&self) -> u64 {
+        self.state().head.open_longest()
     }
 
     /// Ends the open generation and returns everything applied that has not been released, including what an abandoned `Frozen` held.
