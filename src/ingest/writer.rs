@@ -313,6 +313,23 @@ impl Writer {
         Ok(decompressor)
     }
 
+    /// Runs the parse job of a body that does not pass [`Self::write`], with the same parsers and the same charge for its CPU time.
+    pub async fn parse<T: Send + 'static>(
+        &self,
+        client: &Client,
+        body: RawBody,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, WriteFailure> {
+        let (is_small, begun) = (body.size_class() == SizeClass::Small, Instant::now());
+        if is_small && body.claimed_bytes.is_some() && !self.pause.is_on(begun) {
+            let done = job();
+            self.pause.record(begun, Instant::now());
+            return Ok(done);
+        }
+        let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
+        self.run_blocking(if is_small { &self.small_parsers } else { parsers }, client, job).await
+    }
+
     /// Runs `job` on a blocking thread with a permit from `parsers`. The job holds the permit until it ends, even if the client
     /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
     async fn run_blocking<T: Send + 'static>(

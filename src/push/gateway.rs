@@ -108,13 +108,18 @@ impl Gateway {
 
     async fn read_and_apply(self: &Arc<Self>, request: Arc<Request>, body: Option<Body>, deadline: Instant) -> Result<(), PushFailure> {
         let mut memory = self.writer.budget().reservation(request.origin.client.clone());
-        let bytes = body.as_ref().map_or(Some(0), |body| compression::claimed_bytes(&body.encoding, &body.bytes));
+        let sent = body.as_ref().map_or(RawBody::staged(0), |body| RawBody {
+            bytes: body.bytes.clone(),
+            encoding: Some(body.encoding.clone()),
+            claimed_bytes: compression::claimed_bytes(&body.encoding, &body.bytes),
+            reservation: None,
+        });
         let (shared, bytes_max) = (Arc::clone(&request), self.decompressed_bytes_max);
-        let (pushed, _memory) = work(bytes, move || {
+        let read = move || -> Result<_, PushFailure> {
             let pushed = body.map(|body| body.read(&shared.grouping, bytes_max, &mut memory)).transpose()?;
             Ok((pushed.unwrap_or_default(), memory))
-        })
-        .await?;
+        };
+        let (pushed, _memory) = self.writer.parse(&request.origin.client, sent, read).await??;
         let (report, earlier_push_time) = self.apply(&request, pushed, deadline).await?;
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
         // The writer checks series limits after the commit. The group keeps the rejected series, and every round retries them.
