@@ -242,7 +242,7 @@ fn times_bytes(times: &Arc<Vec<i64>>) -> u64 {
 pub(crate) enum WantedTimes<'a> {
     /// Both ends are inclusive.
     Range(i64, i64),
-    /// Those at these times, which are sorted, and perhaps others of the same chunks.
+    /// Those at these times, which are sorted.
     At(&'a [i64]),
 }
 
@@ -303,7 +303,25 @@ fn decode<T: Deref<Target = Vec<i64>>>(
         timestamps.truncate(from);
         values.truncate(from);
     }
+    if let WantedTimes::At(wanted) = wanted {
+        keep_wanted(wanted, from, timestamps, values);
+    }
     Ok(decoded?)
+}
+
+/// Of the samples from position `from` on, keeps those at the `wanted` times. A few late samples may span millions of stored ones.
+fn keep_wanted(wanted: &[i64], from: usize, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
+    let Some((first_ms, last_ms)) = timestamps.get(from).copied().zip(timestamps.last().copied()) else { return };
+    let (mut kept, mut next) = (from, from);
+    for &time_ms in &wanted[positions_of(wanted, first_ms, last_ms)] {
+        next += timestamps[next..].partition_point(|stored_ms| *stored_ms < time_ms);
+        if timestamps.get(next) == Some(&time_ms) {
+            (timestamps[kept], values[kept]) = (time_ms, values[next]);
+            (kept, next) = (kept + 1, next + 1);
+        }
+    }
+    timestamps.truncate(kept);
+    values.truncate(kept);
 }
 
 /// Encoded chunks of one table in memory, in the order they have on disk.
@@ -447,5 +465,26 @@ impl TableList {
         let keys = self.buckets.range(..bucket).flat_map(|(_, tables)| tables).map(|table| table.key);
         let ended: Vec<TableKey> = keys.filter(|key| key.last_bucket() < bucket).collect();
         self.remove(&ended)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk::{Encoder, Hint};
+
+    #[test]
+    fn only_the_samples_at_the_wanted_times_are_kept() {
+        let stored: Vec<i64> = (0..1000).map(|at| 10 * at).collect();
+        let stored_values: Vec<f64> = stored.iter().map(|time_ms| *time_ms as f64).collect();
+        let mut bytes = Vec::new();
+        Encoder::new().encode(bucket_start(0), &stored, &stored_values, &mut Hint::default(), &mut bytes);
+        let chunks = vec![(0, bytes.len() as u32)];
+        let table = RecentChunks::new(0, ChunkTable::new(bytes, chunks), ChunkTable::default(), Vec::new());
+
+        let (mut timestamps, mut values) = (vec![7_i64], vec![7.0_f64]);
+        table.read(0, WantedTimes::At(&[-1, 0, 0, 15, 5000, 9990, 9991]), &mut timestamps, &mut values).expect("an intact chunk");
+        assert_eq!(timestamps, [7, 0, 5000, 9990]);
+        assert_eq!(values, [7.0, 0.0, 5000.0, 9990.0]);
     }
 }
