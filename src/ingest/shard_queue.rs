@@ -6,6 +6,7 @@
 //!
 //! The timeout starts when a batch arrives here: time that its request spent earlier says nothing about the shard.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,39 +17,74 @@ use crate::fairness::{Client, FairSemaphore, Permit};
 
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;
+/// While a client's small batches in a shard's log have this many samples, its further ones queue like large ones. Size alone does not tell
+/// the time to apply them: a late sample may have to decode a chunk.
+const CLIENT_SAMPLES_MAX: u64 = 32 << 10;
 
 /// One per shard.
 pub struct ShardQueue {
     turns: Arc<FairSemaphore<Client>>,
     /// `ingest.timeout`
     timeout: Duration,
-    /// When a large batch was last committed. Small ones do not count: while seals are behind, only they are committed.
+    /// When a queued batch was last committed. Others do not count: while seals are behind, only small ones are committed.
     committed: Mutex<Option<Instant>>,
+    /// The samples of each client's batches that did not queue.
+    unqueued: Mutex<HashMap<Client, u64>>,
 }
 
 /// The right to commit one batch.
-pub struct Turn {
+pub struct Turn<'a> {
     pub deadline: Instant,
-    /// Only a large batch needs one.
+    /// Only a batch that queued has one.
     permit: Option<Permit<Client>>,
+    _unqueued: Option<Unqueued<'a>>,
+}
+
+/// Counts in [`ShardQueue::unqueued`] until it is dropped.
+struct Unqueued<'a> {
+    queue: &'a ShardQueue,
+    client: Client,
+    samples: u64,
+}
+
+impl Drop for Unqueued<'_> {
+    fn drop(&mut self) {
+        let mut unqueued = self.queue.unqueued.lock();
+        match unqueued.get_mut(&self.client) {
+            Some(samples) if *samples > self.samples => *samples -= self.samples,
+            _ => drop(unqueued.remove(&self.client)),
+        }
+    }
 }
 
 impl ShardQueue {
     pub fn new(timeout: Duration) -> ShardQueue {
-        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed: Mutex::default() }
+        let (committed, unqueued) = Default::default();
+        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued }
     }
 
-    /// Waits until a batch may be committed; a small one never waits. `None` if the shard makes no progress.
-    pub async fn turn(&self, client: &Client, is_large: bool) -> Option<Turn> {
+    /// `None` if the client has too many samples under way. The node's own writes have other bounds.
+    fn skip_queue(&self, client: &Client, samples: u64) -> Option<Unqueued<'_>> {
+        let mut unqueued = self.unqueued.lock();
+        let under_way = unqueued.entry(client.clone()).or_default();
+        if *under_way >= CLIENT_SAMPLES_MAX && *client != Client::Node {
+            return None;
+        }
+        *under_way += samples;
+        Some(Unqueued { queue: self, client: client.clone(), samples })
+    }
+
+    /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
+    pub async fn turn(&self, client: &Client, samples: u64, is_large: bool) -> Option<Turn<'_>> {
         let arrived = Instant::now();
-        if !is_large {
-            return Some(Turn { deadline: arrived + self.timeout, permit: None });
+        if !is_large && let Some(unqueued) = self.skip_queue(client, samples) {
+            return Some(Turn { deadline: arrived + self.timeout, permit: None, _unqueued: Some(unqueued) });
         }
         let mut acquiring = std::pin::pin!(self.turns.acquire(client.clone()));
         loop {
             let deadline = self.deadline(arrived);
             match tokio::time::timeout_at(deadline, &mut acquiring).await {
-                Ok(permit) => return Some(Turn { deadline: self.deadline(arrived), permit: Some(permit.ok()?) }),
+                Ok(permit) => return Some(Turn { deadline: self.deadline(arrived), permit: Some(permit.ok()?), _unqueued: None }),
                 Err(_) if self.deadline(arrived) > deadline => {}
                 Err(_) => return None,
             }
@@ -56,7 +92,7 @@ impl ShardQueue {
     }
 
     /// Ends the turn of a batch that was committed.
-    pub fn committed(&self, turn: Turn) {
+    pub fn committed(&self, turn: Turn<'_>) {
         if turn.permit.is_some() {
             *self.committed.lock() = Some(Instant::now());
         }
@@ -69,6 +105,7 @@ impl ShardQueue {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use futures::future::join_all;
 
     use super::*;
@@ -80,7 +117,7 @@ mod tests {
     /// A request whose batches take `each`. Returns whether all were committed in time.
     async fn write(queue: &ShardQueue, batches: &[bool], each: Duration) -> bool {
         for is_large in batches {
-            let Some(turn) = queue.turn(&Client::Node, *is_large).await else { return false };
+            let Some(turn) = queue.turn(&Client::Node, 1, *is_large).await else { return false };
             if tokio::time::timeout_at(turn.deadline, tokio::time::sleep(each)).await.is_err() {
                 return false;
             }
@@ -94,6 +131,18 @@ mod tests {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
         assert_eq!(join_all((0..64).map(|_| write(&queue, &[LARGE, LARGE, LARGE, SMALL], Duration::from_secs(1)))).await, [true; 64]);
         assert!(start.elapsed() > 9 * TIMEOUT);
+    }
+
+    #[tokio::test]
+    async fn many_small_batches_of_one_client_queue_and_those_of_others_do_not() {
+        let queue = ShardQueue::new(TIMEOUT);
+        let [heavy, other] = [1, 2].map(|host| Client::Remote { address: [10, 0, 0, host].into(), account: None });
+        let at_once = |client| (0..64).filter_map(|_| queue.turn(client, 4096, SMALL).now_or_never()).collect::<Vec<_>>();
+        let under_way = at_once(&heavy);
+        assert_eq!(under_way.len(), 8 + LARGE_BATCHES_MAX);
+        assert!(at_once(&other).len() >= 8);
+        drop(under_way);
+        assert!(queue.unqueued.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
