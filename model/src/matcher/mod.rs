@@ -290,7 +290,7 @@ mod tests {
         let words =
             |length: usize| (0..1_usize << length).map(move |bits| (0..length).map(|at| ['a', 'b'][bits >> at & 1]).collect::<String>());
         let values: Vec<String> = (0..=5_usize).flat_map(words).collect();
-        for pattern in parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.iter().map(move |c| format!("{a}{b}{c}")))) {
+        for pattern in parts.into_iter().flat_map(|a| parts.into_iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))) {
             let (regex, shape) = (go_regex::AnchoredRegex::for_matching(&pattern).unwrap(), shape(&pattern));
             for value in &values {
                 let matches = regex.is_match(value);
