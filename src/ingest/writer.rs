@@ -33,6 +33,7 @@ use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavai
 use crate::self_metrics::SelfMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
+use crate::system::uncancellable::Uncancellable;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
 const POOLED_BYTES_MAX: usize = 64 << 20;
@@ -204,8 +205,14 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let _slot = self.slot(origins.client(), body.size_class(), deadline).await?;
-        let result = self.write_admitted(&origins, body, rules, parse).await;
+        let (slot, writer) = (self.slot(origins.client(), body.size_class(), deadline).await?, Arc::clone(self));
+        // A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
+        let writing = Uncancellable::new(async move {
+            let _slot = slot;
+            let result = writer.write_admitted(&origins, body, rules, parse).await;
+            (result, origins)
+        });
+        let (result, origins) = writing.await;
         match (&result, origins.all()) {
             (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
             // The sender retries, and rejections are recorded then.

@@ -11,3 +11,4 @@ pub mod cpu_time;
 pub mod throttle;
 pub mod blocking;
 pub mod inline_pause;
+pub mod uncancellable;
