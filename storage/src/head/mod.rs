@@ -49,6 +49,11 @@ pub(crate) struct HeadSamples {
 }
 
 impl HeadSamples {
+    /// See [`Self::samples_max`].
+    pub fn at_most(samples: usize) -> Self {
+        Self { samples_max: Some(samples), ..Self::default() }
+    }
+
     /// Removes all samples and keeps the memory.
     pub fn clear(&mut self) {
         self.timestamps.clear();

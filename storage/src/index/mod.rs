@@ -227,6 +227,11 @@ impl Index {
         }
     }
 
+    /// The bytes of a series' label names and values. Series share them in the index, but not in [`Self::canonical`].
+    pub fn label_bytes(&self, series: SeriesId) -> usize {
+        self.labels_iter(series).into_iter().flatten().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
     fn pair_list(&self, series: SeriesId) -> Option<&[PairId]> {
         let end = *self.ends.get(series as usize)? as usize;
         let start = if series == 0 { 0 } else { self.ends[series as usize - 1] as usize };

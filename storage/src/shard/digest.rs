@@ -26,6 +26,9 @@ use crate::shard::state::{DigestView, SeriesView, ShardState};
 
 /// A series that takes more memory is read in pieces.
 const PIECE_BYTES: usize = 16 << 20;
+/// Limit on the samples that a view copies and the labels that it hashes. In the head a sample may take less than a byte.
+const VIEW_BYTES_MAX: usize = 64 << 20;
+const SAMPLE_BYTES: usize = size_of::<(i64, f64)>();
 /// The names of [`Digest::parts`].
 const PARTS: [&str; 3] = ["raw samples", "5m aggregates", "1h aggregates"];
 
@@ -101,21 +104,25 @@ impl DigestPart {
 }
 
 impl ShardState {
-    /// Keeps a view of some series as of the entry that was just applied, replacing an earlier view.
+    /// Keeps a view of some series as of the entry that was just applied, replacing an earlier view. If they exceed [`VIEW_BYTES_MAX`]
+    /// there is no view, and the next check names fewer series.
     pub fn keep_view(&self, series: Range<SeriesId>, applied: &AppliedState) {
         let rollup_rewrites = self.rollup_rewrites.load(Ordering::SeqCst);
         let before = self.tables.list();
-        let view_of = |id: SeriesId| {
-            let mut head = HeadSamples::default();
+        let mut room_bytes = VIEW_BYTES_MAX;
+        let view_of = |id: SeriesId| -> Option<SeriesView> {
+            let label_bytes = self.series.index().label_bytes(id);
+            let mut head = HeadSamples::at_most(room_bytes / SAMPLE_BYTES);
             self.head.read(id, i64::MIN, i64::MAX, &mut head);
+            room_bytes = room_bytes.checked_sub(head.timestamps.len() * SAMPLE_BYTES + label_bytes)?;
             before.tombstones.of_series(id).cut_parts(&std::mem::take(&mut head.parts), &mut head.timestamps, &mut head.values);
-            SeriesView { id, seed: self.hash_labels(id), head }
+            Some(SeriesView { id, seed: self.hash_labels(id), head })
         };
         let living = (series.start..series.end.min(self.series.count())).filter(|id| !self.series.index().removed().contains(*id));
-        let series = living.map(view_of).collect();
+        let series: Option<Vec<SeriesView>> = living.map(view_of).collect();
         // Taken after reading the head, so that it includes samples released meanwhile.
         let (tables, pending_days) = (self.tables.list(), applied.pending_days.keys().copied().collect());
-        *self.digest_view.lock() = Some(DigestView { index: applied.index, series, tables, pending_days, rollup_rewrites });
+        *self.digest_view.lock() = series.map(|series| DigestView { index: applied.index, series, tables, pending_days, rollup_rewrites });
     }
 
     /// See [`crate::Shard::digest`].

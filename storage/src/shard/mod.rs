@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// The digest that the entry `index` ordered; available once. `now_ms` decides which samples are too old to be compared. `None` when
-    /// the replica no longer has its view of that entry. Reads all samples of the named series.
+    /// the replica has no view of that entry: not any more, or it was too large. Reads all samples of the named series.
     pub fn digest(&self, index: u64, now_ms: i64) -> Result<Option<Digest>> {
         let state = self.state();
         state.record_damage(state.digest(index, now_ms))
@@ -430,14 +430,7 @@ impl Shard {
     pub fn series_without_samples(&self, among: Option<&[SeriesId]>, limit: usize) -> Vec<SeriesId> {
         // Between two entries: while one is applied, a new series has no sample for a moment.
         let _no_apply_runs = self.scratch.lock();
-        let state = self.state();
-        let mut inactive = state.series.index().inactive();
-        if let Some(among) = among {
-            inactive.intersect_with(&SeriesSet::of(among));
-        }
-        let mut series = inactive.to_vec();
-        series.truncate(limit);
-        series
+        self.state().removable_series(among, limit)
     }
 
     /// Frees the memory of removed series if there are enough of them. Copies the whole index, which doubles its memory for a while but

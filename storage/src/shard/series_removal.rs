@@ -13,12 +13,30 @@
 //! number than on the other replicas. So the image records its last entry (`AppliedState::index`), and entries up to it are not applied.
 
 use crate::batch::SeriesRemoval;
-use crate::labels::HashKey;
+use crate::labels::{HashKey, SeriesId};
 use crate::series_set::SeriesSet;
 use crate::shard::applied::Removals;
 use crate::shard::state::ShardState;
 
+/// Limit on the labels of the series in one removal, which hashes them while the index is locked.
+const LABEL_BYTES_MAX: usize = 16 << 20;
+
 impl ShardState {
+    /// See [`crate::Shard::series_without_samples`].
+    pub fn removable_series(&self, among: Option<&[SeriesId]>, limit: usize) -> Vec<SeriesId> {
+        let index = self.series.index();
+        let mut inactive = index.inactive();
+        if let Some(among) = among {
+            inactive.intersect_with(&SeriesSet::of(among));
+        }
+        let mut label_bytes = 0;
+        let fits = |series: &SeriesId| {
+            label_bytes += index.label_bytes(*series);
+            label_bytes <= LABEL_BYTES_MAX
+        };
+        inactive.to_vec().into_iter().take(limit).take_while(fits).collect()
+    }
+
     /// Applies a step of a removal. The caller has checked that the entry is not in the image.
     pub fn remove_series(&self, removal: &SeriesRemoval, key: &HashKey, removals: &mut Removals) -> SeriesSet {
         match removal {

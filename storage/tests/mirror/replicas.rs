@@ -258,6 +258,36 @@ fn a_digest_is_of_its_entry_and_shows_any_other_sample() {
 }
 
 #[test]
+fn a_digest_does_not_copy_a_dense_head() {
+    let mut node = Replica::new();
+    for (name, first_ms) in ["x", "y"].into_iter().flat_map(|name| (0..50).map(move |part: i64| (name, BASE_MS + part * 50_000))) {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        let series = builder.define(&canonical(name));
+        (first_ms..first_ms + 50_000).for_each(|time_ms| builder.push_defined(series, time_ms, 1.0));
+        node.apply(&payload(builder));
+    }
+    for (series, fits) in [(0..2, false), (1..2, true)] {
+        node.apply(&command(&batch::Command::Digest { series }));
+        assert_eq!(node.shard().digest(node.log.len() as u64, BASE_MS).unwrap().is_some(), fits);
+    }
+}
+
+#[test]
+fn series_with_long_labels_are_removed_a_few_at_a_time() {
+    let mut node = Replica::new();
+    for number in 0..1100 {
+        node.apply(&sample(&format!("{number:016000}"), BASE_MS, 1.0));
+    }
+    node.seal();
+    node.apply(&deletion(Matcher::equal("__name__", "m1"), i64::MIN, i64::MAX));
+    let first = node.shard().series_without_samples(None, usize::MAX);
+    assert!((1000..1100).contains(&first.len()), "{}", first.len());
+    node.apply(&removal(&SeriesRemoval::Announce { token: 1, series: first.clone() }));
+    node.apply(&removal(&SeriesRemoval::Remove { token: 1, series: first.clone() }));
+    assert_eq!(node.shard().series_without_samples(None, usize::MAX).len(), 1100 - first.len());
+}
+
+#[test]
 fn an_image_of_another_log_is_damaged() {
     let mut node = Replica::new();
     node.shard().note_term(1, 3);
