@@ -265,7 +265,7 @@ impl Leadership {
         let (mut notification, start) = (Arc::new(notification), Instant::now());
         let sent = self.ended.run_until_cancelled(sender.send(&mut notification, files, || self.may_send())).await;
         let Some(outcome) = sent else { return };
-        // The majority may be back in a moment, with this node still the leader.
+        // `None` means that `may_send` was false. Retry, because this node may regain its majority and still lead.
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
         self.report(&notification, start.elapsed(), &outcome);
         // If this leadership has ended, the next one resends the notification with the same idempotency key.

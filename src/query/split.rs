@@ -149,8 +149,8 @@ fn prevents_splitting(function: Function) -> bool {
     )
 }
 
-/// Counts the `or` operators at the top of the expression. Below an operation that drops the metric name, series from both sides could
-/// become identical.
+/// Counts the `or` operators at the top of the expression. Only these allow splitting: if an `or` is inside an operation that drops the
+/// metric name, series from its two sides could become identical.
 fn outer_unions(expression: &Expr) -> usize {
     match expression {
         Expr::Paren(paren) => outer_unions(&paren.expr),

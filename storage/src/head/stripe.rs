@@ -73,7 +73,7 @@ struct Generation {
     arena: Arena,
     out_of_order: OutOfOrder,
     samples: u64,
-    /// Encoded histograms by series and time. A replaced one stays here; only those whose marker is the stored value count.
+    /// Encoded histograms by series and time. One is valid only while the sample's value is the NaN with its hash (decision 12).
     histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
     histogram_bytes: usize,
 }
@@ -193,7 +193,7 @@ impl Stripe {
         AppendOutcome::Accepted
     }
 
-    /// Keeps the encoded form of a histogram whose marker was accepted just now.
+    /// Keeps the encoded form of a histogram whose sample was accepted just now.
     #[cold]
     pub fn keep_histogram(&mut self, place: u32, timestamp_ms: i64, encoded: Arc<[u8]>) {
         self.open.histogram_bytes += encoded.len() + HISTOGRAM_ENTRY_BYTES;
@@ -234,7 +234,7 @@ impl Stripe {
             self.open.samples += u64::from(self.open.out_of_order.insert(place, timestamp_ms, bits));
         }
         if outcome != AppendOutcome::Conflict && context.marks.last() != Some(&(day_of(timestamp_ms), place)) {
-            // Also for a duplicate: a later deletion in the log may have removed the activity from the image.
+            // Also for a duplicate: a later deletion in the log may have removed the series from the image's index of this day.
             context.marks.push((day_of(timestamp_ms), place));
         }
         outcome
@@ -444,7 +444,7 @@ impl Generation {
         }
     }
 
-    /// Replaces each histogram marker by a position in the list of histograms, and adds the histogram there.
+    /// Replaces each NaN that stands for a histogram by a position in the list of histograms, and adds the histogram there.
     fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
         for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
             if histogram::is_marker(value.to_bits()) {
@@ -475,7 +475,7 @@ pub(crate) struct AppendContext<'a> {
     pub position: usize,
     /// The sealed value at (position, place in the stripe, time), if it was looked up; called only for late samples.
     pub sealed: &'a dyn Fn(usize, u32, i64) -> Option<Option<u64>>,
-    /// Whether a deletion hides (place in the stripe, time) under a seal.
+    /// Whether a sample is deleted, given its series in the stripe, its time, and the seal number of its generation.
     pub hidden: &'a dyn Fn(u32, i64, u64) -> bool,
     /// Days in which series became active: (day, place in the stripe).
     pub marks: &'a mut Vec<(i64, u32)>,

@@ -62,7 +62,7 @@ impl<'a> RangeFunction<'a> {
         if series.buckets.is_empty() { Ok(()) } else { self.evaluate_buckets(series, &mut windows.1, column, subject, notes) }
     }
 
-    /// Replaces the values of the windows that touch buckets, unless they are histograms.
+    /// Replaces the result of each window that overlaps a rollup, unless that result is a histogram.
     fn evaluate_buckets(
         &self,
         series: &SplitSeries,
