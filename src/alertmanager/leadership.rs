@@ -2,7 +2,7 @@
 //!
 //! A caller that changes the state waits until the change is committed. Changes that arrive during a write share the next one. A
 //! notification is sent after it is committed as pending, and only while this node leads; its outcome is committed too. Any failed write
-//! ends the leadership, because another node may have taken over. The next one starts from the store.
+//! stops the alert manager on this node, because another may have taken over. Whichever node starts it next loads the stored state.
 //!
 //! The state lives on a dedicated thread, which runs short jobs. Each [`Queue`] has at most one job there, so a flush waits for only a few
 //! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up

@@ -140,7 +140,7 @@ impl Sender {
         Some(answer)
     }
 
-    /// The cached response to an equal request, if it has not expired. A request that may not be cached evicts it.
+    /// The cached response to an equal request, if it has not expired. A request with `reusable_ms == 0` removes that response instead.
     fn known(&self, request: &Request) -> Option<ReceiverResponse> {
         let mut tokens = self.tokens.lock();
         let same = |token: &Token| Request { reusable_ms: request.reusable_ms, ..token.request.clone() } == *request;

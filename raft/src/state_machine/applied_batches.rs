@@ -61,7 +61,7 @@ enum Verdict {
 }
 
 impl AppliedBatches {
-    /// Applies one entry of a shard, which is a join of batches. Batches that were applied before are passed to `apply` as empty
+    /// Applies one entry of a shard, which holds several batches. Batches that were applied before are passed to `apply` as empty
     /// ones, so each outcome keeps the position of its batch.
     pub fn apply_batches<E>(
         &mut self,
@@ -76,7 +76,7 @@ impl AppliedBatches {
             let answers = ids.into_iter().zip(outcomes).map(|(id, outcome)| self.remember(id, index, Proposed::Written(outcome)));
             return Ok(answers.collect());
         }
-        // The proposer only makes joins with one part for each id; any other entry is not applied.
+        // The proposer gives each batch one id. A body that cannot be split into batches is applied as empty.
         let parts: Vec<&[u8]> = batch::parts(&payload.body).map(Iterator::collect).unwrap_or_default();
         let fresh = parts.iter().zip(&verdicts).map(|(part, verdict)| if matches!(verdict, Verdict::Apply) { *part } else { &[] });
         let mut outcomes = apply(&batch::join(&fresh.map(Bytes::copy_from_slice).collect::<Vec<_>>()))?.into_iter();

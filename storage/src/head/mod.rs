@@ -200,7 +200,7 @@ impl Head {
     }
 
     /// Applies all samples in order. `look_up` returns the values on disk at some (series, time), without deleted ones; it is called for
-    /// all late samples of the batch at once, with no lock held. `marks` receives the days in which series became active. Fails only when
+    /// all late samples of the batch at once, with no lock held. `active_days` receives the days in which series became active. Fails only when
     /// `look_up` does.
     pub fn append(
         &self,
@@ -209,13 +209,13 @@ impl Head {
         policy: ConflictPolicy,
         look_up: &mut LookUp<'_>,
         tombstones: &Tombstones,
-        marks: &mut Vec<(i64, SeriesId)>,
+        active_days: &mut Vec<(i64, SeriesId)>,
     ) -> Result<Tally> {
         let mut sealed = LookedUp::default();
         let mut tally = Tally::default();
         let mut next = 0;
         loop {
-            self.append_known(columns, &mut next, series_count, policy, &sealed, tombstones, marks, &mut tally);
+            self.append_known(columns, &mut next, series_count, policy, &sealed, tombstones, active_days, &mut tally);
             if next == columns.len() {
                 return Ok(tally);
             }
@@ -234,12 +234,12 @@ impl Head {
         policy: ConflictPolicy,
         sealed: &LookedUp,
         tombstones: &Tombstones,
-        marks: &mut Vec<(i64, SeriesId)>,
+        active_days: &mut Vec<(i64, SeriesId)>,
         tally: &mut Tally,
     ) {
         let stripes = self.stripes.read();
         let mut today: Range<i64> = 0..0;
-        let mut stripe_marks = Vec::new();
+        let mut stripe_active_days = Vec::new();
         let taken = if columns.histograms.is_empty() { 0 } else { markers(&columns.values[..*next]) };
         let mut histograms = columns.histograms[taken..].iter();
         let mut should_continue = true;
@@ -262,9 +262,9 @@ impl Head {
                 sealed.is_known.get(position)?.then(|| sealed.values.get(&(first + place, time)).copied())
             };
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
-            let mut context = AppendContext { position: *next, sealed: &ask, hidden: &hidden, marks: &mut stripe_marks };
+            let mut context = AppendContext { position: *next, sealed: &ask, hidden: &hidden, active_days: &mut stripe_active_days };
             should_continue = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
-            marks.extend(stripe_marks.drain(..).map(|(day, place)| (day, first + place)));
+            active_days.extend(stripe_active_days.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
             self.open_longest.fetch_max(stripe.open_longest(), Ordering::Relaxed);
             // The size shrinks when a histogram is replaced by a smaller one; the addition wraps.
@@ -299,8 +299,8 @@ impl Head {
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             while let Some((series, time)) = samples.next_if(|&(series, _)| series < series_count && series / STRIPE_SERIES == number) {
                 let sample_order = stripe.sample_order(series - first, time, &hidden);
-                is_known.push(sample_order != SampleOrder::InHead);
-                late.extend((sample_order == SampleOrder::Late).then_some((series, time)));
+                is_known.push(sample_order != SampleOrder::NoLookup);
+                late.extend((sample_order == SampleOrder::MaybeOnDisk).then_some((series, time)));
             }
         }
         late

@@ -48,9 +48,9 @@ pub(crate) enum SampleOrder {
     /// It is newer than everything of its series.
     Newest,
     /// The head has a sample at this time, or the series is gone: there is nothing to look up on disk.
-    InHead,
-    /// It is out of order, and any existing sample at this time is sealed.
-    Late,
+    NoLookup,
+    /// It is not the newest and not in the head; the disk may have a sample at this time.
+    MaybeOnDisk,
 }
 
 /// The state of one series.
@@ -91,8 +91,8 @@ pub(crate) struct Stripe {
     entries: Vec<Entry>,
     open: Generation,
     frozen: Vec<Arc<FrozenStripe>>,
-    /// Series that might not be marked active on the day of their newest time, because a deletion removed that sample or the day.
-    unmarked: BTreeSet<u32>,
+    /// Series that the index might not list as active on the day of their newest time, because a deletion removed that sample or the day.
+    maybe_inactive: BTreeSet<u32>,
     /// Seals up to this one were released: their samples are only on disk.
     released: u64,
     /// Every series was removed, and there are no entries any more.
@@ -125,7 +125,7 @@ impl Stripe {
 
     /// Makes the next sample of a series mark it as active, whatever its day.
     pub fn mark_again(&mut self, place: u32) {
-        self.unmarked.insert(place);
+        self.maybe_inactive.insert(place);
     }
 
     /// Prefetches the blocks for the next samples. `first` is the first series of the stripe; those of other stripes are ignored.
@@ -141,7 +141,7 @@ impl Stripe {
     pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, today: Range<i64>) -> usize {
         let (entries, arena) = (&mut self.entries[..series.len()], &mut self.open.arena);
         let (targets, first) = (&columns.targets[from..], series.start);
-        let has_unmarked = !self.unmarked.is_empty();
+        let has_maybe_inactive = !self.maybe_inactive.is_empty();
         let mut count = 0;
         for ((target, &timestamp_ms), value) in targets.iter().zip(&columns.timestamps[from..]).zip(&columns.values[from..]) {
             let coming = |ahead: usize| entries.get(targets.get(count + ahead)?.wrapping_sub(first) as usize);
@@ -149,7 +149,7 @@ impl Stripe {
             coming(PREFETCHED).inspect(|entry| arena.prefetch(&entry.chain));
             let Some(entry) = entries.get_mut(target.wrapping_sub(first) as usize) else { break };
             let is_in_order = (today.start..timestamp_ms).contains(&entry.time_max) && timestamp_ms < today.end;
-            if !is_in_order || has_unmarked || histogram::is_marker(value.to_bits()) {
+            if !is_in_order || has_maybe_inactive || histogram::is_marker(value.to_bits()) {
                 break;
             }
             entry.time_max = timestamp_ms;
@@ -161,7 +161,7 @@ impl Stripe {
     }
 
     /// Applies one sample. `today` caches the last day seen. A day in which the series was not yet known to be active is added to the
-    /// context's `marks`.
+    /// context's `active_days`.
     #[inline]
     pub fn append(
         &mut self,
@@ -183,9 +183,9 @@ impl Stripe {
             let start = day_of(timestamp_ms).saturating_mul(DAY_MS);
             *today = start..start.saturating_add(DAY_MS);
         }
-        let is_unmarked = !self.unmarked.is_empty() && self.unmarked.remove(&place);
-        if entry.time_max < today.start || is_unmarked {
-            context.marks.push((day_of(timestamp_ms), place));
+        let is_maybe_inactive = !self.maybe_inactive.is_empty() && self.maybe_inactive.remove(&place);
+        if entry.time_max < today.start || is_maybe_inactive {
+            context.active_days.push((day_of(timestamp_ms), place));
         }
         entry.time_max = timestamp_ms;
         self.open.samples += 1;
@@ -213,7 +213,7 @@ impl Stripe {
         context: &mut AppendContext<'_>,
     ) -> AppendOutcome {
         let chain = &self.entries[place as usize].chain;
-        // A value that replaces one of the chain is kept with the out-of-order samples: encoding its block again takes too long.
+        // Out-of-order samples first: a replaced value is kept there too, because encoding its block again would take too long.
         let mut in_head = self.open.out_of_order.get(place, timestamp_ms);
         if in_head.is_none() {
             let arena = &self.open.arena;
@@ -233,9 +233,9 @@ impl Stripe {
         if matches!(outcome, AppendOutcome::Accepted | AppendOutcome::Replaced) {
             self.open.samples += u64::from(self.open.out_of_order.insert(place, timestamp_ms, bits));
         }
-        if outcome != AppendOutcome::Conflict && context.marks.last() != Some(&(day_of(timestamp_ms), place)) {
+        if outcome != AppendOutcome::Conflict && context.active_days.last() != Some(&(day_of(timestamp_ms), place)) {
             // Also for a duplicate: a later deletion in the log may have removed the series from the image's index of this day.
-            context.marks.push((day_of(timestamp_ms), place));
+            context.active_days.push((day_of(timestamp_ms), place));
         }
         outcome
     }
@@ -249,14 +249,14 @@ impl Stripe {
     /// Classifies a sample's timestamp without reading the disk.
     pub fn sample_order(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> SampleOrder {
         let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else {
-            return SampleOrder::InHead;
+            return SampleOrder::NoLookup;
         };
         if timestamp_ms > entry.time_max {
             return SampleOrder::Newest;
         }
         let is_in_head =
             self.open.find(place, &entry.chain, timestamp_ms).is_some() || self.find_frozen(place, timestamp_ms, hidden).is_some();
-        if is_in_head { SampleOrder::InHead } else { SampleOrder::Late }
+        if is_in_head { SampleOrder::NoLookup } else { SampleOrder::MaybeOnDisk }
     }
 
     /// Whether all series of the stripe were removed: nothing can be appended.
@@ -267,7 +267,7 @@ impl Stripe {
     /// Removes a series with its samples in the open generation; returns how many there were.
     pub fn remove_series(&mut self, place: u32) -> u64 {
         let samples = self.remove(place, i64::MIN, i64::MAX);
-        self.unmarked.remove(&place);
+        self.maybe_inactive.remove(&place);
         if let Some(entry) = self.entries.get_mut(place as usize) {
             entry.time_max = REMOVED;
         }
@@ -292,7 +292,7 @@ impl Stripe {
         if (start_ms..=end_ms).contains(&entry.time_max) {
             // Nothing is left from the range's start on, so a sample there is new.
             entry.time_max = start_ms.saturating_sub(1);
-            self.unmarked.insert(place);
+            self.maybe_inactive.insert(place);
         }
         let removed = u64::from(self.open.arena.remove(&mut entry.chain, start_ms, end_ms))
             + self.open.out_of_order.remove(place, start_ms, end_ms) as u64;
@@ -311,7 +311,7 @@ impl Stripe {
             let is_in_head =
                 has_frozen || entry.chain.count > 0 || self.open.out_of_order.range(place, i64::MIN, i64::MAX).next().is_some();
             match is_in_head {
-                true => drop(self.unmarked.insert(place)),
+                true => drop(self.maybe_inactive.insert(place)),
                 false => entry.time_max = i64::MIN,
             }
         }
@@ -473,12 +473,12 @@ impl Generation {
 pub(crate) struct AppendContext<'a> {
     /// The position of the sample in its batch.
     pub position: usize,
-    /// The sealed value at (position, place in the stripe, time), if it was looked up; called only for late samples.
+    /// The value on disk for (position, series in the stripe, time). `None`: not looked up yet. `Some(None)`: the disk has none.
     pub sealed: &'a dyn Fn(usize, u32, i64) -> Option<Option<u64>>,
     /// Whether a sample is deleted, given its series in the stripe, its time, and the seal number of its generation.
     pub hidden: &'a dyn Fn(u32, i64, u64) -> bool,
-    /// Days in which series became active: (day, place in the stripe).
-    pub marks: &'a mut Vec<(i64, u32)>,
+    /// (day, series in the stripe) pairs to add to that day's index of active series.
+    pub active_days: &'a mut Vec<(i64, u32)>,
 }
 
 fn resolve_conflict(older: u64, newer: u64, policy: ConflictPolicy) -> AppendOutcome {

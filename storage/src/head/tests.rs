@@ -149,17 +149,25 @@ fn a_series_becomes_active_once_a_day() {
     let head = Head::default();
     head.reserve(2);
     let day = crate::index::DAY_MS;
-    let mut marks = Vec::new();
+    let mut active_days = Vec::new();
     let samples = [(0, 5, 1.0), (0, 6, 1.0), (1, day + 1, 1.0), (0, day + 2, 1.0), (0, day + 3, 1.0), (1, 7, 1.0), (0, -1, 2.0)];
-    head.append(&columns(&samples), 2, ConflictPolicy::LastWriteWins, &mut nothing_sealed, &Tombstones::default(), &mut marks).unwrap();
-    assert_eq!(marks, [(0, 0), (1, 1), (1, 0), (0, 1), (-1, 0)]);
+    head.append(&columns(&samples), 2, ConflictPolicy::LastWriteWins, &mut nothing_sealed, &Tombstones::default(), &mut active_days)
+        .unwrap();
+    assert_eq!(active_days, [(0, 0), (1, 1), (1, 0), (0, 1), (-1, 0)]);
     let mut first = SeriesSet::default();
     first.insert(0);
     head.remove(&first, i64::MIN, i64::MAX);
-    marks.clear();
-    head.append(&columns(&[(0, 6, 1.0), (1, 8, 1.0)]), 2, ConflictPolicy::Reject, &mut nothing_sealed, &Tombstones::default(), &mut marks)
-        .unwrap();
-    assert_eq!(marks, [(0, 0), (0, 1)]);
+    active_days.clear();
+    head.append(
+        &columns(&[(0, 6, 1.0), (1, 8, 1.0)]),
+        2,
+        ConflictPolicy::Reject,
+        &mut nothing_sealed,
+        &Tombstones::default(),
+        &mut active_days,
+    )
+    .unwrap();
+    assert_eq!(active_days, [(0, 0), (0, 1)]);
     assert_eq!(head.open_samples(), 4);
 }
 
@@ -212,8 +220,9 @@ fn the_longest_series_of_the_open_generation_is_known() {
     head.reserve(5000);
     let of_series = |(series, count): (u32, i64)| (0..count).map(move |time| (series, time, 1.0));
     let samples: Vec<(u32, i64, f64)> = [(0, 3000), (1, 2000), (4999, 1000)].into_iter().flat_map(of_series).collect();
-    let (tombstones, mut marks) = (Tombstones::default(), Vec::new());
-    head.append(&columns(&samples), 5000, ConflictPolicy::Reject, &mut nothing_sealed, &tombstones, &mut marks).expect("nothing is read");
+    let (tombstones, mut active_days) = (Tombstones::default(), Vec::new());
+    head.append(&columns(&samples), 5000, ConflictPolicy::Reject, &mut nothing_sealed, &tombstones, &mut active_days)
+        .expect("nothing is read");
     assert!((3000 - 255..=3000).contains(&head.open_longest()), "{}", head.open_longest());
     assert!(head.freeze(1).is_some());
     assert_eq!(head.open_longest(), 0);

@@ -64,7 +64,7 @@ pub struct EntryOutcome {
 pub(crate) struct ApplyScratch {
     columns: Columns,
     numbers: Vec<SeriesId>,
-    marks: Vec<(i64, SeriesId)>,
+    active_days: Vec<(i64, SeriesId)>,
     /// The earliest time at which the entry changes samples.
     first_ms: Option<i64>,
     /// The skipped samples of the last batch.
@@ -209,23 +209,24 @@ impl ShardState {
         scratch.looked_up |= filtered > 0;
         let markers = scratch.columns.values.iter_mut().filter(|value| histogram::is_marker(value.to_bits()));
         scratch.columns.histograms.iter().zip(markers).for_each(|(encoded, marker)| *marker = histogram::sized_marker_of(encoded));
-        scratch.marks.clear();
+        scratch.active_days.clear();
         let count = self.series.count();
         let tables = self.tables.list();
         let mut look_up = |late: &[(SeriesId, i64)], sealed: &mut SealedValues| {
             scratch.looked_up |= !late.is_empty();
             self.look_up(late, &scratch.columns, reader.policy(), sealed)
         };
-        let mut tally = self.head.append(&scratch.columns, count, reader.policy(), &mut look_up, &tables.tombstones, &mut scratch.marks)?;
+        let mut tally =
+            self.head.append(&scratch.columns, count, reader.policy(), &mut look_up, &tables.tombstones, &mut scratch.active_days)?;
         drop(tables);
-        if !scratch.marks.is_empty() {
+        if !scratch.active_days.is_empty() {
             let mut index = self.series.index_mut();
             // Series that are created together follow each other.
-            for run in scratch.marks.chunk_by(|left, right| left.0 == right.0 && left.1 + 1 == right.1) {
+            for run in scratch.active_days.chunk_by(|left, right| left.0 == right.0 && left.1 + 1 == right.1) {
                 index.mark_active(run[0].0, run[0].1..run[run.len() - 1].1 + 1);
             }
             drop(index);
-            self.unsaved.lock().days.extend(scratch.marks.chunk_by(|left, right| left.0 == right.0).map(|run| run[0].0));
+            self.unsaved.lock().days.extend(scratch.active_days.chunk_by(|left, right| left.0 == right.0).map(|run| run[0].0));
         }
         *if reader.policy() == ConflictPolicy::OnlyNewest { &mut tally.conflicts } else { &mut tally.duplicates } += filtered;
         scratch.skipped = None;

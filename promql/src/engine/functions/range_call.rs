@@ -59,11 +59,11 @@ impl<'a> RangeFunction<'a> {
         notes: &mut Notes,
     ) -> Result<(), QueryError> {
         self.evaluate_samples(series, &mut windows.0, column, subject, notes)?;
-        if series.buckets.is_empty() { Ok(()) } else { self.evaluate_buckets(series, &mut windows.1, column, subject, notes) }
+        if series.buckets.is_empty() { Ok(()) } else { self.evaluate_rollups(series, &mut windows.1, column, subject, notes) }
     }
 
     /// Replaces the result of each window that overlaps a rollup, unless that result is a histogram.
-    fn evaluate_buckets(
+    fn evaluate_rollups(
         &self,
         series: &SplitSeries,
         windows: &mut BucketWindows,
