@@ -28,7 +28,7 @@ const TOKENS_MAX: usize = 64;
 const MEMORY_KIB_MAX: u32 = 256 << 10;
 /// Notifications whose alerts and requests are up to this size are limited only by their number and do not wait for large ones.
 const SMALL_BYTES: usize = 512 << 10;
-/// The client has its own copy of a request.
+/// A request is in memory twice: here and in the HTTP client.
 const SENT_COPIES: usize = 2;
 
 /// Sends notifications with bounded concurrency and memory.
@@ -123,7 +123,7 @@ impl Sender {
         left: Duration,
         may_send: impl Fn() -> bool,
     ) -> Option<ReceiverResponse> {
-        if let Some(answer) = self.known(&request) {
+        if let Some(answer) = self.cached_response(&request) {
             return Some(answer);
         }
         let own_timeout = request.timeout_ms.and_then(|timeout_ms| u64::try_from(timeout_ms).ok()).map(Duration::from_millis);
@@ -141,7 +141,7 @@ impl Sender {
     }
 
     /// The cached response to an equal request, if it has not expired. A request with `reusable_ms == 0` removes that response instead.
-    fn known(&self, request: &Request) -> Option<ReceiverResponse> {
+    fn cached_response(&self, request: &Request) -> Option<ReceiverResponse> {
         let mut tokens = self.tokens.lock();
         let same = |token: &Token| Request { reusable_ms: request.reusable_ms, ..token.request.clone() } == *request;
         tokens.retain(|token| token.until > Instant::now() && (request.reusable_ms > 0 || !same(token)));

@@ -93,7 +93,7 @@ fn batch_again(reader: &BatchReader, columns: &Columns) {
     let defined: Vec<_> = reader.definitions().iter().map(|labels| builder.define(labels)).collect();
     let mut histograms = columns.histograms.iter();
     for (position, ((&target, &time), &value)) in columns.targets.iter().zip(&columns.timestamps).zip(&columns.values).enumerate() {
-        let histogram = storage::histogram::is_marker(value.to_bits()).then(|| histograms.next()).flatten();
+        let histogram = storage::histogram::is_placeholder(value.to_bits()).then(|| histograms.next()).flatten();
         match (position < reader.new_samples(), histogram) {
             (true, None) => builder.push_defined(defined[target as usize], time, value),
             (true, Some(encoded)) => builder.push_defined_histogram(defined[target as usize], time, encoded),

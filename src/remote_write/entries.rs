@@ -136,7 +136,7 @@ impl EntryReader {
         let mut histograms = columns.histograms.iter();
         for (at, &target) in columns.targets.iter().enumerate() {
             let (time_ms, value, position) = (columns.timestamps[at], columns.values[at], *next);
-            let encoded = if histogram::is_marker(value.to_bits()) { histograms.next() } else { None };
+            let encoded = if histogram::is_placeholder(value.to_bits()) { histograms.next() } else { None };
             if skipped.is_some_and(|skipped| skipped.contains(at)) {
                 continue;
             }

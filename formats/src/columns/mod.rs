@@ -48,7 +48,7 @@ pub struct SampleColumns {
     kept: Vec<Arc<KeptLabels>>,
     /// Milliseconds since 1970, one for each sample.
     pub timestamps: Vec<i64>,
-    /// One for each sample; any bit pattern, the stale marker included. For a histogram it is the histogram marker.
+    /// One for each sample; any bit pattern, the stale marker included. For a histogram it is the histogram placeholder.
     pub values: Vec<f64>,
     /// Native histograms, in the order of their samples.
     staged: Vec<StagedHistogram>,
@@ -375,9 +375,9 @@ impl SampleColumns {
     pub fn push_histogram_value(&mut self, histogram: &Histogram) {
         let start = self.histogram_bytes.len();
         spans::without_surplus_spans(histogram).encode(&mut self.histogram_bytes);
-        let marker = histogram::marker_of(&self.histogram_bytes[start..]);
+        let placeholder = histogram::placeholder_of(&self.histogram_bytes[start..]);
         self.staged.push(StagedHistogram { sample: self.values.len() as u32, end: self.histogram_bytes.len() });
-        self.values.push(f64::from_bits(marker));
+        self.values.push(f64::from_bits(placeholder));
     }
 
     /// Histograms among all samples.

@@ -111,7 +111,7 @@ mod tests {
     use crate::columns::SampleColumns;
     use crate::json_lines::decode::decode;
     use proptest::prelude::*;
-    use storage::histogram::{Encoded, marker_of, ordinary};
+    use storage::histogram::{Encoded, ordinary, placeholder_of};
 
     fn lines(series: &StoredSeries, rows_max: usize) -> String {
         let mut out = Vec::new();
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!((columns.timestamps[0], columns.values[0], columns.histogram_count()), (500, 1.0, 1200));
         for (at, (time, histogram)) in series.histograms.iter().enumerate() {
             assert_eq!(columns.timestamps[at + 1], *time);
-            assert_eq!(columns.values[at + 1].to_bits(), marker_of(&histogram.encoded()));
+            assert_eq!(columns.values[at + 1].to_bits(), placeholder_of(&histogram.encoded()));
         }
         for wrong in ["histogram:0", "histogram:xy", "histogram:00ff"] {
             let line = format!(r#"{{"metric":{{"__name__":"h"}},"values":["{wrong}"],"timestamps":[1]}}"#);

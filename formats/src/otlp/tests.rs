@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use prost::Message;
 use serde_json::{Value, json};
-use storage::histogram::is_marker;
+use storage::histogram::is_placeholder;
 
 use crate::columns::SampleColumns;
 use crate::otlp::json::to_protobuf;
@@ -38,7 +38,7 @@ pub fn shown(columns: &SampleColumns) -> Vec<String> {
             let value = columns.values[at];
             let value = match value.to_bits() {
                 model::sample::STALE_MARKER_BITS => "stale".to_string(),
-                bits if is_marker(bits) => "histogram".to_string(),
+                bits if is_placeholder(bits) => "histogram".to_string(),
                 _ => value.to_string(),
             };
             lines.push(format!("{name}{{{}}} {value} @{}", others.join(","), columns.timestamps[at]));

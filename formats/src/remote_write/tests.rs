@@ -81,12 +81,12 @@ fn bits(samples: &[Sample]) -> Vec<(i64, u64)> {
     samples.iter().map(|sample| (sample.timestamp, storage::histogram::ordinary(sample.value).to_bits())).collect()
 }
 
-/// Histograms by their markers.
+/// Histograms by their placeholders.
 fn plain(mut labels: Vec<(String, String)>, samples: &[Sample], histograms: &[Histogram]) -> Plain {
     labels.sort();
     let meant = histograms.iter().filter_map(meant);
-    let markers = meant.map(|(time, histogram)| (time, storage::histogram::marker_of(&histogram.encoded())));
-    let mut all: Vec<(i64, u64)> = bits(samples).into_iter().chain(markers).collect();
+    let placeholders = meant.map(|(time, histogram)| (time, storage::histogram::placeholder_of(&histogram.encoded())));
+    let mut all: Vec<(i64, u64)> = bits(samples).into_iter().chain(placeholders).collect();
     all.sort_unstable();
     (labels, all)
 }

@@ -206,7 +206,7 @@ pub fn stage(body: &[u8], decode: impl FnOnce(&[u8], &mut SampleColumns) -> Resu
 fn bits(value: Staged) -> (u64, Option<Vec<u8>>) {
     match value {
         Staged::Float(value) => (value.to_bits(), None),
-        Staged::Histogram(encoded) => (storage::histogram::marker_of(encoded), Some(encoded.to_vec())),
+        Staged::Histogram(encoded) => (storage::histogram::placeholder_of(encoded), Some(encoded.to_vec())),
     }
 }
 
@@ -220,7 +220,8 @@ fn read_again(batch: &[u8]) -> Vec<ReadSample> {
     let mut histograms = columns.histograms.iter();
     let samples = columns.targets.iter().zip(&columns.timestamps).zip(&columns.values);
     let read = |((target, time), value): ((&u32, &i64), &f64)| {
-        let histogram = storage::histogram::is_marker(value.to_bits()).then(|| histograms.next().map(|encoded| encoded.to_vec())).flatten();
+        let histogram =
+            storage::histogram::is_placeholder(value.to_bits()).then(|| histograms.next().map(|encoded| encoded.to_vec())).flatten();
         (Rc::clone(&definitions[*target as usize]), *time, (value.to_bits(), histogram))
     };
     samples.map(read).collect()

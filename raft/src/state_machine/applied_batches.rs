@@ -27,7 +27,7 @@ use crate::types::{Forgotten, NodeId, PartAnswer, Payload, Proposed};
 
 /// Answers remembered for one node. A batch is retried within seconds, and a node has about a hundred in flight.
 const ANSWERS_MAX: usize = 1024;
-/// Nodes whose answers are remembered. For those that have been idle the longest, only the last sequence number is kept.
+/// Answers are kept for this many nodes. Beyond that, the one that has been idle the longest keeps only its last sequence number.
 const ROWS_WITH_ANSWERS_MAX: usize = 64;
 /// Nodes remembered at all: as many as a cluster may ever have.
 const ROWS_MAX: usize = MEMBERS_MAX;

@@ -122,13 +122,13 @@ impl BatchBuilder {
 
     /// Adds a histogram, in its encoded form, of a series whose number is known.
     pub fn push_histogram(&mut self, series: SeriesId, timestamp_ms: i64, encoded: &[u8]) {
-        self.known.push(series, timestamp_ms, f64::from_bits(histogram::marker_of(encoded)));
+        self.known.push(series, timestamp_ms, f64::from_bits(histogram::placeholder_of(encoded)));
         varint::put_bytes(&mut self.known_histograms, encoded);
     }
 
     /// Adds a histogram, in its encoded form, of a series defined in this batch.
     pub fn push_defined_histogram(&mut self, series: NewSeries, timestamp_ms: i64, encoded: &[u8]) {
-        self.new.push(series.0, timestamp_ms, f64::from_bits(histogram::marker_of(encoded)));
+        self.new.push(series.0, timestamp_ms, f64::from_bits(histogram::placeholder_of(encoded)));
         varint::put_bytes(&mut self.new_histograms, encoded);
     }
 

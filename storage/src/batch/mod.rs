@@ -11,15 +11,15 @@
 //!   1 definitions       varint(count)  { varint(length) canonical label bytes }
 //!   2 samples of new    columns
 //!   3 samples of known  columns
-//!   4 histograms of 2   { varint(length) encoded histogram }, one for each marker among the values, in their order
+//!   4 histograms of 2   { varint(length) encoded histogram }, one for each placeholder among the values, in their order
 //!   5 histograms of 3   likewise
 //!   6 exemplars, 7 metadata, 8 deletions, 9 removal of series: see `records`
 //!   10 HA replicas, 11 command: see `records`
 //! columns   varint(count)  varint(length) targets as runs  varint(length) timestamps as runs  values
 //! ```
 //!
-//! A histogram is a marker among the values ([`crate::histogram`]) plus a payload beside them. A batch in which the two do not match, or
-//! which has an invalid histogram, is malformed as a whole.
+//! A histogram is a placeholder among the values ([`crate::histogram`]) plus a payload beside them. A batch in which the two do not match,
+//! or which has an invalid histogram, is malformed as a whole.
 //!
 //! An unknown section is an error and is not skipped: replicas that apply the same log must end up the same. Several batches in one log
 //! entry are a [`join`].
@@ -105,7 +105,7 @@ pub struct Columns {
     pub targets: Vec<u32>,
     /// Unix milliseconds.
     pub timestamps: Vec<i64>,
-    /// Any bit pattern. That of a histogram is its marker.
+    /// Any bit pattern. That of a histogram is its placeholder.
     pub values: Vec<f64>,
     /// The encoded forms of those samples that are histograms, in their order.
     pub histograms: Vec<Arc<[u8]>>,
@@ -135,8 +135,9 @@ impl Columns {
     /// Keeps the samples for which `kept` is true, in order. Returns how many were removed.
     pub(crate) fn retain(&mut self, kept: &[bool]) -> u64 {
         let before = self.len();
-        let markers = self.values.iter().zip(kept).filter(|(value, _)| histogram::is_marker(value.to_bits()));
-        let mut of_histograms: Vec<bool> = if self.histograms.is_empty() { Vec::new() } else { markers.map(|(_, kept)| *kept).collect() };
+        let placeholders = self.values.iter().zip(kept).filter(|(value, _)| histogram::is_placeholder(value.to_bits()));
+        let mut of_histograms: Vec<bool> =
+            if self.histograms.is_empty() { Vec::new() } else { placeholders.map(|(_, kept)| *kept).collect() };
         of_histograms.reverse();
         self.histograms.retain(|_| of_histograms.pop().unwrap_or(true));
         let places = || kept.iter().copied();

@@ -191,18 +191,18 @@ fn read_definitions<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>> {
     if cursor.is_empty() { Ok(definitions) } else { Err(cursor.corrupt("definitions have bytes left over")) }
 }
 
-/// Reads the payloads of the markers among `values`. Each must exist, match its marker's hash, and be a valid histogram.
+/// Reads the payloads of the placeholders among `values`. Each must exist, match its placeholder's hash, and be a valid histogram.
 fn take_histograms(payloads: &[u8], values: &[f64], into: &mut Vec<Arc<[u8]>>) -> Result<()> {
     // One pass without branches over what are usually floats only.
-    let markers = values.iter().fold(0usize, |sum, value| sum + usize::from(histogram::is_marker(value.to_bits())));
+    let placeholders = values.iter().fold(0usize, |sum, value| sum + usize::from(histogram::is_placeholder(value.to_bits())));
     let mut cursor = Cursor::new(payloads, Columns::FORMAT);
-    if markers > 0 {
-        into.reserve(markers.min(payloads.len()));
-        for marker in values.iter().map(|value| value.to_bits()).filter(|&bits| histogram::is_marker(bits)) {
+    if placeholders > 0 {
+        into.reserve(placeholders.min(payloads.len()));
+        for placeholder in values.iter().map(|value| value.to_bits()).filter(|&bits| histogram::is_placeholder(bits)) {
             let length = cursor.count(usize::MAX)?;
             let payload = cursor.take(length)?;
-            if histogram::marker_of(payload) != marker {
-                return Err(cursor.corrupt("a histogram does not match its marker"));
+            if histogram::placeholder_of(payload) != placeholder {
+                return Err(cursor.corrupt("a histogram does not match its placeholder"));
             }
             if Histogram::decode(payload)?.validate().is_err() {
                 return Err(cursor.corrupt("a histogram that is not valid"));

@@ -240,8 +240,8 @@ fn the_format_is_what_it_was() {
 }
 
 #[test]
-fn histograms_travel_beside_their_markers() {
-    use crate::histogram::{marker_of, samples};
+fn histograms_travel_beside_their_placeholders() {
+    use crate::histogram::{placeholder_of, samples};
     let known = [samples::latencies(1).encoded(), samples::custom(2).encoded()];
     let new = samples::gauge(3).encoded();
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
@@ -256,8 +256,9 @@ fn histograms_travel_beside_their_markers() {
     BatchReader::parse(&bytes).unwrap().decode_into(&mut columns).unwrap();
     let payloads: Vec<&[u8]> = columns.histograms.iter().map(|payload| &payload[..]).collect();
     assert_eq!(payloads, [&new[..], &known[0], &known[1]]);
-    let markers: Vec<u64> = columns.values.iter().map(|value| value.to_bits()).filter(|bits| crate::histogram::is_marker(*bits)).collect();
-    assert_eq!(markers, [marker_of(&new), marker_of(&known[0]), marker_of(&known[1])]);
+    let placeholders: Vec<u64> =
+        columns.values.iter().map(|value| value.to_bits()).filter(|bits| crate::histogram::is_placeholder(*bits)).collect();
+    assert_eq!(placeholders, [placeholder_of(&new), placeholder_of(&known[0]), placeholder_of(&known[1])]);
     builder.clear();
     builder.push(5, 1, 1.0);
     BatchReader::parse(&builder.encode()).unwrap().decode_into(&mut columns).unwrap();
@@ -265,8 +266,8 @@ fn histograms_travel_beside_their_markers() {
 }
 
 #[test]
-fn markers_and_payloads_that_do_not_agree_are_refused() {
-    use crate::histogram::{marker_of, samples};
+fn placeholders_and_payloads_that_do_not_agree_are_refused() {
+    use crate::histogram::{placeholder_of, samples};
     let refused = |fill: &dyn Fn(&mut BatchBuilder)| {
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
         fill(&mut builder);
@@ -276,7 +277,7 @@ fn markers_and_payloads_that_do_not_agree_are_refused() {
     let mut invalid = samples::latencies(1);
     invalid.positive_spans[0].length = 7;
     assert!(!refused(&|builder| builder.push_histogram(1, 1, &good)));
-    assert!(refused(&|builder| builder.push(1, 1, f64::from_bits(marker_of(&good)))), "a marker without a payload");
+    assert!(refused(&|builder| builder.push(1, 1, f64::from_bits(placeholder_of(&good)))), "a placeholder without a payload");
     assert!(refused(&|builder| builder.push_histogram(1, 1, &invalid.encoded())), "spans without buckets");
     assert!(refused(&|builder| builder.push_histogram(1, 1, b"no histogram")), "foreign bytes");
     assert!(
@@ -284,7 +285,7 @@ fn markers_and_payloads_that_do_not_agree_are_refused() {
             builder.push_histogram(1, 1, &good);
             builder.known.values[0] = 1.0;
         }),
-        "a payload without a marker"
+        "a payload without a placeholder"
     );
 }
 

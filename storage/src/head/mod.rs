@@ -200,8 +200,8 @@ impl Head {
     }
 
     /// Applies all samples in order. `look_up` returns the values on disk at some (series, time), without deleted ones; it is called for
-    /// all late samples of the batch at once, with no lock held. `active_days` receives the days in which series became active. Fails only when
-    /// `look_up` does.
+    /// all late samples of the batch at once, with no lock held. `active_days` receives the days in which series became active. Fails only
+    /// when `look_up` does.
     pub fn append(
         &self,
         columns: &Columns,
@@ -240,7 +240,7 @@ impl Head {
         let stripes = self.stripes.read();
         let mut today: Range<i64> = 0..0;
         let mut stripe_active_days = Vec::new();
-        let taken = if columns.histograms.is_empty() { 0 } else { markers(&columns.values[..*next]) };
+        let taken = if columns.histograms.is_empty() { 0 } else { placeholders(&columns.values[..*next]) };
         let mut histograms = columns.histograms[taken..].iter();
         let mut should_continue = true;
         while should_continue && *next < columns.len() {
@@ -249,7 +249,7 @@ impl Head {
             let Some(mut stripe) = stripe.filter(|stripe| !stripe.is_removed()) else {
                 tally.add_unknown(columns.targets[*next]);
                 tally.skipped.push(*next);
-                if histogram::is_marker(columns.values[*next].to_bits()) {
+                if histogram::is_placeholder(columns.values[*next].to_bits()) {
                     histograms.next();
                 }
                 *next += 1;
@@ -380,8 +380,8 @@ impl Head {
 }
 
 /// How many of the values are histograms.
-fn markers(values: &[f64]) -> usize {
-    values.iter().filter(|value| histogram::is_marker(value.to_bits())).count()
+fn placeholders(values: &[f64]) -> usize {
+    values.iter().filter(|value| histogram::is_placeholder(value.to_bits())).count()
 }
 
 /// Applies the samples from `next` on that belong to the stripe of `series`, and advances `next`. Returns false if it stopped at a sample
@@ -414,7 +414,7 @@ fn append_run(
             tally.skipped.push(*next);
         }
         *next += 1;
-        let encoded = if histogram::is_marker(bits) { histograms.next() } else { None };
+        let encoded = if histogram::is_placeholder(bits) { histograms.next() } else { None };
         match outcome {
             AppendOutcome::Accepted | AppendOutcome::Replaced => {
                 tally.accepted += 1;

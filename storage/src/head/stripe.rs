@@ -149,7 +149,7 @@ impl Stripe {
             coming(PREFETCHED).inspect(|entry| arena.prefetch(&entry.chain));
             let Some(entry) = entries.get_mut(target.wrapping_sub(first) as usize) else { break };
             let is_in_order = (today.start..timestamp_ms).contains(&entry.time_max) && timestamp_ms < today.end;
-            if !is_in_order || has_maybe_inactive || histogram::is_marker(value.to_bits()) {
+            if !is_in_order || has_maybe_inactive || histogram::is_placeholder(value.to_bits()) {
                 break;
             }
             entry.time_max = timestamp_ms;
@@ -234,7 +234,7 @@ impl Stripe {
             self.open.samples += u64::from(self.open.out_of_order.insert(place, timestamp_ms, bits));
         }
         if outcome != AppendOutcome::Conflict && context.active_days.last() != Some(&(day_of(timestamp_ms), place)) {
-            // Also for a duplicate: a later deletion in the log may have removed the series from the image's index of this day.
+            // A duplicate counts too: during replay, the index from disk may already reflect a later deletion of this series and day.
             context.active_days.push((day_of(timestamp_ms), place));
         }
         outcome
@@ -300,8 +300,8 @@ impl Stripe {
         removed
     }
 
-    /// The activity of the days before `start_ms` was dropped. So a series without a later sample must be marked active by its next one,
-    /// even on the same day: a clock that was ahead can make today look long past.
+    /// Call after the index has dropped its lists of active series for the days before `start_ms`. A series without a later sample is
+    /// listed again by its next one, even of the same day: if the clock was ahead, today's list may have been dropped.
     pub fn forget_before(&mut self, start_ms: i64) {
         let has_frozen = !self.frozen.is_empty();
         for (place, entry) in (0..).zip(&mut self.entries) {
@@ -394,7 +394,7 @@ impl FrozenStripe {
         self.generation.samples
     }
 
-    /// The seal that froze it; a later one may write it.
+    /// The number of the seal that froze this generation. A later seal may be the one that writes it to disk.
     pub fn seal(&self) -> u64 {
         self.seal
     }
@@ -447,9 +447,9 @@ impl Generation {
     /// Replaces each NaN that stands for a histogram by a position in the list of histograms, and adds the histogram there.
     fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
         for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
-            if histogram::is_marker(value.to_bits()) {
-                // Invariant: a marker is accepted only with its histogram, in the same generation.
-                let encoded = self.histograms.get(&(place, *time)).expect("a marker with its histogram");
+            if histogram::is_placeholder(value.to_bits()) {
+                // Invariant: a placeholder is accepted only with its histogram, in the same generation.
+                let encoded = self.histograms.get(&(place, *time)).expect("a placeholder with its histogram");
                 *value = histogram::mark_of_place(samples.histograms.len());
                 samples.histograms.push(encoded.clone());
             }

@@ -1,8 +1,8 @@
-//! Which histograms are stored, at which resolution, and under which marker.
+//! Which histograms are stored, at which resolution, and under which placeholder.
 
 use model::histogram::{BUCKETS_MAX, Counts, Histogram, HistogramProblem, Span};
 
-use super::{Encoded, NORMAL_NAN_BITS, is_marker, marker_of, ordinary, samples};
+use super::{Encoded, NORMAL_NAN_BITS, is_placeholder, ordinary, placeholder_of, samples};
 
 type Change = fn(&mut Histogram);
 
@@ -107,12 +107,12 @@ fn what_is_stored_as_it_is_stays_as_it_is() {
 }
 
 #[test]
-fn a_marker_is_a_nan_of_its_own() {
-    let marker = marker_of(b"some histogram");
-    assert!(is_marker(marker) && f64::from_bits(marker).is_nan());
-    assert_ne!(marker, marker_of(b"another one"));
+fn a_placeholder_is_a_nan_of_its_own() {
+    let placeholder = placeholder_of(b"some histogram");
+    assert!(is_placeholder(placeholder) && f64::from_bits(placeholder).is_nan());
+    assert_ne!(placeholder, placeholder_of(b"another one"));
     for value in [0.0, -0.0, f64::NAN, f64::INFINITY, f64::NEG_INFINITY, f64::from_bits(0x7ff0_0000_0000_0002), f64::MIN] {
         assert_eq!(ordinary(value).to_bits(), value.to_bits());
     }
-    assert_eq!(ordinary(f64::from_bits(marker)).to_bits(), NORMAL_NAN_BITS);
+    assert_eq!(ordinary(f64::from_bits(placeholder)).to_bits(), NORMAL_NAN_BITS);
 }

@@ -194,7 +194,7 @@ impl ShardState {
             }
         }
         let value =
-            if histogram::is_marker(value_bits) { "(a histogram)".to_string() } else { format!("{:?}", f64::from_bits(value_bits)) };
+            if histogram::is_placeholder(value_bits) { "(a histogram)".to_string() } else { format!("{:?}", f64::from_bits(value_bits)) };
         format!("{metric}{{{labels}}} {value}")
     }
 
@@ -207,8 +207,13 @@ impl ShardState {
         };
         let filtered = kept.as_ref().map_or(0, |kept| scratch.columns.retain(kept));
         scratch.looked_up |= filtered > 0;
-        let markers = scratch.columns.values.iter_mut().filter(|value| histogram::is_marker(value.to_bits()));
-        scratch.columns.histograms.iter().zip(markers).for_each(|(encoded, marker)| *marker = histogram::sized_marker_of(encoded));
+        let placeholders = scratch.columns.values.iter_mut().filter(|value| histogram::is_placeholder(value.to_bits()));
+        scratch
+            .columns
+            .histograms
+            .iter()
+            .zip(placeholders)
+            .for_each(|(encoded, placeholder)| *placeholder = histogram::sized_placeholder_of(encoded));
         scratch.active_days.clear();
         let count = self.series.count();
         let tables = self.tables.list();

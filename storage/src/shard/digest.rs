@@ -136,7 +136,7 @@ impl ShardState {
         // New readers for each metric: they read ahead, and the next metric's chunks lie elsewhere.
         for of_metric in view.series.chunk_by_mut(|left, right| self.series.metric(left.id) == self.series.metric(right.id)) {
             let mut reader =
-                Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::marker).at_most(PIECE_BYTES);
+                Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::placeholder).at_most(PIECE_BYTES);
             let mut rollups = Resolution::ALL.map(|resolution| (resolution, RolledSamples::new(resolution)));
             for SeriesView { id, seed, head } in of_metric {
                 let (head, mut last_day) = (std::mem::take(head), None);
@@ -151,8 +151,9 @@ impl ShardState {
                     let is_kept =
                         |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
                     part.add(*seed, rolled.buckets.iter().map(|bucket| (bucket.first_ms, hash_bucket(&bucket))).filter(is_kept));
-                    let markers = rolled.histograms.iter().map(|sample| sample.map(|(time_ms, it)| (time_ms, it.marker().to_bits())));
-                    part.add(*seed, markers.collect::<Result<Vec<_>, _>>()?.into_iter().filter(is_kept));
+                    let placeholders =
+                        rolled.histograms.iter().map(|sample| sample.map(|(time_ms, it)| (time_ms, it.placeholder().to_bits())));
+                    part.add(*seed, placeholders.collect::<Result<Vec<_>, _>>()?.into_iter().filter(is_kept));
                 }
             }
         }
@@ -169,7 +170,7 @@ impl ShardState {
 
     /// See [`crate::Shard::content_hash`].
     pub fn content_hash(self: &Arc<Self>, start_ms: i64) -> Result<u64> {
-        let mut reader = Reader::new(Arc::clone(self), false).histograms_as(Histogram::marker).at_most(PIECE_BYTES);
+        let mut reader = Reader::new(Arc::clone(self), false).histograms_as(Histogram::placeholder).at_most(PIECE_BYTES);
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         let mut total = 0u64;
         // All series: one without samples still counts by its labels.

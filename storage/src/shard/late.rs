@@ -27,7 +27,7 @@ impl ShardState {
             return Ok(0);
         }
         let is_candidate = |at: &usize| {
-            list.rolled.0.contains_key(&day_of(columns.timestamps[*at])) && !histogram::is_marker(columns.values[*at].to_bits())
+            list.rolled.0.contains_key(&day_of(columns.timestamps[*at])) && !histogram::is_placeholder(columns.values[*at].to_bits())
         };
         let mut samples: Vec<_> = (0..columns.len()).filter(is_candidate).map(|at| (columns.targets[at], columns.timestamps[at])).collect();
         samples.sort_unstable();
@@ -42,7 +42,7 @@ impl ShardState {
     }
 
     /// Adds the sealed, undeleted values at these (series, time); of several tables the newest wins. A sealed histogram of a larger size
-    /// class than the incoming one cannot equal it, so it is not decoded and gets a marker that matches no histogram.
+    /// class than the incoming one cannot equal it, so it is not decoded and gets a placeholder that matches no histogram.
     pub fn look_up(
         self: &Arc<Self>,
         late: &[(SeriesId, i64)],
@@ -62,7 +62,7 @@ impl ShardState {
         late.sort_unstable();
         // Where the last write wins, a value that cannot be read is simply replaced.
         let reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins)
-            .histograms_as(|stored| histogram::sized_marker_of(&stored.encoded()));
+            .histograms_as(|stored| histogram::sized_placeholder_of(&stored.encoded()));
         let sizes = histogram_sizes(columns);
         let mut reader = reader.outlines_as(Box::new(move |series, time_ms, outline| {
             sizes
@@ -94,7 +94,7 @@ impl ShardState {
 
 /// The encoded bytes of a batch's largest histogram at each (series, time).
 fn histogram_sizes(columns: &Columns) -> HashMap<(SeriesId, i64), usize> {
-    let positions = (0..columns.len()).filter(|at| histogram::is_marker(columns.values[*at].to_bits()));
+    let positions = (0..columns.len()).filter(|at| histogram::is_placeholder(columns.values[*at].to_bits()));
     let mut sizes = HashMap::new();
     for (encoded, at) in columns.histograms.iter().zip(positions) {
         let bytes = sizes.entry((columns.targets[at], columns.timestamps[at])).or_default();

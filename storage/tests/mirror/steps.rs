@@ -3,7 +3,7 @@
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
 use proptest::prelude::*;
 use tern_storage::batch::ConflictPolicy;
-use tern_storage::histogram::{Encoded, marker_of};
+use tern_storage::histogram::{Encoded, placeholder_of};
 use tern_storage::{HashKey, Reader, labels};
 
 pub const KEY: HashKey = HashKey([7; 16]);
@@ -126,16 +126,16 @@ pub fn histogram(number: u8) -> Option<Histogram> {
     })
 }
 
-/// As the model keeps it: a float's bits, a histogram's marker.
+/// As the model keeps it: a float's bits, a histogram's placeholder.
 pub fn bits_of(number: u8) -> u64 {
-    histogram(number).map_or(value(number).to_bits(), |histogram| marker_of(&histogram.encoded()))
+    histogram(number).map_or(value(number).to_bits(), |histogram| placeholder_of(&histogram.encoded()))
 }
 
 /// What a reader found, likewise.
 pub fn found(reader: &mut Reader, timestamps: Vec<i64>, values: Vec<f64>) -> Vec<(i64, u64)> {
     let mut bits: Vec<u64> = values.into_iter().map(f64::to_bits).collect();
     for (position, histogram) in reader.histograms().iter() {
-        bits[*position as usize] = marker_of(&histogram.encoded());
+        bits[*position as usize] = placeholder_of(&histogram.encoded());
     }
     timestamps.into_iter().zip(bits).collect()
 }

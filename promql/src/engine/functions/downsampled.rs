@@ -1,8 +1,9 @@
-//! Range functions over downsampled data, where old samples were replaced by buckets of a few aggregates.
+//! Range functions over downsampled data, where old samples were replaced by rollups: *buckets* of time with a few aggregates.
 //!
 //! A window that is aligned with the buckets gets the same result as from raw samples: exactly for `count`, `min`, `max` and
-//! `last_over_time`, for `delta`, and for `rate` and `increase` without a reset in a bucket; otherwise up to rounding. A bucket that a window
-//! cuts counts in proportion, assuming that the series grows and is sampled evenly within it. So even a window shorter than a bucket has a value.
+//! `last_over_time`, for `delta`, and for `rate` and `increase` without a reset in a bucket; otherwise up to rounding. A bucket that a
+//! window cuts counts in proportion, assuming that the series grows and is sampled evenly within it. So even a window shorter than a bucket
+//! has a value.
 //!
 //! A *position* numbers the known values: 2n is the first value of bucket n, and 2n + 1 its last. Raw samples come after all buckets.
 

@@ -48,8 +48,8 @@ impl<'a> RangeFunction<'a> {
         RangeFunction { call, grid, lookback_ms, scalars, budget }
     }
 
-    /// Evaluates the function for `series` at all steps into the empty `column`. `windows` belong to this function alone, and must be new
-    /// for its first series.
+    /// Evaluates the function for `series` at all steps into the empty `column`. `windows` caches the windows' bounds from series to
+    /// series: begin with an empty one, and do not share it with another call.
     pub fn evaluate(
         &self,
         series: &SplitSeries,
@@ -81,13 +81,13 @@ impl<'a> RangeFunction<'a> {
             return windows.rates(series, kind, |step| self.range_at(step), column, &mut ticker);
         }
         let (mut ends, mut with_ends) = (Bounds::default(), None);
-        for old in windows.windows() {
-            let (step, time_ms) = (old.step, self.grid.time_ms(old.step));
+        for rolled_up in windows.windows() {
+            let (step, time_ms) = (rolled_up.step, self.grid.time_ms(rolled_up.step));
             if column.histogram(step).is_some() {
                 continue;
             }
-            ticker.tick(old.buckets.len())?;
-            if let Some(value) = old.evaluate(function, series, self.call.source.end_ms(time_ms), column.floats[step]) {
+            ticker.tick(rolled_up.buckets.len())?;
+            if let Some(value) = rolled_up.evaluate(function, series, self.call.source.end_ms(time_ms), column.floats[step]) {
                 column.floats[step] = value;
                 continue;
             }
@@ -97,8 +97,10 @@ impl<'a> RangeFunction<'a> {
             window.floats = with_ends.floats_view(ends);
             ticker.tick(ends.len())?;
             let value = if window.floats.is_empty() { None } else { self.evaluate_window(&window, step, subject, notes)? };
-            column
-                .set(step, value.or_else(|| old.between_ends(function, series, (window.start_ms, window.end_ms)).map(SampleValue::Float)));
+            column.set(
+                step,
+                value.or_else(|| rolled_up.between_ends(function, series, (window.start_ms, window.end_ms)).map(SampleValue::Float)),
+            );
         }
         Ok(())
     }
