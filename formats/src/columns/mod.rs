@@ -248,7 +248,8 @@ impl SampleColumns {
         if labels.is_empty() {
             return Ok(());
         }
-        let limit_bytes = arena_bytes_max(body.len()) + self.arena.len();
+        // Keys in the arena stay there, and their copies may be twice as long. Their body may be gone, as with OTLP.
+        let limit_bytes = arena_bytes_max(body.len()) + 3 * self.arena.len();
         let given: BTreeSet<&str> = labels.iter().map(|(name, _)| name.as_str()).collect();
         let mut key = Vec::new();
         for series in 0..self.series.len() {
@@ -515,5 +516,21 @@ mod tests {
         assert_eq!((labels.as_slice(), all.samples(0), all.samples(1)), (&[("__name__", "b")][..], 0..2, 2..5));
         let kinds: Vec<bool> = all.mixed(2..5).map(|(_, value)| matches!(value, Staged::Histogram(_))).collect();
         assert_eq!((kinds, &all.timestamps[2..]), (vec![true, true, false], &[2, 3, 9][..]));
+    }
+
+    #[test]
+    fn labels_are_added_to_many_keys_in_the_arena() {
+        let mut columns = SampleColumns::new();
+        for number in 0..20_000 {
+            let mark = columns.arena_mark();
+            columns.push_pair(b"__name__", format!("m{number:0100}").as_bytes());
+            columns.begin_series_from_arena(mark).expect("few");
+        }
+        let tenant = |name: &str| [("tenant".to_owned(), name.to_owned())];
+        assert!(columns.clone().set_labels(b"", &tenant(&"a".repeat(1000))).is_err());
+        columns.set_labels(b"", &tenant("a")).expect("fits");
+        let mut labels = Vec::new();
+        columns.labels(b"", 19_999, &mut labels).expect("valid");
+        assert_eq!(labels[1], ("tenant", "a"));
     }
 }
