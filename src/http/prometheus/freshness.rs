@@ -6,12 +6,13 @@ use std::sync::Arc;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use raft::ShardId;
+use tokio::sync::Semaphore;
 
 use crate::config::Consistency;
 use crate::http::App;
 use crate::query::replicas;
 use crate::query::top_series::HeadTotals;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::run_in_slot;
 
 pub const HEADER: &str = "x-tern-freshness";
 
@@ -31,10 +32,11 @@ pub async fn set_header(response: &mut Response, app: &App, consistency: Consist
     }
 }
 
-/// Scans every series in the head.
+/// Scans every series in the head. A scan keeps its slot when the client disconnects.
 async fn newest_here(app: &App) -> Option<i64> {
+    static SLOTS: Semaphore = Semaphore::const_new(2);
     let node = Arc::clone(&app.node);
-    let totals = spawn_blocking(move || HeadTotals::collect(&node)).await.ok()?;
+    let totals = run_in_slot(&SLOTS, move || HeadTotals::collect(&node)).await.ok()?;
     totals.range_ms.map(|(_, newest_ms)| newest_ms)
 }
 
