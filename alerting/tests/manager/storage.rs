@@ -76,3 +76,24 @@ fn updates_that_a_crash_left_behind_are_removed_and_change_nothing() {
     world.run_until(world.now_ms + 3000);
     assert_eq!((world.store.len(), world.received.len()), (keys, told));
 }
+
+#[test]
+fn the_store_holds_no_more_of_a_group_than_its_alerts_are_charged() {
+    let (long, dots) = ("x".repeat(4000), "[.]\\.".repeat(500));
+    for (name, pattern, webhooks) in [(long.as_str(), "x", 1), ("a", long.as_str(), 1), ("a", dots.as_str(), 1), ("a", "x", 30)] {
+        let webhooks = vec!["{url: '${sink}/hook'}"; webhooks].join(", ");
+        let mut world = World::new(&format!(
+            "route: {{receiver: r, group_by: [alertname], group_wait: 1s, routes: [{{matchers: ['job!~\"{pattern}\"']}}]}}
+receivers: [{{name: r, webhook_configs: [{webhooks}]}}]"
+        ));
+        world.troubles.insert("hook".to_owned(), Trouble { answer: Some(503), delay_ms: 0, until_ms: i64::MAX });
+        let alerts = json!([{"labels": {"alertname": name}, "startsAt": "2027-01-15T07:59:59.900Z", "endsAt": FIRES}]);
+        assert_eq!(world.call("a", "POST", "/alerts", &alerts), (200, Value::Null));
+        for _ in 0..60 {
+            world.run_until(world.now_ms + 1000);
+            let stored: usize = world.store.iter().map(|(key, value)| key.len() + value.len()).sum();
+            assert!(stored <= world.manager.alert_bytes(), "{stored} bytes, of which {} are charged", world.manager.alert_bytes());
+        }
+        assert!(world.received.len() > 5);
+    }
+}

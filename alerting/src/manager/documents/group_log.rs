@@ -1,18 +1,20 @@
 //! How a large group is stored: one whole document, followed by numbered updates that hold only the alerts whose state has changed.
 //!
 //! An update is the group without its labels, and with each set of fingerprints replaced by its symmetric difference to the previous
-//! version. It is one document, so it is stored completely or not at all. When the updates are as large as the whole document, the whole
-//! document is rewritten.
+//! version. It is one document, so it is stored completely or not at all. When the updates are as large as the whole document, or larger
+//! than what the group's alerts are charged for them, the whole document is rewritten.
 
 use std::collections::BTreeMap;
 
-use super::Change;
+use super::{Change, MEMBER_BYTES};
 use crate::manager::group::Group;
 use crate::manager::labels::LabelSet;
 use crate::manager::notification_log::{Fingerprints, NotificationLogEntry};
 
 /// A group up to this size is always written whole.
 const SMALL_BYTES: usize = 2 << 10;
+/// The bytes of updates for each alert of a group. They are part of [`MEMBER_BYTES`], so that the store has room for them.
+const MEMBER_UPDATE_BYTES: usize = MEMBER_BYTES / 3;
 /// The position of `pending.firing` in [`NotificationLogEntry::sets_mut`].
 const PENDING_FIRING: usize = 4;
 
@@ -21,8 +23,9 @@ pub struct GroupLog {
     /// The numbers of the whole document and of the last update.
     first: u64,
     last: u64,
-    /// The bytes of updates that may still be written before the group is rewritten whole.
-    bytes_left: usize,
+    /// The size of the whole document, and of all updates that follow it.
+    whole_bytes: usize,
+    update_bytes: usize,
     /// The stored sets by integration. A pending notification's sets are kept after it ends, because the next one is usually similar.
     sets: BTreeMap<String, [Fingerprints; 6]>,
 }
@@ -40,7 +43,7 @@ impl GroupLog {
             sets
         };
         let sets = group.log.iter_mut().map(|(name, entry)| (name.clone(), sets_of(entry))).collect();
-        Some(GroupLog { first: group.sequence, last: group.sequence, bytes_left: bytes, sets })
+        Some(GroupLog { first: group.sequence, last: group.sequence, whole_bytes: bytes, update_bytes: 0, sets })
     }
 
     /// Applies a stored update to its group. Returns false, and changes nothing, if it is not the next one.
@@ -54,7 +57,7 @@ impl GroupLog {
                 stored.clone_from(set);
             }
         }
-        (self.last, self.bytes_left) = (update.sequence, self.bytes_left.saturating_sub(bytes));
+        (self.last, self.update_bytes) = (update.sequence, self.update_bytes + bytes);
         *group = Group { labels: std::mem::take(&mut group.labels), ..update };
         true
     }
@@ -69,7 +72,10 @@ impl GroupLog {
             }
         }
         let value = serde_json::to_vec(&update).ok()?;
-        self.bytes_left = self.bytes_left.checked_sub(value.len())?;
+        self.update_bytes += value.len();
+        if self.update_bytes > self.whole_bytes.min(MEMBER_UPDATE_BYTES * (group.members.len() + group.former.len())) {
+            return None;
+        }
         self.last += 1;
         Some(Change { key: update_key(id, self.last), value: Some(value) })
     }

@@ -15,7 +15,7 @@ use super::alert::Alert;
 use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
-use super::labels::{LabelSet, fingerprint, pairs_bytes, value};
+use super::labels::{LabelSet, fingerprint, json_bytes, pairs_bytes, value};
 use super::quota::{Claim, Sender};
 use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
@@ -134,7 +134,7 @@ pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet
 pub(super) fn group_bytes(config: &Config, route: &RouteName) -> usize {
     let log_bytes: usize =
         config.fallback_chain(&route.receiver).map(|receiver| entries(receiver) * (GROUP_BYTES + receiver.name.len())).sum();
-    GROUP_BYTES + route.key.len() + route.receiver.len() + log_bytes
+    GROUP_BYTES + json_bytes(&route.key) + route.receiver.len() + log_bytes
 }
 
 /// The number of entries that a receiver has in a group's notification log. With a fallback receiver each counts twice, because it may also
