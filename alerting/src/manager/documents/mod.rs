@@ -16,6 +16,7 @@ use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
 use super::labels::{LabelSet, fingerprint, json_bytes, pairs_bytes, value};
+use super::matcher::UNUSABLE;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
@@ -193,10 +194,9 @@ impl Loaded {
                 self.alerts.insert(fingerprint(&record.alert.labels), record);
             }
             Some(("silence", _)) => match read(value) {
-                // 0.1.0 accepted such patterns. The silence is dropped, because failing to load would stop all notifications.
-                Err(cause) if cause.contains("expression nests too deeply") => {
-                    self.repairs.push(Change { key: key.to_owned(), value: None })
-                }
+                // Earlier versions had wider limits on patterns. The silence is dropped, because failing to load would stop all
+                // notifications.
+                Err(cause) if cause.starts_with(UNUSABLE) => self.repairs.push(Change { key: key.to_owned(), value: None }),
                 silence => self.silences.push(silence?),
             },
             Some(("group", id)) => {
@@ -223,8 +223,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silence_whose_pattern_is_too_deep_now_is_removed() {
-        let matcher = serde_json::json!({"name": "a", "value": format!("a{}", "(?i)*".repeat(600)), "isRegex": true, "isEqual": true});
+    fn a_silence_whose_pattern_no_longer_compiles_is_removed() {
+        let matcher = serde_json::json!({"name": "a", "value": "(", "isRegex": true, "isEqual": true});
         let silence = serde_json::json!({"matchers": [matcher]}).to_string();
         let loaded = load([("silence/1", silence.as_bytes())]).unwrap();
         assert_eq!((loaded.silences.len(), loaded.repairs), (0, vec![Change { key: "silence/1".to_owned(), value: None }]));

@@ -23,6 +23,9 @@ const MATCHER_STEPS: usize = 16;
 /// Memory for the patterns of one request.
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 
+/// How the error begins for a stored matcher whose pattern does not compile.
+pub(super) const UNUSABLE: &str = "unusable matcher";
+
 /// A matcher as the API and the store spell it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -61,7 +64,7 @@ pub fn serialize<S: Serializer>(matchers: &[Matcher], serializer: S) -> Result<S
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Matcher>, D::Error> {
     Vec::<PlainMatcher>::deserialize(deserializer)?
         .into_iter()
-        .map(|plain| plain.compile(&mut new_matcher).map_err(serde::de::Error::custom))
+        .map(|plain| plain.compile(&mut new_matcher).map_err(|error| serde::de::Error::custom(format!("{UNUSABLE}: {error}"))))
         .collect()
 }
 
