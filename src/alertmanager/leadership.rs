@@ -21,13 +21,14 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::commit::Commit;
 use super::keys::EPOCH;
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
 use super::state::{ManagerContext, ManagerState};
 use crate::clock;
 use crate::coordination::ownership::{Epoch, leadership_lost};
-use crate::coordination::store;
+use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
 /// The maximum sleep, so that a stepped clock is noticed.
@@ -227,17 +228,26 @@ impl Leadership {
     async fn commit_changes(&self) {
         loop {
             self.changed.notified().await;
-            let Ok((changes, count)) = self.run_job(Queue::Commits, |versioned| (versioned.state.changes(), versioned.changes)).await
-            else {
-                return;
-            };
-            if let Err(error) = self.epoch.write(&self.node, changes).await {
+            let node = Arc::clone(&self.node);
+            let take = move |versioned: &mut VersionedState| (versioned.state.commit(&node.meta().kv, clock::now_ms()), versioned.changes);
+            let Ok((commit, count)) = self.run_job(Queue::Commits, take).await else { return };
+            if let Err(error) = self.write(commit).await {
                 self.context.metrics.commits_failed.add(1);
                 tracing::warn!(%error, "failed to commit the state of alerts; no notifications are sent until a commit succeeds");
                 return;
             }
             self.committed.send_replace(count);
         }
+    }
+
+    async fn write(&self, commit: Commit) -> Result<(), StoreError> {
+        let [deletions, changes] = commit.into_writes();
+        if !deletions.is_empty() {
+            self.epoch.write(&self.node, deletions).await?;
+            // A write is answered before the local copy of the store shows it. The next commit must see the room, or it evicts again.
+            store::read(&self.node, store::deadline()).await?;
+        }
+        self.epoch.write(&self.node, changes).await
     }
 
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {

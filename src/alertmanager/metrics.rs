@@ -21,6 +21,8 @@ const REASONS: [&str; 5] = ["authError", "rateLimited", "clientError", "serverEr
 pub struct ManagerMetrics {
     /// Failed writes to the store. No notifications are sent until the next one succeeds.
     pub commits_failed: Counter,
+    /// Commits for which history was deleted or alerts were evicted.
+    pub store_full: Counter,
     /// By the kind of receiver.
     integrations: Mutex<BTreeMap<&'static str, IntegrationStats>>,
     stats: Mutex<CounterIncrements>,
@@ -128,6 +130,8 @@ impl ManagerMetrics {
         page.gauge("tern_alertmanager_has_majority", help, number(gauges.has_majority));
         let help = "Writes of the alert manager's state that failed; notifications wait until one succeeds.";
         page.counter("tern_alertmanager_commits_failed_total", help, self.commits_failed.get());
+        let help = "Writes of the alert manager's state that fitted into the store only without some history or alerts.";
+        page.counter("tern_alertmanager_store_full_total", help, self.store_full.get());
         page.gauge("alertmanager_cluster_members", "Nodes of the cluster that answer.", gauges.living as f64);
         let failed = gauges.members.saturating_sub(gauges.living);
         page.gauge("alertmanager_cluster_failed_peers", "Nodes of the cluster that do not answer.", failed as f64);

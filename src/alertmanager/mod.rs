@@ -16,6 +16,7 @@ mod mail_client;
 mod sender;
 mod configuration;
 mod history;
+mod commit;
 mod state;
 mod leadership;
 mod listings;

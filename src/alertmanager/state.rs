@@ -14,8 +14,10 @@ use alerting::manager::documents::GROUP_UPDATES;
 use alerting::manager::notification::Notification;
 use alerting::manager::routing::NOTIFY_LABEL;
 use alerting::manager::{Batch, Manager, Outcome, STORED_BYTES_MAX, Sender, Setup};
-use raft::meta::kv::{Kv, KvChange, VALUE_BYTES_MAX};
+use raft::RateLimitedLog;
+use raft::meta::kv::{Kv, KvChange, TOTAL_BYTES_MAX, VALUE_BYTES_MAX};
 
+use super::commit::Commit;
 use super::configuration::{Configuration, Document};
 use super::history::{self, Attempt, AttemptResult, History};
 use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
@@ -23,9 +25,11 @@ use super::metrics::{Fallbacks, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use crate::coordination::{quota, store};
 
-// A commit that the store refuses would stop all notifications. The two values are the configuration and the direct receivers.
+// While the estimates hold, the store is never full. The two values are the configuration and the direct receivers.
 const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MAX <= quota::ALERTMANAGER_BYTES);
 
+/// No commit fills the store beyond this. The rest is for what others write meanwhile, and for a new leader's epoch.
+const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX - (4 << 20);
 /// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;
 /// The minimum interval at which the history scans all alerts.
@@ -53,6 +57,7 @@ pub struct ManagerState {
     /// The addresses of direct receivers, by name.
     direct: BTreeMap<String, String>,
     direct_changed: bool,
+    full_warnings: RateLimitedLog,
 }
 
 impl ManagerState {
@@ -79,7 +84,19 @@ impl ManagerState {
         let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
         let history = History::load(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())));
         context.metrics.configured(&setup.config);
-        Ok(ManagerState { manager, context, history, observed_ms: 0, config_version, config, setup, files, direct, direct_changed: false })
+        Ok(ManagerState {
+            manager,
+            context,
+            history,
+            observed_ms: 0,
+            config_version,
+            config,
+            setup,
+            files,
+            direct,
+            direct_changed: false,
+            full_warnings: RateLimitedLog::default(),
+        })
     }
 
     /// Applies the stored configuration if it has changed. An invalid one is ignored.
@@ -191,8 +208,32 @@ impl ManagerState {
         self.history.record_attempt(attempt);
     }
 
-    /// The changes to commit since the last call. Alerts come before the groups that contain them.
-    pub fn changes(&mut self) -> Vec<KvChange> {
+    /// The changes since the last call, made to fit into `kv`, because a commit that the store refuses stops all notifications.
+    ///
+    /// This measures the store, and trusts no estimate. If it is full, the history goes first, and then the alerts of the largest senders.
+    /// Until the next commit, alerts may take only the room that is left.
+    pub fn commit(&mut self, kv: &Kv, now_ms: i64) -> Commit {
+        let (mut commit, mut is_full) = (Commit::new(self.changes()), false);
+        let mut bytes = commit.store_bytes(kv);
+        while bytes > STORE_BYTES_MAX {
+            commit.delete_first();
+            bytes = commit.store_bytes(kv);
+            if bytes <= STORE_BYTES_MAX || !(self.history.shrink(bytes - STORE_BYTES_MAX) || self.manager.evict_some(now_ms)) {
+                break;
+            }
+            is_full = true;
+            commit.changes.extend(self.changes());
+        }
+        self.manager.limit_growth(STORE_BYTES_MAX.saturating_sub(bytes));
+        self.context.metrics.store_full.add(u64::from(is_full));
+        if is_full && self.full_warnings.is_due() {
+            tracing::error!("the cluster's store is full; dropping the history of alerts, then alerts of the largest sender; send fewer");
+        }
+        commit
+    }
+
+    /// The changes since the last call. Alerts come before the groups that contain them.
+    fn changes(&mut self) -> Vec<KvChange> {
         let mut changes = Vec::new();
         if std::mem::take(&mut self.direct_changed) {
             // Invariant: maps with text as keys can always be written as JSON.
@@ -266,6 +307,7 @@ fn with_direct(config: &Config, direct: &BTreeMap<String, String>) -> Arc<Config
 #[cfg(test)]
 mod tests {
     use alerting::manager::labels::LabelSet;
+    use raft::{MetaAnswer, MetaCommand, MetaState};
 
     use super::*;
 
@@ -345,6 +387,60 @@ mod tests {
         let mut next = ManagerState::load(state.context.clone(), &kv, 332_000).expect("readable");
         post(&mut next, (0..=1001).map(of_instance).collect(), 500_000);
         assert!(next.tick(631_000, 631_000).is_empty());
+    }
+
+    fn write(meta: &mut MetaState, changes: Vec<KvChange>) {
+        for changes in store::split(changes) {
+            let answer = meta.apply(MetaCommand::Write { conditions: Vec::new(), changes });
+            assert!(matches!(answer, MetaAnswer::Written { .. }), "{answer:?}");
+        }
+    }
+
+    fn commit(state: &mut ManagerState, meta: &mut MetaState, now_ms: i64) {
+        for changes in state.commit(&meta.kv, now_ms).into_writes() {
+            write(meta, changes);
+        }
+    }
+
+    #[test]
+    fn a_full_store_costs_only_the_largest_sender_its_alerts() {
+        let (mut state, mut meta) = (state(), MetaState::default());
+        let members = vec![raft::meta::NewMember { id: 1, grpc: "a:1".to_owned(), http: "a:2".to_owned() }];
+        meta.apply(MetaCommand::Bootstrap { cluster_id: "c".to_owned(), hash_key: [0; 16], members, shards: 1, replication_factor: 3 });
+        // Bytes that nobody is charged for leave 8 MiB.
+        let uncharged = (0..248).map(|number| KvChange::Put { key: format!("{ROOT}uncharged/{number}"), value: vec![0; 1 << 20] });
+        write(&mut meta, uncharged.collect());
+        let flood = |state: &mut ManagerState, now_ms: i64| {
+            let large = |number: usize| {
+                let labels = LabelSet::from([("alertname".to_string(), format!("{number}{}", "x".repeat(20_000)))]);
+                PostedAlert { labels, ..PostedAlert::default() }
+            };
+            let mut batch = Batch::new(Sender::client("flood"), (0..600).map(large).collect());
+            while !batch.is_done() {
+                state.manager.take_part(&mut batch, now_ms);
+            }
+            batch.errors()
+        };
+        assert_eq!(flood(&mut state, 1_000), Vec::<String>::new());
+        commit(&mut state, &mut meta, 1_000);
+        assert_eq!(state.context.metrics.store_full.get(), 1);
+        assert!(!flood(&mut state, 2_000).is_empty(), "the quota is as small as the store");
+
+        assert_eq!(post(&mut state, vec![alert("http://hooks.test/")], 2_000), Vec::<String>::new());
+        commit(&mut state, &mut meta, 2_000);
+        let is_other = |notification: &Notification| notification.receiver.contains("hooks.test");
+        let notification = state.tick(32_000, 32_000).into_iter().find(is_other).expect("the other sender's");
+        commit(&mut state, &mut meta, 32_000);
+        state.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, 32_000);
+        commit(&mut state, &mut meta, 32_000);
+
+        let mut next = ManagerState::load(state.context.clone(), &meta.kv, 33_000).expect("readable");
+        assert!(next.manager.alert(notification.alerts[0].fingerprint).is_some());
+        assert!(!next.tick(34_000, 34_000).iter().any(is_other), "it is not repeated");
+
+        write(&mut meta, (0..248).map(|number| KvChange::Delete { key: format!("{ROOT}uncharged/{number}") }).collect());
+        commit(&mut state, &mut meta, 35_000);
+        assert_eq!(flood(&mut state, 35_000), Vec::<String>::new(), "the quota grows with the room");
     }
 
     #[test]

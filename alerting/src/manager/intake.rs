@@ -86,6 +86,24 @@ impl Manager {
         }
     }
 
+    /// Limits the quota to what is in use and `free_bytes` more: the room that the driver's store has left.
+    pub fn limit_growth(&mut self, free_bytes: usize) {
+        self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(ALERTS_BYTES_MAX));
+    }
+
+    /// For a store that is full: evicts a sixteenth of the alerts by size, from the largest shares. Returns false if there are none.
+    pub fn evict_some(&mut self, now_ms: i64) -> bool {
+        let before = self.alert_quota.used();
+        while self.alert_quota.used() > before / 16 * 15
+            && let Some(victim) = self.alert_quota.next_victim(now_ms)
+        {
+            self.alert_quota.remove(&victim);
+            self.increments.alerts_dropped += 1;
+            self.drop_alert(victim);
+        }
+        self.alert_quota.used() < before
+    }
+
     fn take_one(&mut self, sender: Sender, posted: PostedAlert, now_ms: i64) -> Result<(), String> {
         let alert = Alert::receive(posted, self.config().global.resolve_timeout.0, now_ms)?;
         *(if alert.is_resolved(now_ms) { &mut self.increments.resolved } else { &mut self.increments.firing }) += 1;

@@ -85,6 +85,16 @@ impl<Id: Clone + Ord> Quota<Id> {
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
     }
 
+    /// Changes the limit. Nothing is evicted until an item needs room.
+    pub fn set_limit(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
+    /// The item that would be evicted for a sender that holds nothing.
+    pub fn next_victim(&self, now_ms: i64) -> Option<Id> {
+        self.victim(Claim { share: [u64::MAX; LEVELS], bytes: 0, ends_ms: now_ms }, now_ms)
+    }
+
     /// The size of all items.
     pub fn used(&self) -> usize {
         self.bytes_of((0, [0; LEVELS]))

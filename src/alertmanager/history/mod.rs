@@ -201,6 +201,18 @@ impl History {
         }
     }
 
+    /// For a store that is full: deletes the oldest pieces, at least `bytes` if there are as many. Returns false if there are none.
+    pub fn shrink(&mut self, bytes: usize) -> bool {
+        let mut freed = 0;
+        while freed < bytes
+            && let Some((_, piece_bytes)) = self.pieces.front().copied()
+        {
+            freed += piece_bytes;
+            self.delete_oldest();
+        }
+        freed > 0
+    }
+
     /// The oldest piece is deleted before newer ones are written. If it is not written yet, it never is.
     fn delete_oldest(&mut self) {
         let Some((piece, _)) = self.pieces.pop_front() else { return };
