@@ -183,6 +183,17 @@ fn patterns_times_long_labels_are_refused_whichever_comes_last() {
 }
 
 #[test]
+fn filters_on_receivers_are_charged() {
+    let world =
+        World::new(&format!("route: {{receiver: a}}\nreceivers: [{{name: a}}, {{name: b, labels: {{x: {}}}}}]", "b".repeat(500_000)));
+    assert_eq!(world.get("/receivers?receiver=a").1.as_array().unwrap().len(), 1);
+    let filter = "receiver_matchers=x=~.*a.{70}x";
+    for path in ["/receivers", "/alerts", "/alerts/groups"] {
+        assert!(world.get(&format!("{path}?{filter}")).1.as_str().unwrap().contains("takes too long"), "{path}");
+    }
+}
+
+#[test]
 fn a_new_leader_flushes_before_it_has_matched_all_long_labels() {
     let mut world = World::new(CONFIG);
     (0..2).for_each(|_| assert_eq!(mute(&mut world, &vec!["x=~.*a.*"; 80].join(",")).0, 200));

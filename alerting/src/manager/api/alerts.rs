@@ -93,8 +93,7 @@ impl<'a> Listing<'a> {
     fn new(snapshot: &'a Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Self, Reply> {
         // An invalid filter is reported before an invalid receiver.
         parameters.filter()?;
-        let wanted = parameters.receivers()?;
-        let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
+        let receivers = parameters.receivers(&snapshot.setup.config.receivers)?.into_iter();
         let receivers: BTreeSet<&String> = receivers.map(|receiver| &receiver.name).collect();
         let wanted_nodes = snapshot.tree.nodes().iter().map(|node| receivers.contains(&node.receiver)).collect();
         Ok(Listing { snapshot, active: snapshot.silences.active(now_ms), now_ms, wanted_nodes })

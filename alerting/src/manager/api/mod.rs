@@ -121,8 +121,7 @@ fn not_allowed(call: &Write) -> Reply {
 }
 
 fn receivers(snapshot: &Snapshot, parameters: &Parameters) -> Result<Reply, Reply> {
-    let wanted = parameters.receivers()?;
-    let receivers = snapshot.setup.config.receivers.iter().filter(|receiver| wanted.takes(&receiver.name, &receiver.labels));
+    let receivers = parameters.receivers(&snapshot.setup.config.receivers)?.into_iter();
     Ok(Reply::ok(&receivers.map(|receiver| json!({"name": receiver.name, "labels": receiver.labels})).collect::<Vec<_>>()))
 }
 

@@ -5,8 +5,9 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::manager::config::Receiver;
 use crate::manager::labels::LabelSet;
-use crate::manager::matcher::{PatternBudget, TooMuchWork, Work, all_match, new_matcher, parse_matcher};
+use crate::manager::matcher::{PatternBudget, TooMuchWork, Work, all_match_within, new_matcher, parse_matcher};
 
 /// Limit on the size of a reply. As many alerts as the manager can hold fit, unless each is in several groups.
 const BODY_BYTES_MAX: usize = 160 << 20;
@@ -83,7 +84,7 @@ impl std::io::Write for BoundedBytes {
 pub struct Parameters {
     pairs: Pairs,
     filter: Result<Vec<Matcher>, String>,
-    /// Filters receivers by name.
+    /// Filters receivers by name, which it matches as a label without a name.
     receiver: Result<Option<Matcher>, String>,
     /// Filters receivers by label.
     receiver_matchers: Result<Vec<Matcher>, String>,
@@ -131,23 +132,19 @@ impl Parameters {
         self.filter.as_deref().map_err(|error| Reply::refusal(400, error))
     }
 
-    /// The receiver filter, by name and by label.
-    pub fn receivers(&self) -> Result<ReceiverFilter<'_>, Reply> {
+    /// Those of `all` that pass the filters on receivers, by name and by label.
+    pub fn receivers<'c>(&self, all: &'c [Receiver]) -> Result<Vec<&'c Receiver>, Reply> {
         let refuse = |name: &str, error: &String| Reply::refusal(400, format!("failed to parse {name} param: {error}"));
-        let name = self.receiver.as_ref().map_err(|error| refuse("receiver", error))?.as_ref();
-        let matchers = self.receiver_matchers.as_deref().map_err(|error| refuse("receiver_matchers", error))?;
-        Ok(ReceiverFilter { name, matchers })
-    }
-}
-
-pub struct ReceiverFilter<'p> {
-    name: Option<&'p Matcher>,
-    matchers: &'p [Matcher],
-}
-
-impl ReceiverFilter<'_> {
-    pub fn takes(&self, name: &str, labels: &LabelSet) -> bool {
-        self.name.is_none_or(|pattern| pattern.matches(name)) && all_match(self.matchers, labels)
+        let by_name = self.receiver.as_ref().map_err(|error| refuse("receiver", error))?.as_slice();
+        let by_label = self.receiver_matchers.as_deref().map_err(|error| refuse("receiver_matchers", error))?;
+        let (mut work, mut found) = (filter_work(), Vec::new());
+        for receiver in all {
+            let name = LabelSet::from([(String::new(), receiver.name.clone())]);
+            if all_match_within(by_name, &name, &mut work)? && all_match_within(by_label, &receiver.labels, &mut work)? {
+                found.push(receiver);
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -161,9 +158,9 @@ mod tests {
         assert_eq!(parameters.filter().unwrap().len(), 2);
         assert_eq!(&*parameters.filter().unwrap()[0].value, "b c");
         assert!(!parameters.flag("active") && parameters.flag("silenced") && parameters.flag("inhibited"));
-        assert!(parameters.receivers().unwrap().takes("any", &LabelSet::new()), "an empty receiver is as absent");
+        assert!(matches!(parameters.receiver, Ok(None)), "an empty receiver is as absent");
         let parameters = Parameters::parse("receiver=(");
-        let error = parameters.receivers().err().unwrap();
+        let error = parameters.receivers(&[]).err().unwrap();
         assert!(error.body.unwrap().starts_with(b"\"failed to parse receiver param: "));
     }
 }
