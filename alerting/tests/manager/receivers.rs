@@ -302,6 +302,9 @@ fn sns() {
     }
     assert!(sent.header("Authorization").unwrap().starts_with("AWS4-HMAC-SHA256 Credential=AK/20270115/eu-west-1/sns/aws4_request"));
 
+    let odd = notification("sns_configs", "{topic_arn: 'arn:aws:sns:other.test/:1:t', sigv4: {access_key: AK, secret_key: SK}}", false);
+    assert!(matches!(step(&odd, &[], &no_file), Step::End(Outcome::Refused { cause }) if cause.contains("region not configured")));
+
     let role = notification("sns_configs", "{phone_number: '+1', sigv4: {region: r, access_key: AK, secret_key: SK, role_arn: x}}", false);
     assert_eq!(request(&role, &[]).url, "https://sts.r.amazonaws.com/");
     let credentials =

@@ -50,7 +50,9 @@ fn region(sns: &Sns, texts: &Texts) -> Result<String, Outcome> {
         return Ok(sns.sigv4.region.clone());
     }
     let arn = texts.text(if sns.topic_arn.is_empty() { &sns.target_arn } else { &sns.topic_arn })?;
-    let region = arn.split(':').nth(3).filter(|region| !region.is_empty());
+    // It may come from a label, and becomes part of the host that gets the signed request.
+    let is_name = |region: &&str| !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    let region = arn.split(':').nth(3).filter(is_name);
     region.map(str::to_owned).ok_or_else(|| refused("region not configured in sns.sigv4.region"))
 }
 
