@@ -10,7 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
-use tokio::sync::Notify;
+use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio::task::JoinSet;
 
 use super::kubernetes_access::Access;
@@ -36,7 +36,8 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 struct Shared {
     server: String,
     client: WebClient,
-    cluster: Mutex<Cluster>,
+    /// Held while the targets are built, which can take long. Watches must not wait for it on the threads that all sections share.
+    cluster: AsyncMutex<Cluster>,
     /// A large cluster has some hundred megabytes of objects.
     list_bytes_max: usize,
     changed: Notify,
@@ -67,7 +68,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        cluster: Mutex::new(Cluster::new(results.room)),
+        cluster: AsyncMutex::new(Cluster::new(results.room)),
         list_bytes_max: results.room.answer_bytes_max(),
         changed: Notify::new(),
         missing: Mutex::default(),
@@ -100,7 +101,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
         let building = spawn_blocking(move || {
             let (mut count, mut first) = (0_usize, None);
-            let groups = shared.cluster.lock().groups(role, &attach, room, |kind, key| {
+            let groups = shared.cluster.blocking_lock().groups(role, &attach, room, |kind, key| {
                 count += 1;
                 first.get_or_insert_with(|| format!("{kind:?} {key:.512}"));
             });
@@ -174,7 +175,7 @@ impl Watch {
         let too_large = ReadFailure::TooLarge(self.shared.list_bytes_max).to_string();
         let body = body.map_err(|error| if error == too_large { error + "; raise scraping.discovery_bytes_max" } else { error })?;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
-        let taking = spawn_blocking(move || shared.cluster.lock().replace(kind, namespace.as_deref(), &body));
+        let taking = spawn_blocking(move || shared.cluster.blocking_lock().replace(kind, namespace.as_deref(), &body));
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -206,8 +207,9 @@ impl Watch {
             buffer.extend_from_slice(&piece);
             let unfinished = piece.iter().rev().position(|byte| *byte == b'\n').unwrap_or(buffer.len());
             let lines: Vec<u8> = buffer.drain(..buffer.len() - unfinished).collect();
+            let mut cluster = self.shared.cluster.lock().await;
             for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()) {
-                let (change, newer) = self.shared.cluster.lock().change(self.kind, line).map_err(|error| error.to_string())?;
+                let (change, newer) = cluster.change(self.kind, line).map_err(|error| error.to_string())?;
                 if change == Change::Expired {
                     return Ok(false);
                 }
