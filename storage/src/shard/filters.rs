@@ -225,7 +225,7 @@ fn takeover_ms(interval_ms: i64) -> i64 {
 /// For each sample, whether it is a stale marker, of a float or of a histogram.
 fn stale_markers(columns: &Columns) -> Vec<bool> {
     let mut histograms = columns.histograms.iter();
-    let is_stale = |value: &f64| match histogram::is_marker(value.to_bits()) {
+    let is_stale = |value: &f64| match histogram::is_placeholder(value.to_bits()) {
         true => histograms.next().and_then(|encoded| Histogram::decode(encoded).ok()).is_some_and(|histogram| histogram.is_stale()),
         false => value.to_bits() == STALE_MARKER_BITS,
     };
