@@ -40,6 +40,8 @@ const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const INLINE_SAMPLES_MAX: usize = 200;
 /// The results of all queries in one rendering of a template.
 const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
+/// A template gets a histogram as text. Each sample of its size stands for two buckets, of three numbers each.
+const HISTOGRAM_TEXT_BYTES: usize = 160;
 
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
@@ -245,11 +247,7 @@ impl Evaluator {
     ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
-        let samples = match &result {
-            Ok(Value::Vector(samples)) => samples.len(),
-            Ok(_) => 1,
-            Err(_) => 0,
-        };
+        let samples = result.as_ref().map_or(0, size_in_samples);
         let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX;
         let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
@@ -439,8 +437,44 @@ fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
 }
 
+/// The size of a query's result. A histogram counts as many samples.
+fn size_in_samples(value: &Value) -> usize {
+    let Value::Vector(samples) = value else { return 1 };
+    samples.iter().map(|sample| histogram_size(sample).max(1)).sum()
+}
+
+fn histogram_size(sample: &Sample) -> usize {
+    sample.value.histogram().map_or(0, |histogram| histogram.size_in_samples())
+}
+
 /// About the memory that a query's result takes in a template.
 fn copied_bytes(value: &Value) -> usize {
     let Value::Vector(samples) = value else { return 0 };
-    samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len()).sum()
+    let labels = samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len());
+    labels.chain(samples.iter().map(|sample| HISTOGRAM_TEXT_BYTES * histogram_size(sample))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::histogram::{FloatHistogram, Span};
+    use model::labels::Labels;
+    use model::sample::SampleValue;
+
+    use super::*;
+
+    #[test]
+    fn a_histogram_counts_with_its_buckets() {
+        let result = |value: SampleValue| Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value }]);
+        let histogram = FloatHistogram {
+            schema: 8,
+            positive_spans: vec![Span { offset: 0, length: 1000 }],
+            positive_buckets: vec![1.0 / 3.0; 1000],
+            ..FloatHistogram::default()
+        };
+        let text_bytes = histogram.to_string().len();
+        let wide = result(SampleValue::Histogram(Arc::new(histogram)));
+        assert!(size_in_samples(&wide) > INLINE_SAMPLES_MAX);
+        assert!((text_bytes..2 * text_bytes).contains(&copied_bytes(&wide)), "{text_bytes}");
+        assert_eq!(size_in_samples(&result(SampleValue::Float(1.0))), 1);
+    }
 }
