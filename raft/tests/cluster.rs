@@ -256,7 +256,7 @@ fn a_wiped_founder_may_not_come_back() {
         let mut cluster = Cluster::found(21_060, 3, settings()).await;
         cluster.wait_directories().await;
         cluster.halt(2).await;
-        cluster.wipe(2);
+        cluster.wipe(2).await;
         // A supervisor starts it again and again.
         for _ in 0..2 {
             let Err(refused) = cluster.try_start(2).await else { panic!("a wiped node started") };

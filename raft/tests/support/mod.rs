@@ -184,8 +184,12 @@ impl Cluster {
         self.start(id).await;
     }
 
-    pub fn wipe(&self, id: NodeId) {
-        std::fs::remove_dir_all(self.directory(id)).unwrap();
+    pub async fn wipe(&self, id: NodeId) {
+        // Another thread may still be closing the databases, and write files. They are closed once they can be opened again.
+        let directory = self.directory(id);
+        drop(eventually(|| LogDb::open(&directory.join("log"), LogOptions::default())).await);
+        drop(eventually(|| Engine::open(&directory.join("state"), EngineOptions::default())).await);
+        std::fs::remove_dir_all(directory).unwrap();
     }
 
     pub async fn stop(mut self) {
