@@ -194,7 +194,7 @@ fn external_labels(scraper: &Scraper) -> crate::rules::ConfiguredLabels {
     let configuration = scraper.watch_configuration();
     Arc::new(move || {
         let config = Arc::clone(&configuration.borrow().1);
-        config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect()
+        config.global.external_labels.iter().collect()
     })
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Almost all series appear in the body in a form that the write path accepts directly, so their labels are not parsed here.
 
+use model::labels::LabelSet;
 use scraping::exposition::{ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
-use scraping::labels::MutableLabels;
 use storage::{Metadata, MetricType};
 
 use crate::columns::{KeyForm, SampleColumns};
@@ -65,7 +65,7 @@ impl Sink for Import<'_> {
         self.begun(begun).map(Some)
     }
 
-    fn meet(&mut self, labels: &MutableLabels) -> Result<(), String> {
+    fn meet(&mut self, labels: &LabelSet) -> Result<(), String> {
         let mark = self.columns.arena_mark();
         labels.iter().for_each(|(name, value)| self.columns.push_pair(name.as_bytes(), value.as_bytes()));
         let begun = self.columns.begin_series_from_arena(mark);

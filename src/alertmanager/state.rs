@@ -129,16 +129,16 @@ impl ManagerState {
         let mut refusals = Vec::new();
         let (mut is_new, mut names) = (false, BTreeMap::new());
         for alert in &mut alerts {
-            let Some(address) = alert.labels.get(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
+            let Some(address) = alert.labels.find(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
             else {
                 continue;
             };
             // Once for each address, because a rule may have many alerts.
-            let name = names.entry(address.clone()).or_insert_with(|| self.add_direct(address).map_err(|cause| refusals.push(cause)));
+            let name = names.entry(address.to_owned()).or_insert_with(|| self.add_direct(address).map_err(|cause| refusals.push(cause)));
             match name {
                 Ok((name, added)) => {
                     is_new |= *added;
-                    alert.labels.insert(NOTIFY_LABEL.to_string(), name.clone());
+                    alert.labels.put(NOTIFY_LABEL, name.clone());
                 }
                 // The alert falls back to the routing tree, so that it is not lost.
                 Err(()) => drop(alert.labels.remove(NOTIFY_LABEL)),
@@ -158,8 +158,8 @@ impl ManagerState {
         }
         self.config.check_direct(address).map_err(|cause| format!("notify {name:.200}: {cause}"))?;
         if self.direct.len() >= DIRECT_MAX {
-            let used: BTreeSet<&String> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.get(NOTIFY_LABEL)).collect();
-            self.direct.retain(|name, _| used.contains(name));
+            let used: BTreeSet<&str> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.find(NOTIFY_LABEL)).collect();
+            self.direct.retain(|name, _| used.contains(name.as_str()));
         }
         if self.direct.len() >= DIRECT_MAX {
             return Err(format!("notify {name}: rules name {DIRECT_MAX} addresses already; name a receiver of the configuration instead"));
@@ -306,7 +306,7 @@ fn with_direct(config: &Config, direct: &BTreeMap<String, String>) -> Arc<Config
 
 #[cfg(test)]
 mod tests {
-    use alerting::manager::labels::LabelSet;
+    use model::labels::LabelSet;
     use raft::{MetaAnswer, MetaCommand, MetaState};
 
     use super::*;
@@ -353,7 +353,7 @@ mod tests {
         let mut state = state();
         let of_instance = |instance: usize| {
             let mut alert = alert("http://hooks.test/");
-            alert.labels.insert("instance".to_string(), instance.to_string());
+            alert.labels.put("instance", instance.to_string());
             alert
         };
         assert_eq!(post(&mut state, (0..100_000).map(of_instance).collect(), 1_000), Vec::<String>::new());
@@ -369,7 +369,7 @@ mod tests {
         let (mut state, mut entries) = (state(), serde_json::Map::new());
         let of_instance = |instance: usize| {
             let mut alert = alert("http://hooks.test/");
-            alert.labels.insert("instance".to_string(), instance.to_string());
+            alert.labels.put("instance", instance.to_string());
             alert
         };
         post(&mut state, (0..1000).map(of_instance).collect(), 1_000);

@@ -1,10 +1,9 @@
 //! Sends alerts to one external Alertmanager: `POST /api/v2/alerts`, in order, one request at a time.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::NOTIFY_LABEL;
+use alerting::manager::routing;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use model::time_text::rfc3339;
@@ -123,7 +122,7 @@ pub fn queued(alert: &PostedAlert) -> Queued<Bytes> {
 
 /// Without the label that is meant only for the built-in alert manager.
 fn alert_json(alert: &PostedAlert) -> Value {
-    let labels: BTreeMap<&String, &String> = alert.labels.iter().filter(|(name, _)| *name != NOTIFY_LABEL).collect();
+    let labels = routing::shown(&alert.labels);
     let mut shown = json!({"labels": labels, "annotations": alert.annotations, "generatorURL": alert.generator_url});
     for (name, time_ms) in [("startsAt", alert.starts_ms), ("endsAt", alert.ends_ms)] {
         if let Some(time_ms) = time_ms {

@@ -3,7 +3,7 @@
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::labels::{pairs_bytes, value};
+use alerting::manager::labels::pairs_bytes;
 
 /// Alerts that wait for one Alertmanager.
 pub const QUEUE_MAX: usize = 10_000;
@@ -22,8 +22,8 @@ pub struct Queued<T> {
 
 impl<T> Queued<T> {
     pub fn new(posted: &PostedAlert, alert: T) -> Self {
-        let bytes = pairs_bytes(posted.labels.iter().chain(&posted.annotations)) + posted.generator_url.len();
-        Queued { alert, rule: xxhash_rust::xxh3::xxh3_64(value(&posted.labels, "alertname").as_bytes()), bytes: bytes.max(ALERT_BYTES_MIN) }
+        let bytes = pairs_bytes(posted.labels.iter().chain(posted.annotations.iter())) + posted.generator_url.len();
+        Queued { alert, rule: xxhash_rust::xxh3::xxh3_64(posted.labels.get("alertname").as_bytes()), bytes: bytes.max(ALERT_BYTES_MIN) }
     }
 }
 

@@ -8,7 +8,6 @@ use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
-use scraping::labels::MutableLabels;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::relabel::{Rule, relabel};
 use scraping::target_group::TargetGroup;
@@ -130,10 +129,9 @@ impl Section {
 /// Relabels alerts, and leaves out those that are dropped. The label that names a rule's own receiver cannot be changed.
 pub fn relabelled(alerts: Vec<PostedAlert>, rules: &[Rule]) -> Vec<PostedAlert> {
     let rewritten = |mut alert: PostedAlert| {
-        let notify = alert.labels.remove_entry(NOTIFY_LABEL);
-        let mut labels: MutableLabels = std::mem::take(&mut alert.labels).into_iter().collect();
-        relabel(rules, &mut labels).then(|| {
-            alert.labels = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).chain(notify).collect();
+        let notify = alert.labels.remove(NOTIFY_LABEL).map(|receiver| (NOTIFY_LABEL, receiver));
+        relabel(rules, &mut alert.labels).then(|| {
+            alert.labels.extend(notify);
             alert
         })
     };
@@ -143,7 +141,7 @@ pub fn relabelled(alerts: Vec<PostedAlert>, rules: &[Rule]) -> Vec<PostedAlert> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scraping::labels::NameValidation;
+    use model::labels::NameValidation;
     use scraping::relabel::{Action, RuleFields};
 
     #[test]

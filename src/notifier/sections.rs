@@ -89,10 +89,8 @@ impl Notifier {
     /// because other labels would make it a different alert.
     pub async fn prepared(&self, mut alerts: Vec<PostedAlert>) -> Vec<PostedAlert> {
         let config = self.scraper.newest_configuration().await;
-        for (name, value) in &config.global.external_labels {
-            for alert in &mut alerts {
-                alert.labels.entry(name.clone()).or_insert_with(|| value.clone());
-            }
+        for alert in &mut alerts {
+            alert.labels = config.global.external_labels.clone().into_iter().chain(std::mem::take(&mut alert.labels)).collect();
         }
         let rules = config.alerting.as_ref().map_or(&[][..], |alerting| &alerting.alert_relabel_configs);
         if rules.is_empty() { alerts } else { relabelled(alerts, rules) }

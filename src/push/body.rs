@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use formats::columns::{RefusalCause, SampleColumns, describe_labels};
 use formats::compression;
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, ReadError, SeriesMemory, Sink, Value, read};
-use scraping::labels::MutableLabels;
 use storage::histogram::Encoded;
 use storage::{Metadata, MetricType};
 
@@ -143,7 +142,7 @@ impl Sink for Reader<'_> {
     type Handle = usize;
     const IS_SCRAPE: bool = false;
 
-    fn meet(&mut self, labels: &MutableLabels) -> Result<usize, String> {
+    fn meet(&mut self, labels: &LabelSet) -> Result<usize, String> {
         let name = labels.get(METRIC_NAME);
         let met =
             self.grouping.key_of(labels.iter()).map(|key| (key, name.to_owned())).map_err(|problem| format!("{name:.200}: {problem}"));

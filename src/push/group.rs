@@ -6,7 +6,7 @@ use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
 use formats::label_forms::{self, LabelProblem};
 use model::histogram::Histogram;
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use model::sample::STALE_MARKER_BITS;
 use prost::Message;
 use raft::meta::kv::VALUE_BYTES_MAX;
@@ -30,7 +30,7 @@ pub type SeriesKey = Vec<u8>;
 /// The grouping key. All series of the group have these labels; a label with an empty value is removed from them.
 #[derive(Clone, Debug)]
 pub struct Grouping {
-    labels: BTreeMap<String, String>,
+    labels: LabelSet,
     push_time: SeriesKey,
     failure_time: SeriesKey,
 }
@@ -54,12 +54,12 @@ impl Grouping {
     }
 
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.labels.iter()
     }
 
     /// The key of a pushed series. The group's labels replace those of the same names.
     pub fn key_of<'a>(&'a self, pushed: impl Iterator<Item = (&'a str, &'a str)>) -> Result<SeriesKey, LabelProblem> {
-        let pushed_only = pushed.filter(|(name, _)| !self.labels.contains_key(*name));
+        let pushed_only = pushed.filter(|(name, _)| !self.labels.contains(name));
         let mut pairs: Vec<_> = pushed_only.chain(self.labels()).filter(|(_, value)| !value.is_empty()).collect();
         if pairs.len() > label_forms::LABELS_MAX {
             return Err(LabelProblem::TooManyLabels);

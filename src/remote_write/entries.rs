@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
 use model::histogram::Histogram;
-use model::labels::{Label, Labels};
+use model::labels::{Label, LabelSet, Labels};
 use raft::AppliedEntry;
 use scraping::relabel::{Rule, relabel};
 use storage::batch::{self, BatchReader, Columns};
@@ -33,7 +33,7 @@ const READ_BYTES_MAX: usize = 64 << 20;
 /// The transformations that are applied to series before they are sent.
 #[derive(Clone)]
 pub struct Relabeling {
-    pub external_labels: Vec<(String, String)>,
+    pub external_labels: LabelSet,
     pub rules: Vec<Rule>,
     pub sends_histograms: bool,
 }
@@ -71,17 +71,17 @@ impl Relabeling {
 
     /// Unchanged labels share their strings with the index, so a long value is in memory once, however many series have it.
     fn apply_to_stored(&self, stored: &Labels) -> Outgoing {
-        let (labels, hash) = self.apply(stored.iter().map(|label| (&*label.name, &*label.value)))?;
+        let (labels, hash) = self.apply(stored.pairs())?;
         let stored = stored.as_slice();
         let shared = |label: &Label| stored.binary_search(label).map_or_else(|_| label.clone(), |at| stored[at].clone());
         Some((Labels::from_sorted(labels.iter().map(shared).collect()), hash))
     }
 
     fn apply<'l>(&self, labels: impl Iterator<Item = (&'l str, &'l str)>) -> Outgoing {
-        let mut labels: scraping::labels::MutableLabels = labels.collect();
+        let mut labels: LabelSet = labels.collect();
         let hash = labels.iter().fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
         for (name, value) in self.external_labels.iter().filter(|(name, _)| !labels.contains(name)).collect::<Vec<_>>() {
-            labels.set(name, value.clone());
+            labels.set(name, value);
         }
         relabel(&self.rules, &mut labels).then(|| (Labels::from_pairs(labels.iter()), hash))
     }
@@ -208,7 +208,7 @@ impl EntryReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scraping::labels::NameValidation;
+    use model::labels::NameValidation;
     use scraping::relabel::{Action, RuleFields};
     use storage::batch::{BatchBuilder, ConflictPolicy};
     use storage::{Engine, EngineOptions, HashKey, MemoryDisk};
@@ -223,7 +223,7 @@ mod tests {
     fn a_round_ends_when_a_request_is_full_of_large_samples() {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
-        let relabeling = Relabeling { external_labels: Vec::new(), rules: Vec::new(), sends_histograms: true };
+        let relabeling = Relabeling { external_labels: LabelSet::new(), rules: Vec::new(), sends_histograms: true };
         let mut reader = EntryReader::new(engine.open_shard(0).expect("a shard"), relabeling, Position::after(1));
         let long = Labels::from_pairs([("__name__", "m".repeat(16 << 10))]);
         let wide = Box::new(Histogram { custom_values: vec![0.0; 2 << 10], ..Histogram::stale() });
@@ -249,7 +249,7 @@ mod tests {
         let batches = batch::join(&[batch_of(1_000..11_000).into(), batch_of(11_000..21_000).into()]);
         shard.apply(1, &batches).expect("applied");
         let entries = [AppliedEntry { index: 1, batches: Some(batches) }];
-        let relabeling = Relabeling { external_labels: Vec::new(), rules: Vec::new(), sends_histograms: true };
+        let relabeling = Relabeling { external_labels: LabelSet::new(), rules: Vec::new(), sends_histograms: true };
         let (mut reader, mut sent) = (EntryReader::new(shard, relabeling, Position::default()), Vec::new());
         while reader.position() < Position::after(1) {
             reader.read(&entries).expect("an entry");
@@ -269,7 +269,7 @@ mod tests {
         let series = builder.define(&canonical("kept"));
         builder.push_defined(series, 1_000, 1.0);
         shard.apply(1, &batch::join(&[builder.encode().into()])).expect("applied");
-        let external_labels = vec![("cluster".to_owned(), "c1".to_owned())];
+        let external_labels = [("cluster", "c1")].into_iter().collect();
         let relabeling = Relabeling { external_labels, rules: Vec::new(), sends_histograms: false };
         let mut reader = EntryReader::new(Arc::clone(&shard), relabeling, Position::default());
         let (sent, _) = reader.outgoing(0).expect("labels");
@@ -320,7 +320,7 @@ mod tests {
             ..RuleFields::default()
         };
         let rules = vec![Rule::new(rule, NameValidation::Utf8).expect("a rule")];
-        let external = vec![("cluster".to_owned(), "c1".to_owned()), ("job".to_owned(), "other".to_owned())];
+        let external = [("cluster", "c1"), ("job", "other")].into_iter().collect();
         let relabeling = Relabeling { external_labels: external, rules, sends_histograms: false };
         let entries: Vec<_> = (1..).zip(entries).map(|(index, batches)| AppliedEntry { index, batches: Some(batches) }).collect();
         // A new reader for each round, as after a restart; the first round ends within an entry.

@@ -107,7 +107,7 @@ impl Forwarder {
 
     fn sender(&self, endpoints: &Endpoints, endpoint: &Arc<Endpoint>, shard: ShardId) -> Sender {
         let relabeling = Relabeling {
-            external_labels: endpoints.config.global.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
+            external_labels: endpoints.config.global.external_labels.iter().collect(),
             rules: endpoint.config.write_relabel_configs.clone(),
             sends_histograms: endpoint.config.send_native_histograms,
         };

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, Texts, read_group};
+use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, read_group};
+use model::labels::LabelSet;
 use parking_lot::Mutex;
 use raft::MetaState;
 use raft::meta::kv::KvEntry;
@@ -121,7 +122,7 @@ fn unreadable(id: RuleGroupId, entry: &KvEntry, error: &str) -> Result<RuleGroup
     tracing::error!(group = id.name, error, "failed to load a rule group on this node");
     let (name, expr) = (id.name.clone(), "vector(0)".to_owned());
     let definition = GroupDefinition { name: name.clone(), ..GroupDefinition::default() };
-    let rule = RuleDefinition { name, expr, count_first_value: false, labels: Texts::new(), kind: RuleKind::Record };
+    let rule = RuleDefinition { name, expr, count_first_value: false, labels: LabelSet::new(), kind: RuleKind::Record };
     let group = Group::new(&id.namespace, &GroupDefinition { rules: vec![rule], ..definition.clone() }, &GroupDefaults::default())?;
     let native = serde_json::from_slice::<NativeRule>(&entry.value).ok();
     Ok(RuleGroup { id, version: entry.version, definition, text: String::new(), bytes: 0, group, native, error: Some(error) })
@@ -138,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_group_without_rules_costs_its_labels() {
-        let definition = GroupDefinition { labels: Texts::from([("a".to_owned(), "x".repeat(50_000))]), ..GroupDefinition::default() };
+        let definition = GroupDefinition { labels: LabelSet::from([("a".to_owned(), "x".repeat(50_000))]), ..GroupDefinition::default() };
         let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
         assert!(memory_bytes(&definition, &group) > 50_000);
     }

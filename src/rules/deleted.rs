@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::{ALERT_NAME, Alert, AlertState, Group, GroupState, RuleState, Texts};
-use model::labels::{Labels, METRIC_NAME};
+use alerting::rules::{ALERT_NAME, Alert, AlertState, Group, GroupState, RuleState};
+use model::labels::{LabelSet, Labels, METRIC_NAME};
 use model::sample::{STALE_MARKER, SampleValue};
 use promql::value::Sample;
 use raft::meta::kv::KvChange;
@@ -153,20 +153,17 @@ fn is_alive(series: &Labels, names: &BTreeSet<String>) -> bool {
 }
 
 /// Resolves the firing alerts of rules that no longer exist. This counts as an evaluation at the time of the deletion.
-fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &Texts, deleted_ms: i64) -> Vec<PostedAlert> {
+fn resolved(state: &GroupState, alive: &BTreeSet<String>, external_labels: &LabelSet, deleted_ms: i64) -> Vec<PostedAlert> {
     let now_ms = clock::now_ms();
     let alerts = state.rules.iter().flat_map(|rule| &rule.alerts);
     let gone = alerts.filter(|alert| alert.state == AlertState::Firing && !is_alive(&alert.labels, alive));
-    let end = |alert: &Alert| {
-        let alert_labels = alert.labels.iter().map(|label| (label.name.to_string(), label.value.to_string()));
-        PostedAlert {
-            labels: external_labels.clone().into_iter().chain(alert_labels).collect(),
-            annotations: alert.annotations.clone(),
-            starts_ms: alert.fired_ms,
-            ends_ms: Some(now_ms),
-            generator_url: String::new(),
-            evaluated_ms: Some(deleted_ms),
-        }
+    let end = |alert: &Alert| PostedAlert {
+        labels: external_labels.iter().chain(alert.labels.pairs()).collect(),
+        annotations: alert.annotations.clone(),
+        starts_ms: alert.fired_ms,
+        ends_ms: Some(now_ms),
+        generator_url: String::new(),
+        evaluated_ms: Some(deleted_ms),
     };
     gone.map(end).collect()
 }
@@ -179,7 +176,7 @@ mod tests {
     fn the_alerts_of_a_deleted_group_are_resolved_by_an_evaluation_at_the_time_of_the_deletion() {
         let firing = |name: &'static str| Alert {
             labels: Labels::from_pairs([(ALERT_NAME, name)]),
-            annotations: Texts::new(),
+            annotations: LabelSet::new(),
             value: 1.0,
             state: AlertState::Firing,
             active_ms: 1,
@@ -190,8 +187,8 @@ mod tests {
         };
         let rules = vec![RuleState { alerts: vec![firing("Gone"), firing("Moved")], ..RuleState::default() }];
         let (state, alive) = (GroupState { rules, ..GroupState::default() }, BTreeSet::from(["Moved".to_owned()]));
-        let alerts = resolved(&state, &alive, &Texts::new(), 5_000);
-        let stamps: Vec<_> = alerts.iter().map(|alert| (alert.labels[ALERT_NAME].as_str(), alert.evaluated_ms)).collect();
+        let alerts = resolved(&state, &alive, &LabelSet::new(), 5_000);
+        let stamps: Vec<_> = alerts.iter().map(|alert| (alert.labels.get(ALERT_NAME), alert.evaluated_ms)).collect();
         assert_eq!(stamps, [("Gone", Some(5_000))]);
     }
 

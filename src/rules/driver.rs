@@ -99,7 +99,6 @@ impl RuleDriver {
             query_offset_ms: rules.query_offset.as_millis() as i64,
             parser: queries.parser(),
         };
-        let external_labels = settings.bulk_read.external_labels.iter();
         let metrics = Arc::<RuleMetrics>::default();
         let evaluator = Evaluator {
             queries,
@@ -111,7 +110,7 @@ impl RuleDriver {
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
-            own_labels: external_labels.map(|label| (label.name.to_string(), label.value.to_string())).collect(),
+            own_labels: settings.bulk_read.external_labels.pairs().collect(),
             external_url: settings.external_url(),
             metrics: Arc::clone(&metrics),
             send_alerts,

@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, Texts, template_samples};
+use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, template_samples};
+use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
@@ -58,7 +59,7 @@ pub struct Evaluator {
     pub admission: Admission,
     pub configured_labels: ConfiguredLabels,
     /// External labels from Tern's settings. They override the configured ones.
-    pub own_labels: Texts,
+    pub own_labels: LabelSet,
     /// Without a trailing slash.
     pub external_url: String,
     pub metrics: Arc<RuleMetrics>,
@@ -295,13 +296,13 @@ impl Evaluator {
     }
 
     /// The external labels as templates see them.
-    fn external_labels(&self) -> Texts {
+    fn external_labels(&self) -> LabelSet {
         let mut labels = (self.configured_labels)();
         labels.extend(self.own_labels.clone());
         labels
     }
 
-    fn iteration<'s>(&'s self, group: &RuleGroup, external_labels: &'s Texts, eval_ms: i64, is_settling: bool) -> Iteration<'s> {
+    fn iteration<'s>(&'s self, group: &RuleGroup, external_labels: &'s LabelSet, eval_ms: i64, is_settling: bool) -> Iteration<'s> {
         let alert_labels = &self.own_labels;
         Iteration { is_settling, alert_labels, ..Iteration::of(&group.group, eval_ms, external_labels, &self.external_url) }
     }

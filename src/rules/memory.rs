@@ -142,8 +142,9 @@ fn series_bytes(series: &Labels) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use alerting::rules::{Group, GroupDefaults, Iteration, ReadOptions, RuleState, Texts, read_group};
+    use alerting::rules::{Group, GroupDefaults, Iteration, ReadOptions, RuleState, read_group};
     use model::histogram::FloatHistogram;
+    use model::labels::LabelSet;
     use model::sample::SampleValue;
     use promql::value::{Sample, Value};
 
@@ -153,7 +154,7 @@ mod tests {
     fn evaluated(rule: &str, value: SampleValue) -> (GroupState, usize) {
         let definition = read_group(&format!("{{name: g, rules: [{rule}]}}"), &ReadOptions::default()).expect("valid");
         let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
-        let (budget, no_labels) = (FairBudget::new(1 << 20, "setting"), Texts::new());
+        let (budget, no_labels) = (FairBudget::new(1 << 20, "setting"), LabelSet::new());
         let allowance = GroupMemory::new(&budget).allow(TIMEOUT_MIN);
         let reserve = |bytes| allowance.reserve(bytes);
         let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &no_labels, "") };

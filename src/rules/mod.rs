@@ -28,15 +28,15 @@ mod editing;
 use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::Texts;
 pub use driver::{RuleDriver, RuleParts};
 pub use editing::EditError;
 pub use files::{RuleSources, read as read_files};
 use futures::future::BoxFuture;
+use model::labels::LabelSet;
 pub use views::GroupView;
 
 /// Returns the current `external_labels` of the Prometheus configuration.
-pub type ConfiguredLabels = Arc<dyn Fn() -> Texts + Send + Sync>;
+pub type ConfiguredLabels = Arc<dyn Fn() -> LabelSet + Send + Sync>;
 
 /// Sends alerts to the alert manager. After an error they are sent again at the group's next iteration.
 pub type SendAlerts = Arc<dyn Fn(Vec<PostedAlert>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

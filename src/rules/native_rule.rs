@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use alerting::rules::{GroupDefinition, NOTIFY_LABEL, RuleDefinition, RuleKind, Texts};
+use alerting::rules::{GroupDefinition, NOTIFY_LABEL, RuleDefinition, RuleKind};
 use formats::time_text::parse_duration;
+use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::function_signatures::Function;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -27,10 +28,10 @@ pub struct NativeRule {
     /// A receiver name, a webhook URL or an email address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notify: Option<String>,
-    #[serde(default, skip_serializing_if = "Texts::is_empty")]
-    pub labels: Texts,
-    #[serde(default, skip_serializing_if = "Texts::is_empty")]
-    pub annotations: Texts,
+    #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
+    pub labels: LabelSet,
+    #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
+    pub annotations: LabelSet,
 }
 
 /// A validation error with a hint.
@@ -133,7 +134,7 @@ mod tests {
         let group = group(r#"{"name": "Slow", "expr": "a or b # or c", "threshold": 0.5, "for": "5m", "notify": "ops@example.com"}"#);
         let rule = &group.expect("valid").rules[0];
         assert_eq!(rule.expr, "(a or b) > 0.5");
-        assert_eq!(rule.labels["__notify__"], "ops@example.com");
+        assert_eq!(rule.labels.get("__notify__"), "ops@example.com");
         assert!(matches!(rule.kind, RuleKind::Alert { for_ms: 300_000, .. }));
     }
 
@@ -168,7 +169,7 @@ mod tests {
             group.map(|group| group.rules[0].kind.clone()).map_err(|mistake| mistake.error)
         };
         let expected =
-            |for_ms| Ok(RuleKind::Alert { for_ms, keep_firing_for_ms: 0, keep_firing_unscraped_for_ms: 0, annotations: Texts::new() });
+            |for_ms| Ok(RuleKind::Alert { for_ms, keep_firing_for_ms: 0, keep_firing_unscraped_for_ms: 0, annotations: LabelSet::new() });
         assert_eq!((for_ms("90"), for_ms("\"1m30s\""), for_ms("null")), (expected(90_000), expected(90_000), expected(0)));
         assert!(for_ms("\"soon\"").expect_err("no duration").contains("soon"));
     }

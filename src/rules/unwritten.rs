@@ -71,11 +71,11 @@ mod tests {
     use std::sync::Arc;
 
     use model::histogram::FloatHistogram;
-    use model::labels::Labels;
+    use model::labels::{LabelSet, Labels};
     use model::sample::SampleValue;
 
     use super::*;
-    use alerting::rules::{RuleDefinition, Texts};
+    use alerting::rules::RuleDefinition;
     use promql::parser::ParserOptions;
 
     fn rule(name: &str, expr: &str) -> Rule {
@@ -83,7 +83,7 @@ mod tests {
             name: name.to_owned(),
             expr: expr.to_owned(),
             count_first_value: false,
-            labels: Texts::new(),
+            labels: LabelSet::new(),
             kind: RuleKind::Record,
         };
         Rule::new(definition, ParserOptions::default()).expect("a rule")

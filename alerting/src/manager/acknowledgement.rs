@@ -10,7 +10,7 @@ impl Manager {
     /// Expires the silences whose alerts have resolved.
     pub(super) fn end_acknowledgements(&mut self, now_ms: i64) {
         let named = self.current.silences.indexed().filter(|silence| silence.ends_ms > now_ms).filter_map(|silence| {
-            let fingerprint = u64::from_str_radix(silence.annotations.get(ENDS_WITH_ALERT)?, 16).ok()?;
+            let fingerprint = u64::from_str_radix(silence.annotations.find(ENDS_WITH_ALERT)?, 16).ok()?;
             Some((silence.id.clone(), fingerprint))
         });
         let is_over = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_none_or(|record| record.alert.is_resolved(now_ms));

@@ -1,8 +1,9 @@
 //! An alert as the manager stores it, and how updates are merged into it.
 
+use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
-use super::labels::{LabelSet, json_bytes, pairs_bytes};
+use super::labels::{json_bytes, pairs_bytes};
 
 /// Limit on the bytes of an alert's labels, annotations and generator URL.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -50,7 +51,8 @@ impl Alert {
     /// Validates an alert and fills in missing times. Annotations are truncated so that the alert has at most 64 KiB of text. Fails with
     /// the errors of Alertmanager's API, or if the labels alone are too long.
     pub fn receive(mut posted: PostedAlert, resolve_timeout_ms: i64, now_ms: i64) -> Result<Self, String> {
-        posted.labels.retain(|_, value| !value.is_empty());
+        // Not `retain`, which would keep the room of the empty labels, and nobody is charged for that.
+        posted.labels = posted.labels.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         let starts_ms = posted.starts_ms.or(posted.ends_ms).unwrap_or(now_ms);
         let ends_ms = posted.ends_ms.unwrap_or(now_ms.saturating_add(resolve_timeout_ms));
         if ends_ms < starts_ms {
@@ -60,7 +62,7 @@ impl Alert {
             return Err("at least one label pair required".to_owned());
         }
         for (set, name) in [(&posted.labels, "label set"), (&posted.annotations, "annotations")] {
-            if set.contains_key("") {
+            if set.contains("") {
                 return Err(format!("invalid {name}: invalid name \"\""));
             }
         }
@@ -86,7 +88,7 @@ impl Alert {
 
     /// Its approximate size in the store and in memory.
     pub fn bytes(&self) -> usize {
-        ALERT_BYTES + pairs_bytes(self.labels.iter().chain(&self.annotations)) + json_bytes(&self.generator_url)
+        ALERT_BYTES + pairs_bytes(self.labels.iter().chain(self.annotations.iter())) + json_bytes(&self.generator_url)
     }
 
     /// Whether it equals an older version of the same alert, except for a later end.
@@ -120,8 +122,8 @@ impl Alert {
 /// useless.
 fn shorten(alert: &mut PostedAlert) -> Result<(), String> {
     let labels = alert.labels.iter().map(|(name, value)| name.len() + value.len());
-    let fixed: usize = labels.chain(alert.annotations.keys().map(String::len)).map(|bytes| bytes + 6).sum();
-    let mut lengths: Vec<usize> = alert.annotations.values().map(String::len).collect();
+    let fixed: usize = labels.chain(alert.annotations.iter().map(|(name, _)| name.len())).map(|bytes| bytes + 6).sum();
+    let mut lengths: Vec<usize> = alert.annotations.values().map(str::len).collect();
     if fixed + lengths.iter().sum::<usize>() + alert.generator_url.len() <= TEXT_BYTES_MAX {
         return Ok(());
     }
@@ -200,8 +202,8 @@ mod tests {
             LabelSet::from([("a".into(), "ä".repeat(50_000)), ("b".into(), "b".repeat(70_000)), ("c".into(), "short".into())]);
         let posted = PostedAlert { labels: alert(0, 0, false).labels, annotations, ..PostedAlert::default() };
         let texts = Alert::receive(posted.clone(), 300, 1000).unwrap().annotations;
-        assert!(texts["a"].ends_with(SHORTENED) && texts["b"].ends_with(SHORTENED) && texts["c"] == "short");
-        assert!((TEXT_BYTES_MAX - 100..TEXT_BYTES_MAX).contains(&texts.values().map(String::len).sum()));
+        assert!(texts.get("a").ends_with(SHORTENED) && texts.get("b").ends_with(SHORTENED) && texts.get("c") == "short");
+        assert!((TEXT_BYTES_MAX - 100..TEXT_BYTES_MAX).contains(&texts.values().map(str::len).sum()));
         let labels = posted.annotations.clone();
         assert!(Alert::receive(PostedAlert { labels, ..posted }, 300, 1000).is_err_and(|error| error.contains("to annotations")));
     }

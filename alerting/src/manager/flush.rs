@@ -288,10 +288,11 @@ impl Manager {
         });
         let (mut alerts, left_out) = notified_alerts(known.collect());
         if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
-            Arc::make_mut(&mut first.alert).annotations.insert(FALLBACK_REASON.to_owned(), reason);
+            Arc::make_mut(&mut first.alert).annotations.put(FALLBACK_REASON, reason);
         }
         let route_labels = group.node.map(|index| self.current.tree.nodes()[index].labels.clone()).unwrap_or_default();
-        let group_bytes = group.route.key.len() + 2 * pairs_bytes(&group.labels) + pairs_bytes(route_labels.iter().chain(&entry.memory));
+        let memory = entry.memory.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        let group_bytes = group.route.key.len() + 2 * pairs_bytes(group.labels.iter()) + pairs_bytes(route_labels.iter().chain(memory));
         let held_bytes = ATTEMPT_BYTES + integration.bytes + group_bytes + alerts.iter().map(|alert| alert.bytes).sum::<usize>();
         Some(Notification {
             held_bytes: Arc::new(held_bytes),

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
 use super::hash::json_id;
-use super::labels::{LabelSet, label_set_text};
+use super::labels::label_set_text;
 use super::notification_log::NotificationLogEntry;
 use super::routing::Node;
 

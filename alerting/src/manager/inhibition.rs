@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
 
+use model::labels::LabelSet;
+
 use super::config::route::InhibitRule;
 use super::hash::fnv;
-use super::labels::{LabelSet, value};
 use super::matcher::all_match_counting;
 
 /// An alert's role in one inhibition rule. It depends only on the labels, so it is computed once.
@@ -24,7 +25,7 @@ pub fn roles(rules: &[InhibitRule], labels: &LabelSet, steps: &mut u64) -> Vec<R
         let is_source = all_match_counting(&rule.source_matchers, labels, steps);
         let is_target = all_match_counting(&rule.target_matchers, labels, steps);
         // A label that is missing on both sides is equal.
-        let equal = rule.equal.iter().map(|name| value(labels, name).as_bytes());
+        let equal = rule.equal.iter().map(|name| labels.get(name).as_bytes());
         (is_source || is_target).then(|| Role { scope: (number, fnv(equal)), is_source, is_target })
     };
     rules.iter().enumerate().filter_map(role).collect()
@@ -78,8 +79,7 @@ mod tests {
             equal: vec!["zone".to_owned()],
             ..InhibitRule::default()
         }];
-        let of =
-            |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(), &mut 0);
+        let of = |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().copied().collect(), &mut 0);
         let (both, source, other) = (of(&[("s", "1"), ("t", "1")]), of(&[("s", "1")]), of(&[("s", "1"), ("zone", "b")]));
         let mut inhibition = Inhibition::default();
         [(1, &both), (2, &source), (3, &other)].iter().for_each(|(fingerprint, roles)| inhibition.insert(*fingerprint, roles, 100));

@@ -1,14 +1,10 @@
 //! Label sets of alerts: their identity and their order.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+
+use model::labels::LabelSet;
 
 use super::hash::fnv;
-
-/// Labels or annotations by name. An absent label and an empty one mean the same.
-///
-/// A plain map instead of [`model::labels::Labels`], because it is stored and served as a JSON object, with any empty values.
-pub type LabelSet = BTreeMap<String, String>;
 
 /// FNV-1a (64 bit) over `name 0xFF value 0xFF` in the order of the names, as Prometheus' `model.LabelSet.Fingerprint`.
 pub fn fingerprint(labels: &LabelSet) -> u64 {
@@ -22,26 +18,21 @@ pub fn json_bytes(text: &str) -> usize {
 }
 
 /// The approximate size of labels or annotations in the store and in memory.
-pub fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> usize {
+pub fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> usize {
     pairs.into_iter().map(|(name, value)| json_bytes(name) + json_bytes(value) + 32).sum()
-}
-
-/// The value of a label; "" when it is absent.
-pub fn value<'a>(labels: &'a LabelSet, name: &str) -> &'a str {
-    labels.get(name).map_or("", String::as_str)
 }
 
 /// Sorts label sets as Prometheus' `model.LabelSet.Before`: fewer labels first; then, at the first name that differs, the set that
 /// lacks it, or the smaller value. `pairs` are sorted by name.
-pub fn label_set_order<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> (usize, Vec<(Reverse<&'a String>, &'a String)>) {
+pub fn label_set_order<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> (usize, Vec<(Reverse<&'a str>, &'a str)>) {
     let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (Reverse(name), value)).collect();
     (pairs.len(), pairs)
 }
 
 /// Sorts alerts as in a notification: by `job`, then `instance`, then by [`label_set_order`].
 pub fn notification_order(labels: &LabelSet) -> impl Ord + '_ {
-    let (job, instance) = (labels.get("job"), labels.get("instance"));
-    (job.is_none(), job, instance.is_none(), instance, label_set_order(labels))
+    let (job, instance) = (labels.find("job"), labels.find("instance"));
+    (job.is_none(), job, instance.is_none(), instance, label_set_order(labels.iter()))
 }
 
 /// `alertname="B", job="x"` in braces, as Prometheus prints a label set. It is the second half of a group's key.
@@ -55,7 +46,7 @@ mod tests {
     use super::*;
 
     fn set(pairs: &[(&str, &str)]) -> LabelSet {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        pairs.iter().copied().collect()
     }
 
     #[test]
@@ -75,6 +66,12 @@ mod tests {
         assert!(is_before(&set(&[("b", "1")]), &set(&[("a", "1"), ("b", "1")])));
         assert!(is_before(&set(&[("i", "a")]), &set(&[("i", "b")])));
         assert!(is_before(&set(&[("team", "db")]), &set(&[("severity", "info")])), "the set that lacks `severity` is first");
+    }
+
+    #[test]
+    fn labels_are_stored_as_a_sorted_object_with_their_empty_values() {
+        let labels: LabelSet = serde_json::from_str(r#"{"b":"1","a":"","b":"2"}"#).unwrap();
+        assert_eq!(serde_json::to_string(&labels).unwrap(), r#"{"a":"","b":"2"}"#);
     }
 
     #[test]

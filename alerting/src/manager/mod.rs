@@ -7,7 +7,8 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use alerting::manager::{Manager, Setup, alert::PostedAlert, config::Config, default_templates, labels::LabelSet, receivers};
+//! use alerting::manager::{Manager, Setup, alert::PostedAlert, config::Config, default_templates, receivers};
+//! use model::labels::LabelSet;
 //! use receivers::exchange::{HttpResponse, ReceiverResponse, Step};
 //!
 //! let config = "route: {receiver: a, group_wait: 5s}\nreceivers: [{name: a, webhook_configs: [{url: 'http://hooks.test'}]}]";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::labels::Labels;
+use model::labels::{LabelSet, Labels};
 
 use crate::template::{self, Context, Escaping, Record, RouteLabels, SharedBudget, Templates, Time, Value};
 
@@ -11,7 +11,7 @@ use super::alert::Alert;
 use super::config::integration::Settings;
 use super::group::AlertGroupId;
 use super::hash::sha256;
-use super::labels::{LabelSet, notification_order, value};
+use super::labels::notification_order;
 use super::notification_log::Reason;
 use super::routing::{NOTIFY_LABEL, shown};
 
@@ -141,7 +141,7 @@ impl Notification {
 
     pub fn common_annotations(&self) -> LabelSet {
         let mut annotations = common(self.alerts.iter().map(|alert| &alert.alert.annotations));
-        annotations.extend(self.fallback_reason.clone().map(|reason| (FALLBACK_REASON.to_owned(), reason)));
+        annotations.extend(self.fallback_reason.clone().map(|reason| (FALLBACK_REASON, reason)));
         annotations
     }
 
@@ -159,10 +159,10 @@ impl Notification {
             .with("Status", "status", self.status())
             .with("Alerts", "alerts", alerts)
             .with("NotificationReason", "notification_reason", self.reason.text())
-            .with("GroupLabels", "groupLabels", Labels::from_map_keeping_empty(&self.group_labels))
-            .with("CommonLabels", "commonLabels", Labels::from_map_keeping_empty(&self.common_labels()))
-            .with("CommonAnnotations", "commonAnnotations", Labels::from_map_keeping_empty(&self.common_annotations()))
-            .with("RouteLabels", "routeLabels", Labels::from_map_keeping_empty(route_labels))
+            .with("GroupLabels", "groupLabels", Labels::keeping_empty(&self.group_labels))
+            .with("CommonLabels", "commonLabels", Labels::keeping_empty(&self.common_labels()))
+            .with("CommonAnnotations", "commonAnnotations", Labels::keeping_empty(&self.common_annotations()))
+            .with("RouteLabels", "routeLabels", Labels::keeping_empty(route_labels))
             .with("ExternalURL", "externalURL", self.world.external_url.clone());
         record.into()
     }
@@ -175,13 +175,13 @@ impl Notification {
         let data = self.data(&self.route_labels);
         let context = Context { route_labels: RouteLabels::Templates, ..self.world.context() };
         let mut bytes = 0;
-        let render = |(name, text): (&String, &String)| {
+        let render = |(name, text): (&str, &str)| {
             let rendered = match bytes < ROUTE_LABELS_BYTES_MAX {
                 true => self.world.templates.expand_within(budget, name, text, &data, &context).map_err(|error| error.to_string()),
                 false => Err(format!("the route's labels have more than {} MiB; shorten them", ROUTE_LABELS_BYTES_MAX >> 20)),
             };
             bytes += rendered.as_ref().map_or(0, String::len);
-            (name.clone(), rendered.unwrap_or_else(|error| format!("<error expanding template: {error}>")))
+            (name.to_owned(), rendered.unwrap_or_else(|error| format!("<error expanding template: {error}>")))
         };
         self.route_labels.iter().map(render).collect()
     }
@@ -210,7 +210,7 @@ pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) 
     }
     alerts.sort_by_cached_key(|&(_, alert, _, _)| notification_order(&alert.labels));
     let notified = |(fingerprint, alert, bytes, firing): (u64, &Arc<Alert>, usize, bool)| {
-        let alert = match alert.labels.contains_key(NOTIFY_LABEL) {
+        let alert = match alert.labels.contains(NOTIFY_LABEL) {
             true => Arc::new(Alert { labels: shown(&alert.labels), ..Alert::clone(alert) }),
             false => Arc::clone(alert),
         };
@@ -225,7 +225,7 @@ pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) 
 fn note_left_out(alerts: &mut [NotifiedAlert], count: usize) {
     if let Some(last) = alerts.last_mut().filter(|_| count > 0) {
         let text = format!("{count} more alerts of this group are not shown here: the text would be too long");
-        Arc::make_mut(&mut last.alert).annotations.insert(LEFT_OUT.to_owned(), text);
+        Arc::make_mut(&mut last.alert).annotations.put(LEFT_OUT, text);
     }
 }
 
@@ -243,8 +243,8 @@ impl NotifiedAlert {
         let alert = &self.alert;
         template::TemplateAlert {
             firing: self.firing,
-            labels: Labels::from_map_keeping_empty(&alert.labels),
-            annotations: Labels::from_map_keeping_empty(&alert.annotations),
+            labels: Labels::keeping_empty(&alert.labels),
+            annotations: Labels::keeping_empty(&alert.annotations),
             starts_at: Time::from_millis(alert.starts_ms),
             ends_at: if self.firing { Time::ZERO } else { Time::from_millis(alert.ends_ms) },
             generator_url: alert.generator_url.as_str().into(),
@@ -256,7 +256,7 @@ impl NotifiedAlert {
 fn common<'a>(mut sets: impl Iterator<Item = &'a LabelSet>) -> LabelSet {
     let mut common = sets.next().cloned().unwrap_or_default();
     for set in sets {
-        common.retain(|name, text| set.contains_key(name) && value(set, name) == text);
+        common.retain(|name, text| set.find(name) == Some(text));
     }
     common
 }

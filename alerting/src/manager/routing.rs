@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use model::labels::LabelSet;
 use model::matcher::Matcher;
 
 use super::config::Config;
 use super::config::route::{GroupBy, Route};
-use super::labels::{LabelSet, label_set_text};
+use super::labels::label_set_text;
 use super::matcher::{all_match_counting, matchers_text};
 
 const GROUP_WAIT_MS: i64 = 30_000;
@@ -124,7 +125,7 @@ impl RoutingTree {
 
     /// The same as indexes into [`RoutingTree::nodes`]. Adds the cost of matching to `steps`.
     pub fn route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Vec<usize> {
-        if let Some(index) = labels.get(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
+        if let Some(index) = labels.find(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
             return vec![*index];
         }
         let mut found = Vec::new();
@@ -160,10 +161,10 @@ pub fn shown(labels: &LabelSet) -> LabelSet {
 
 impl Node {
     /// The labels that an alert shares with its group, in the order of the names. A label that it lacks is not among them.
-    pub fn group_pairs<'a>(&'a self, labels: &'a LabelSet) -> impl Iterator<Item = (&'a String, &'a String)> {
+    pub fn group_pairs<'a>(&'a self, labels: &'a LabelSet) -> impl Iterator<Item = (&'a str, &'a str)> {
         labels.iter().filter(|(name, _)| match &self.group_by {
             GroupBy::All => *name != NOTIFY_LABEL,
-            GroupBy::Labels(names) => names.contains(name),
+            GroupBy::Labels(names) => names.iter().any(|known| known == name),
         })
     }
 
@@ -182,7 +183,7 @@ mod tests {
     }
 
     fn labels(pairs: &[(&str, &str)]) -> LabelSet {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        pairs.iter().copied().collect()
     }
 
     #[test]

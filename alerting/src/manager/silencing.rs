@@ -7,8 +7,9 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::labels::LabelSet;
+
 use super::documents::Key;
-use super::labels::LabelSet;
 use super::matcher::{TooMuchWork, Work, all_match_within};
 use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceSet, SilenceState, uuid};
 use super::state::Manager;

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use model::labels::{Label, Labels, METRIC_NAME};
+use model::labels::{Label, LabelSet, Labels, METRIC_NAME};
 use model::sample::SampleValue;
 use promql::value::Sample;
 
-use super::definition::Texts;
 use super::group::Rule;
 use super::state::{Alert, AlertState, RuleState};
-use super::step::{Iteration, OutgoingAlert, Step, stale_markers, texts};
+use super::step::{Iteration, OutgoingAlert, Step, stale_markers};
 use super::templates::templates;
 use super::unscraped::{Targets, UNSCRAPED};
 use crate::template::{Context, Record, Template, Value};
@@ -90,7 +89,7 @@ pub(super) struct HoldDurations {
 /// The query's result for one label set.
 struct Finding {
     value: f64,
-    annotations: Texts,
+    annotations: LabelSet,
 }
 
 pub(super) fn step(
@@ -164,7 +163,7 @@ fn findings(
     scale: &mut SizeBudget<'_>,
 ) -> Result<BTreeMap<Labels, Finding>, String> {
     let context = Context { query: iteration.query, ..Context::new(iteration.time_ms, iteration.external_url) };
-    let external_labels = Value::TextMap(Labels::from_map_keeping_empty(iteration.external_labels));
+    let external_labels = Value::TextMap(Labels::keeping_empty(iteration.external_labels));
     let mut findings = BTreeMap::new();
     for sample in vector {
         scale.add_alert(&sample.labels)?;
@@ -191,7 +190,7 @@ fn findings(
         }
         labels.push(Label::new(ALERT_NAME, rule.definition.name.as_str()));
         let annotations = rule.annotations.iter().map(|(name, template)| Ok((name.to_string(), expanded(name, template)?)));
-        let annotations = annotations.collect::<Result<Texts, String>>()?;
+        let annotations = annotations.collect::<Result<LabelSet, String>>()?;
         let finding = Finding { value: sample.value.float().unwrap_or_default(), annotations };
         if findings.insert(Labels::from_vec(labels), finding).is_some() {
             return Err("vector contains metrics with the same labelset after applying alert labels".to_owned());
@@ -237,7 +236,7 @@ fn without_condition(old: &Alert, time_ms: i64, holds: HoldDurations, targets: O
                     hold_ms = hold_ms.max(holds.keep_firing_unscraped_for_ms);
                 }
                 alert.annotations.remove(UNSCRAPED);
-                alert.annotations.extend(cause.map(|cause| (UNSCRAPED.to_owned(), cause.to_owned())));
+                alert.annotations.extend(cause.map(|cause| (UNSCRAPED, cause)));
             }
             if time_ms - since_ms < hold_ms {
                 return Some(Alert { keep_firing_since_ms: Some(since_ms), ..alert });
@@ -314,7 +313,7 @@ fn is_due(alert: &Alert, iteration: &Iteration<'_>) -> bool {
 fn send(alert: &mut Alert, iteration: &Iteration<'_>, link: &str) -> OutgoingAlert {
     alert.sent_ms = Some(iteration.time_ms);
     let mut labels = iteration.alert_labels.clone();
-    labels.extend(texts(&alert.labels));
+    labels.extend(alert.labels.pairs());
     let promise_ms = 4 * iteration.interval_ms.max(iteration.resend_delay_ms);
     OutgoingAlert {
         labels,

@@ -1,12 +1,8 @@
 //! Groups and rules as people write them, and as the ruler API prints them.
 
-use std::collections::BTreeMap;
-
+use model::labels::LabelSet;
 use model::time_text::format_duration_ms;
 use serde::{Serialize, Serializer};
-
-/// Labels or annotations as written, by name.
-pub type Texts = BTreeMap<String, String>;
 
 /// A group of rules. Serialises to the form that it is read from: YAML for the ruler API, JSON where that is
 /// wanted.
@@ -23,8 +19,8 @@ pub struct GroupDefinition {
     #[serde(skip_serializing_if = "is_zero")]
     pub limit: usize,
     /// For all rules; a rule's own label wins.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: Texts,
+    #[serde(skip_serializing_if = "LabelSet::is_empty")]
+    pub labels: LabelSet,
     pub rules: Vec<RuleDefinition>,
 }
 
@@ -37,7 +33,7 @@ pub struct RuleDefinition {
     /// See [`promql::engine::QueryOptions::count_first_value`].
     pub count_first_value: bool,
     /// Templates in alerting rules, plain strings in recording rules.
-    pub labels: Texts,
+    pub labels: LabelSet,
     pub kind: RuleKind,
 }
 
@@ -49,7 +45,7 @@ pub enum RuleKind {
         keep_firing_for_ms: i64,
         /// A Tern extension: the longest time that an alert keeps firing while its target is not scraped; 0 disables it.
         keep_firing_unscraped_for_ms: i64,
-        annotations: Texts,
+        annotations: LabelSet,
     },
 }
 
@@ -75,10 +71,10 @@ struct Written<'r> {
     keep_firing_for_ms: Option<i64>,
     #[serde(rename = "keep_firing_unscraped_for", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     keep_firing_unscraped_for_ms: Option<i64>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    labels: &'r Texts,
+    #[serde(skip_serializing_if = "LabelSet::is_empty")]
+    labels: &'r LabelSet,
     #[serde(skip_serializing_if = "Option::is_none")]
-    annotations: Option<&'r Texts>,
+    annotations: Option<&'r LabelSet>,
 }
 
 impl Serialize for RuleDefinition {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use model::labels::{METRIC_NAME, is_classic_label_name};
+use model::labels::{LabelSet, METRIC_NAME, NameValidation, is_legacy_metric_name};
 use promql::parser::{ParserOptions, parse};
 use yaml::section::Fields;
 use yaml::setting::Context;
 use yaml::{Node, Position, YamlError, load};
 
-use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
+use super::definition::{GroupDefinition, RuleDefinition, RuleKind};
 use super::left_out::{LeftOut, Part};
 use super::problem::{Problem, RuleLocation};
 use super::templates;
@@ -28,17 +28,7 @@ const KNOWN_KEYS: &str =
 pub struct ReadOptions {
     /// The PromQL features enabled on the server.
     pub parser: ParserOptions,
-    pub names: NameScheme,
-}
-
-/// Which names metrics and labels may have.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NameScheme {
-    /// Any UTF-8 string.
-    #[default]
-    Utf8,
-    /// Letters, digits and underscores.
-    Legacy,
+    pub names: NameValidation,
 }
 
 /// What is valid of a rule file.
@@ -252,9 +242,7 @@ impl Reader<'_> {
         for (field, _) in given.iter().filter(|(_, given)| *given) {
             causes.push(YamlError::new(*position, format!("invalid field '{field}' in recording rule")));
         }
-        // Recorded names may have colons where labels have underscores.
-        let is_classic = is_classic_label_name(&name.replace(':', "_"));
-        if self.options.names == NameScheme::Legacy && !is_classic {
+        if self.options.names == NameValidation::Legacy && !is_legacy_metric_name(name) {
             causes.push(YamlError::new(*position, format!("invalid recording rule name: {name}")));
         }
         if name.contains(['{', '}']) {
@@ -265,15 +253,15 @@ impl Reader<'_> {
 
     fn check_names(&self, written: &Written, causes: &mut Vec<YamlError>) {
         let wrong_labels = written.labels.iter().filter(|(name, _)| !self.is_label_name(name)).map(|entry| (entry, "label"));
-        let is_name = |name: &str| !name.is_empty() && (self.options.names == NameScheme::Utf8 || is_classic_label_name(name));
-        let wrong_annotations = written.annotations.iter().filter(|(name, _)| !is_name(name)).map(|entry| (entry, "annotation"));
+        let wrong_annotations =
+            written.annotations.iter().filter(|(name, _)| !self.options.names.allows_label(name)).map(|entry| (entry, "annotation"));
         for ((name, (position, _)), kind) in wrong_labels.chain(wrong_annotations) {
             causes.push(YamlError::new(*position, format!("invalid {kind} name: {name}")));
         }
     }
 
     fn is_label_name(&self, name: &str) -> bool {
-        !name.is_empty() && name != METRIC_NAME && (self.options.names == NameScheme::Utf8 || is_classic_label_name(name))
+        name != METRIC_NAME && self.options.names.allows_label(name)
     }
 }
 
@@ -336,7 +324,7 @@ fn texts(node: &Node) -> Result<PlacedTexts, YamlError> {
     node.map()?.iter().map(|(name, text)| Ok((name.name.clone(), (name.position, text.text()?.to_owned())))).collect()
 }
 
-fn plain(texts: PlacedTexts) -> Texts {
+fn plain(texts: PlacedTexts) -> LabelSet {
     texts.into_iter().map(|(name, (_, text))| (name, text)).collect()
 }
 
@@ -347,7 +335,7 @@ fn limit(node: &Node) -> Result<usize, YamlError> {
 
 /// Rules of equal name and labels: they write the same series, or make the same alerts.
 fn duplicates(groups: &[GroupDefinition], positions: &[Position]) -> Vec<Problem> {
-    let mut known: HashMap<(&str, &Texts), Position> = HashMap::new();
+    let mut known: HashMap<(&str, &LabelSet), Position> = HashMap::new();
     let mut found = Vec::new();
     let rules = groups.iter().flat_map(|group| group.rules.iter().enumerate().map(move |(index, rule)| (group, index, rule)));
     for ((group, index, rule), position) in rules.zip(positions) {

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::parser::{ParserOptions, parse};
 
-use super::definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
+use super::definition::{GroupDefinition, RuleDefinition, RuleKind};
 use super::schedule::Schedule;
 use super::templates;
 use crate::template::{Template, table_link};
@@ -61,13 +62,11 @@ impl Group {
     /// Builds a group from a validated definition. Fails if the parser options differ.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
         let mut parsed = ParsedTemplates::new();
-        let of_alerts: Texts = definition.labels.iter().map(|(name, text)| (name.clone(), template_or_error(name, text))).collect();
+        let of_alerts: LabelSet = definition.labels.iter().map(|(name, text)| (name, template_or_error(name, text))).collect();
         let rule = |rule: &RuleDefinition| {
             let mut rule = rule.clone();
             let of_group = if rule.is_alert() { &of_alerts } else { &definition.labels };
-            let inherited = of_group.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
-            let inherited: Vec<(String, String)> = inherited.map(|(name, text)| (name.clone(), text.clone())).collect();
-            rule.labels.extend(inherited);
+            rule.labels = of_group.iter().chain(rule.labels.iter()).collect();
             Rule::sharing(rule, defaults.parser, &mut parsed)
         };
         Ok(Group {
@@ -105,9 +104,9 @@ impl Rule {
 
     fn sharing(definition: RuleDefinition, parser: ParserOptions, parsed: &mut ParsedTemplates) -> Result<Rule, String> {
         let expr = parse(&definition.expr, parser).map_err(|errors| format!("could not parse expression: {errors}"))?;
-        let mut read = |(name, text): (&String, &String)| {
+        let mut read = |(name, text): (&str, &str)| {
             let parse = || templates::parse(name, text).map_err(|error| error.to_string());
-            Ok((Arc::from(name.as_str()), parsed.entry((name.clone(), text.clone())).or_insert_with(parse).clone()?))
+            Ok((Arc::from(name), parsed.entry((name.to_owned(), text.to_owned())).or_insert_with(parse).clone()?))
         };
         let (labels, annotations) = match &definition.kind {
             RuleKind::Record => (Vec::new(), Vec::new()),
@@ -125,16 +124,16 @@ impl Rule {
         const NODE_BYTES: usize = 128;
         let RuleDefinition { name, expr, labels, kind, .. } = &self.definition;
         let annotations = if let RuleKind::Alert { annotations, .. } = kind { Some(annotations) } else { None };
-        let pairs = labels.iter().chain(annotations.into_iter().flatten());
-        let texts = pairs.flat_map(|(name, text)| [name, text]).chain([name, expr]);
+        let pairs = labels.iter().chain(annotations.into_iter().flat_map(LabelSet::iter));
+        let texts = pairs.flat_map(|(name, text)| [name, text]).chain([name.as_str(), expr.as_str()]);
         let bytes =
-            |text: &String| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
+            |text: &str| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
         let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
         texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum()
     }
 
     /// At a reload, a rule may take over the state of one with the same identity.
-    pub(super) fn identity(&self) -> (bool, &str, &Texts) {
+    pub(super) fn identity(&self) -> (bool, &str, &LabelSet) {
         (self.definition.is_alert(), self.definition.name.as_str(), &self.definition.labels)
     }
 }
@@ -150,7 +149,7 @@ mod tests {
         let definition = read_group(text, &ReadOptions::default()).expect("as valid as in Prometheus");
         let defaults = GroupDefaults { interval_ms: 1000, query_offset_ms: 0, parser: ParserOptions::default() };
         let group = Group::new("file", &definition, &defaults).expect("a group");
-        assert!(group.rules[0].definition.labels["team"].starts_with("<error expanding template: "));
-        assert_eq!(group.rules[1].definition.labels["team"], "{{ $labels.team }");
+        assert!(group.rules[0].definition.labels.get("team").starts_with("<error expanding template: "));
+        assert_eq!(group.rules[1].definition.labels.get("team"), "{{ $labels.team }");
     }
 }

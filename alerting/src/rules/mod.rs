@@ -44,8 +44,8 @@ mod view;
 pub mod testing;
 
 pub use alerting::{ALERT_NAME, NOTIFY_LABEL};
-pub use definition::{GroupDefinition, RuleDefinition, RuleKind, Texts};
-pub use file::{NameScheme, ReadOptions, RuleFile, read_file, read_group, read_usable};
+pub use definition::{GroupDefinition, RuleDefinition, RuleKind};
+pub use file::{ReadOptions, RuleFile, read_file, read_group, read_usable};
 pub use group::{Group, GroupDefaults, Rule};
 pub use left_out::{LeftOut, Part};
 pub use problem::{Problem, RuleLocation};

@@ -10,7 +10,7 @@ use super::step::{Iteration, Step, stale_markers};
 
 pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Step, String> {
     let time_ms = iteration.query_time_ms();
-    let rule_labels = rule.definition.labels.iter().map(|(name, text)| Label::new(name.as_str(), text.as_str()));
+    let rule_labels = rule.definition.labels.iter().map(|(name, text)| Label::new(name, text));
     let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(rule_labels).collect();
     let recorded = |sample: Sample| {
         let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };

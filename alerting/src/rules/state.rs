@@ -1,11 +1,8 @@
 //! The state of a group between evaluations. It is written to the replicated log, so it survives a failover.
 
-use std::collections::BTreeMap;
-
-use model::labels::Labels;
+use model::labels::{LabelSet, Labels};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::definition::Texts;
 use super::schedule::Schedule;
 
 /// If a group was not evaluated for this long beyond its interval, scraping may have stopped too, and a short range may have no samples. An
@@ -30,7 +27,7 @@ pub struct GroupState {
     #[serde(default)]
     pub rules: Vec<RuleState>,
     /// Series of removed rules, and those whose stale markers could not be written. The next evaluation marks them stale.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "label_sets")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_series: Vec<Labels>,
 }
 
@@ -125,10 +122,9 @@ impl AlertState {
 /// An alert of a rule: one for each label set. All times are those of iterations, in Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
-    #[serde(with = "label_set")]
     pub labels: Labels,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: Texts,
+    #[serde(default, skip_serializing_if = "LabelSet::is_empty")]
+    pub annotations: LabelSet,
     /// The last value of the expression; zero for a native histogram.
     #[serde(with = "float")]
     pub value: f64,
@@ -152,32 +148,6 @@ impl Alert {
     /// Pending or firing.
     pub fn is_active(&self) -> bool {
         self.state != AlertState::Inactive
-    }
-}
-
-/// A label set as a map of texts.
-mod label_set {
-    use super::{BTreeMap, Deserialize, Deserializer, Labels, Serializer};
-
-    pub fn serialize<S: Serializer>(labels: &Labels, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(labels.iter().map(|label| (&label.name, &label.value)))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Labels, D::Error> {
-        Ok(Labels::from_pairs(BTreeMap::<String, String>::deserialize(deserializer)?))
-    }
-}
-
-mod label_sets {
-    use super::{BTreeMap, Deserialize, Deserializer, Labels, Serialize, Serializer};
-
-    pub fn serialize<S: Serializer>(sets: &[Labels], serializer: S) -> Result<S::Ok, S::Error> {
-        let map = |labels: &Labels| labels.iter().map(|label| (label.name.clone(), label.value.clone())).collect();
-        sets.iter().map(map).collect::<Vec<BTreeMap<_, _>>>().serialize(serializer)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Labels>, D::Error> {
-        Ok(Vec::<BTreeMap<String, String>>::deserialize(deserializer)?.into_iter().map(Labels::from_pairs).collect())
     }
 }
 

@@ -1,12 +1,9 @@
 //! The input and output of one rule evaluation.
 
-use std::collections::BTreeMap;
-
-use model::labels::Labels;
+use model::labels::{LabelSet, Labels};
 use model::sample::{STALE_MARKER, SampleValue};
 use promql::value::{Sample, Value};
 
-use super::definition::Texts;
 use super::group::Group;
 use super::state::RuleState;
 use crate::template::{Query, TemplateSample};
@@ -21,10 +18,10 @@ pub struct Iteration<'a> {
     /// Limit on alerts or series; 0 is no limit.
     pub limit: usize,
     /// The server's labels, for templates.
-    pub external_labels: &'a Texts,
+    pub external_labels: &'a LabelSet,
     /// Labels added to alerts when they are sent, unless already present. The forwarder may add others, since it has the latest
     /// configuration.
-    pub alert_labels: &'a Texts,
+    pub alert_labels: &'a LabelSet,
     /// Has no trailing slash.
     pub external_url: &'a str,
     /// After how long a firing alert is sent again.
@@ -42,7 +39,7 @@ pub type Reserve<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
 impl<'a> Iteration<'a> {
     /// An iteration of a group, with Prometheus' resend delay of a minute.
-    pub fn of(group: &Group, time_ms: i64, external_labels: &'a Texts, external_url: &'a str) -> Iteration<'a> {
+    pub fn of(group: &Group, time_ms: i64, external_labels: &'a LabelSet, external_url: &'a str) -> Iteration<'a> {
         Iteration {
             time_ms,
             interval_ms: group.interval_ms,
@@ -87,8 +84,8 @@ pub struct Step {
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutgoingAlert {
     /// With the external labels.
-    pub labels: Texts,
-    pub annotations: Texts,
+    pub labels: LabelSet,
+    pub annotations: LabelSet,
     /// When it began to fire.
     pub starts_ms: i64,
     /// When it resolved or, while it fires, when it times out unless it is resent.
@@ -120,9 +117,4 @@ pub fn template_samples(value: Value) -> Result<Vec<TemplateSample>, String> {
         TemplateSample { labels: sample.labels, value }
     };
     Ok(vector(value)?.into_iter().map(sample).collect())
-}
-
-/// Labels as a map of strings.
-pub(super) fn texts(labels: &Labels) -> Texts {
-    labels.iter().map(|label| (label.name.to_string(), label.value.to_string())).collect::<BTreeMap<_, _>>()
 }

@@ -7,12 +7,11 @@ use serde_json::{Value, json};
 use super::definition::{RuleDefinition, RuleKind};
 use super::group::Rule;
 use super::state::{Alert, RuleState};
-use super::step::texts;
 
 /// An alert as both calls show it.
 pub fn alert_json(alert: &Alert) -> Value {
     let mut shown = json!({
-        "labels": texts(&alert.labels),
+        "labels": alert.labels,
         "annotations": alert.annotations,
         "state": alert.state.name(),
         "activeAt": rfc3339(alert.active_ms),

@@ -3,11 +3,11 @@
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{Parameters, Server, Write, read};
 use alerting::manager::config::Config;
-use alerting::manager::labels::LabelSet;
 use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
 use alerting::manager::receivers::exchange::Step;
 use alerting::manager::receivers::{small_step, step};
 use alerting::manager::{Batch, Sender};
+use model::labels::LabelSet;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -124,7 +124,7 @@ fn a_notification_about_a_flood_is_bounded_and_shows_the_small_alerts() {
     let count = world.manager.alerts().count();
     let notification = world.manager.tick(START_MS + 10_000).remove(0);
     assert!(notification.rendering_bytes() <= 96 << 20 && notification.alerts.len() + notification.left_out == count);
-    assert!(notification.alerts.iter().any(|notified| notified.alert.labels["alertname"] == "Real"));
+    assert!(notification.alerts.iter().any(|notified| notified.alert.labels.get("alertname") == "Real"));
 }
 
 #[test]

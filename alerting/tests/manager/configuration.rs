@@ -4,8 +4,8 @@ use std::fs;
 
 use alerting::manager::config::{Config, WITHOUT_FILE, is_address};
 use alerting::manager::default_templates;
-use alerting::manager::labels::LabelSet;
 use alerting::manager::routing::{NOTIFY_LABEL, RoutingTree};
+use model::labels::LabelSet;
 
 use crate::shared;
 

@@ -1,9 +1,9 @@
 //! Every group takes room exactly once for as long as it exists, so a new leader counts what the old one counted.
 
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::labels::LabelSet;
 use alerting::manager::notification_log::Fingerprints;
 use alerting::manager::{Manager, Sender};
+use model::labels::LabelSet;
 
 use crate::bounds::{NEAR_MS, alert, flood, post, receiver};
 use crate::scenario_file::Trouble;

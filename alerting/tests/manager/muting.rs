@@ -2,9 +2,10 @@
 
 use alerting::manager::acknowledgement::ENDS_WITH_ALERT;
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::labels::{LabelSet, fingerprint};
+use alerting::manager::labels::fingerprint;
 use alerting::manager::matcher::parse_matchers;
 use alerting::manager::silence::{Silence, SilenceState};
+use model::labels::LabelSet;
 
 use crate::scenario_file::Trouble;
 use crate::world::{START_MS, World};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use alerting::manager::Outcome;
 use alerting::manager::alert::PostedAlert;
-use alerting::manager::labels::LabelSet;
 use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{HttpResponse, ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::{Encryption, Mail};
 use alerting::manager::receivers::step;
+use model::labels::LabelSet;
 use serde_json::{Value, json};
 
 use crate::world::{START_MS, World};

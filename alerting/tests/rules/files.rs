@@ -1,8 +1,9 @@
 //! Rule files: which are accepted, and the errors for the others.
 
+use model::labels::NameValidation;
 use proptest::prelude::*;
 
-use alerting::rules::{Group, GroupDefaults, NameScheme, Part, ReadOptions, read_file, read_group, read_usable};
+use alerting::rules::{Group, GroupDefaults, Part, ReadOptions, read_file, read_group, read_usable};
 
 use crate::{read, shared, table};
 
@@ -122,7 +123,7 @@ fn a_dash_with_nothing_after_it_is_skipped() {
 fn legacy_names_are_checked_where_asked() {
     let text = "groups: [{name: g, rules: [{record: a.b, expr: 1, labels: {c-d: x}}, {record: 'a:b_c', expr: 1}]}]";
     assert!(read_file(text, &ReadOptions::default()).is_ok());
-    let legacy = ReadOptions { names: NameScheme::Legacy, ..ReadOptions::default() };
+    let legacy = ReadOptions { names: NameValidation::Legacy, ..ReadOptions::default() };
     let found: Vec<String> = read_file(text, &legacy).unwrap_err().iter().map(|problem| problem.cause.clone()).collect();
     assert_eq!(found, ["invalid recording rule name: a.b", "invalid label name: c-d"]);
 }

@@ -59,7 +59,7 @@ fn only_a_rule_chooses_whom_its_alerts_notify() {
     for (labels, expected) in [("{}", None), ("{__notify__: ops}", Some("ops"))] {
         let mut course = Course::new(&format!("rules: [{{alert: A, expr: probe > 10, labels: {labels}}}]"));
         course.world.write(&Labels::from_pairs([("__name__", "probe"), ("__notify__", "http://inner.test/")]), 20.0);
-        assert_eq!(course.step(&[])[0].labels.get("__notify__").map(String::as_str), expected);
+        assert_eq!(course.step(&[])[0].labels.find("__notify__"), expected);
     }
 }
 
@@ -148,7 +148,7 @@ fn a_longer_for_makes_a_firing_alert_wait_again() {
     course.step(&UP);
     let alert = &course.world.states[0].rules[1].alerts[0];
     assert_eq!((alert.state, alert.active_ms, alert.fired_ms), (AlertState::Pending, START_MS, None));
-    let states: Vec<String> = course.world.query("ALERTS").iter().map(|(labels, _)| labels["alertstate"].clone()).collect();
+    let states: Vec<String> = course.world.query("ALERTS").iter().map(|(labels, _)| labels.get("alertstate").to_owned()).collect();
     assert_eq!(states, ["pending"]);
     course.step(&UP);
     assert_eq!(course.step(&UP).len(), 1);
@@ -197,11 +197,11 @@ fn labels_and_annotations_are_templates() {
     let mut course = Course::new(rules);
     course.world.external_labels = [("dc", "eu"), ("team", "b")].map(|(name, text)| (name.to_owned(), text.to_owned())).into();
     let sent = course.step(&UP).remove(0);
-    let labels: Vec<(&str, &str)> = sent.labels.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let labels: Vec<(&str, &str)> = sent.labels.iter().collect();
     assert_eq!(labels, [("alertname", "A"), ("dc", "eu"), ("severity", "page"), ("team", "a")]);
-    assert_eq!(sent.annotations["text"], "a probe 20");
+    assert_eq!(sent.annotations.get("text"), "a probe 20");
     let failure = "<error expanding template: bad:1:4: error calling first: first() called on vector with no elements>";
-    assert_eq!(sent.annotations["bad"], failure);
+    assert_eq!(sent.annotations.get("bad"), failure);
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn records_have_names_labels_offsets_and_ends() {
     course.step(&[("b", Some(2.0))]);
     course.step(&[("b", Some(2.0))]);
     course.world.now_ms -= 3 * MINUTE_MS;
-    let left: Vec<String> = course.world.query("r").iter().map(|(labels, _)| labels["i"].clone()).collect();
+    let left: Vec<String> = course.world.query("r").iter().map(|(labels, _)| labels.get("i").to_owned()).collect();
     assert_eq!(left, ["b"]);
 }
 
@@ -232,7 +232,7 @@ fn series_of_rules_that_are_gone_end_at_the_next_iteration() {
     course.reload("rules: [{record: r, expr: probe, labels: {x: y}}]");
     course.step(&UP);
     let left = course.world.query("{__name__=~'r|ALERTS.*'}");
-    assert_eq!((left.len(), &*left[0].0["x"]), (1, "y"));
+    assert_eq!((left.len(), left[0].0.get("x")), (1, "y"));
 }
 
 #[test]

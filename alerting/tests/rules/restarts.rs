@@ -114,7 +114,7 @@ proptest! {
             prop_assert!(firing_for_ms >= for_s * 1000, "fired {} ms after the start", firing_for_ms);
             let iteration = |time_ms: i64| usize::try_from((time_ms - START_MS) / INTERVAL_MS).unwrap();
             let begin = iteration(alert.starts_ms - for_s * 1000 + INTERVAL_MS - 1);
-            let index = usize::from(alert.labels["i"] == "b");
+            let index = usize::from(alert.labels.get("i") == "b");
             prop_assert!(turns[begin.min(iteration(alert.starts_ms))..=iteration(alert.starts_ms)].iter().all(|turn| turn.holds[index]));
             let is_over = alert.ends_ms <= *at_ms;
             let was_told = told.iter().any(|(before_ms, other)| before_ms < at_ms && other.labels == alert.labels && other.starts_ms == alert.starts_ms);

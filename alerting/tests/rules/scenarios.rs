@@ -61,7 +61,7 @@ fn run(scenario: &Value, tolerance_ms: i64, phase_ms: i64) {
     let begin_ms = START_MS + phase_ms;
     let mut world = World::new(scenario["rules"].as_str().unwrap(), begin_ms);
     for (name, text) in scenario["external_labels"].as_object().into_iter().flatten() {
-        world.external_labels.insert(name.clone(), text.as_str().unwrap().to_owned());
+        world.external_labels.put(name, text.as_str().unwrap());
     }
     let series: Vec<_> = list(scenario, "samples").iter().map(series).collect();
     let (checks, sent) = (list(scenario, "checks"), list(scenario, "sent"));

@@ -35,7 +35,7 @@ fn play(expr: &str, options: &str, targets: &[(&str, &str)]) -> String {
         let mut firing = world.states[0].rules[0].alerts.iter().filter(|alert| alert.state == AlertState::Firing);
         first = first.or_else(|| firing.clone().next().map(|alert| alert.labels.clone()));
         shown.push(match firing.find(|alert| Some(&alert.labels) == first.as_ref()) {
-            Some(alert) if alert.annotations.contains_key("unscraped") => 'k',
+            Some(alert) if alert.annotations.contains("unscraped") => 'k',
             Some(_) => 'F',
             None => '.',
         });

@@ -1,13 +1,11 @@
 //! A server with one rule file, a simulated clock and a database in memory.
 
-use std::collections::BTreeMap;
-
 use alerting::rules::testing::{Evaluate, MemoryDatabase};
 use alerting::rules::{
-    Group, GroupDefaults, GroupState, Iteration, OutgoingAlert, ReadOptions, Rule, RuleState, Texts, alert_json, read_file, rule_json,
+    Group, GroupDefaults, GroupState, Iteration, OutgoingAlert, ReadOptions, Rule, RuleState, alert_json, read_file, rule_json,
     template_samples,
 };
-use model::labels::Labels;
+use model::labels::{LabelSet, Labels};
 use model::sample::SampleValue;
 use promql::parser::{ParserOptions, parse};
 use promql::value::{Sample, Value as Answer};
@@ -20,7 +18,7 @@ pub struct World {
     pub groups: Vec<Group>,
     pub states: Vec<GroupState>,
     pub database: MemoryDatabase,
-    pub external_labels: Texts,
+    pub external_labels: LabelSet,
     /// With the time at which each was sent.
     pub sent: Vec<(i64, OutgoingAlert)>,
 }
@@ -40,7 +38,7 @@ impl World {
             groups,
             states,
             database: MemoryDatabase::new(60_000),
-            external_labels: BTreeMap::new(),
+            external_labels: LabelSet::new(),
             sent: Vec::new(),
         }
     }
@@ -101,11 +99,10 @@ impl World {
     }
 
     /// Labels and numbers of a query's answer now.
-    pub fn query(&self, query: &str) -> Vec<(Texts, f64)> {
+    pub fn query(&self, query: &str) -> Vec<(LabelSet, f64)> {
         let expr = parse(query, ParserOptions::default()).unwrap();
         let Ok(Answer::Vector(samples)) = self.database.query(&expr, self.now_ms) else { panic!("no vector: {query}") };
-        let texts = |labels: &Labels| labels.iter().map(|label| (label.name.to_string(), label.value.to_string())).collect();
-        samples.iter().map(|sample| (texts(&sample.labels), sample.value.float().unwrap())).collect()
+        samples.iter().map(|sample| (sample.labels.pairs().collect(), sample.value.float().unwrap())).collect()
     }
 }
 

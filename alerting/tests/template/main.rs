@@ -63,7 +63,7 @@ fn notification() -> Value {
 #[test]
 fn empty_annotations_are_shown() {
     let annotations = [("a", ""), ("b", "1"), ("c", "2")].map(|(name, text)| (name.to_owned(), text.to_owned())).into();
-    let data = Record::new().with("Set", "set", Labels::from_map_keeping_empty(&annotations)).into();
+    let data = Record::new().with("Set", "set", Labels::keeping_empty(&annotations)).into();
     let text = r#"{{ len .Set }} {{ (.Set.Remove (stringSlice "c")).Names }}"#;
     let shown = Templates::new(FunctionTable::notifications()).expand("test", text, &data, &Context::new(NOW_MS, EXTERNAL_URL));
     assert_eq!(shown.map_err(|error| error.to_string()).as_deref(), Ok("3 [a b]"));

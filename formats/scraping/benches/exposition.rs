@@ -5,8 +5,8 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+use model::labels::LabelSet;
 use scraping::exposition::{ExposedSample, Format, HistogramOptions, SeriesMemory, Sink, Value, read};
-use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
 use scraping::scrape_target::{Batch, Scrape, ScrapeResponse, ScrapeState, targets_of};
@@ -19,7 +19,7 @@ struct Sum(u32, f64);
 impl Sink for Sum {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &LabelSet) -> Result<u32, String> {
         self.0 += labels.len() as u32;
         Ok(self.0)
     }
@@ -89,7 +89,7 @@ fn whole_scrape(answers: &[String]) {
     measure("whole scrape (labels joined, duplicates, stale markers)", 1000, |round| {
         let scrape = Scrape { job: &job, target: &target, time_ms: round as i64, duration: Duration::ZERO };
         let answer = ScrapeResponse { format: Format::Text, body: answers[round % 4].as_bytes(), reserve: &mut |_| Ok(()) };
-        let mut store = |_: &MutableLabels| {
+        let mut store = |_: &LabelSet| {
             series += 1;
             series
         };

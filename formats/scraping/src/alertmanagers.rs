@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::labels::MutableLabels;
+use model::labels::LabelSet;
+
 use crate::prometheus_config::alerting::AlertmanagerConfig;
 use crate::relabel::relabel;
 use crate::scrape_target::scrape_url;
@@ -43,7 +44,7 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) ->
     urls
 }
 
-fn url(labels: &MutableLabels) -> String {
+fn url(labels: &LabelSet) -> String {
     scrape_url(labels.get(SCHEME), labels.get(ADDRESS), labels.get(PATH), &BTreeMap::new())
 }
 

@@ -4,7 +4,6 @@
 //! Consul and others into target groups; [`scrape_target`] builds targets from them with the rules of [`relabel`], and decides what to
 //! write for each scrape response; [`exposition`] parses the response itself. [`alertmanagers`] finds the URLs to which alerts are sent.
 
-pub mod labels;
 pub mod duration;
 pub mod protobuf;
 pub mod exposition;

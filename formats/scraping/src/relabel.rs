@@ -10,8 +10,7 @@
 
 use go_regex::AnchoredRegex;
 use md5::{Digest, Md5};
-
-use crate::labels::{MutableLabels, NameValidation};
+use model::labels::{LabelSet, NameValidation};
 
 /// What a rule does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -120,7 +119,7 @@ impl PartialEq for Rule {
 pub struct Step<'r> {
     pub rule: &'r Rule,
     /// Empty after a drop.
-    pub output: MutableLabels,
+    pub output: LabelSet,
     pub keep: bool,
 }
 
@@ -133,7 +132,7 @@ const LABELS_BYTES_MAX: usize = 1 << 20;
 pub struct LabelsTooLarge;
 
 /// Applies the rules to the labels. Returns false if they drop the label set; the labels are then unspecified, as after an error.
-pub fn try_relabel(rules: &[Rule], labels: &mut MutableLabels) -> Result<bool, LabelsTooLarge> {
+pub fn try_relabel(rules: &[Rule], labels: &mut LabelSet) -> Result<bool, LabelsTooLarge> {
     for rule in rules {
         if !rule.apply(labels)? {
             return Ok(false);
@@ -143,12 +142,12 @@ pub fn try_relabel(rules: &[Rule], labels: &mut MutableLabels) -> Result<bool, L
 }
 
 /// [`try_relabel`] for callers that cannot report errors: labels that become too large are dropped.
-pub fn relabel(rules: &[Rule], labels: &mut MutableLabels) -> bool {
+pub fn relabel(rules: &[Rule], labels: &mut LabelSet) -> bool {
     try_relabel(rules, labels) == Ok(true)
 }
 
 /// The same, rule by rule. After a drop every step has no labels.
-pub fn relabel_steps<'r>(rules: &'r [Rule], labels: &MutableLabels) -> impl Iterator<Item = Step<'r>> + use<'r> {
+pub fn relabel_steps<'r>(rules: &'r [Rule], labels: &LabelSet) -> impl Iterator<Item = Step<'r>> + use<'r> {
     let (mut labels, mut keep) = (labels.clone(), true);
     let step = move |rule: &'r Rule| {
         keep = keep && rule.apply(&mut labels) == Ok(true);
@@ -175,7 +174,7 @@ impl Rule {
     }
 
     /// Rewrites the labels. Returns false if they are to be dropped.
-    fn apply(&self, labels: &mut MutableLabels) -> Result<bool, LabelsTooLarge> {
+    fn apply(&self, labels: &mut LabelSet) -> Result<bool, LabelsTooLarge> {
         let RuleFields { target_label, action, .. } = &self.fields;
         let value = self.value(labels)?;
         match action {
@@ -197,7 +196,7 @@ impl Rule {
     }
 
     /// The values of the source labels, joined.
-    fn value(&self, labels: &MutableLabels) -> Result<String, LabelsTooLarge> {
+    fn value(&self, labels: &LabelSet) -> Result<String, LabelsTooLarge> {
         let mut value = String::new();
         for (place, name) in self.fields.source_labels.iter().enumerate() {
             if place > 0 {
@@ -209,7 +208,7 @@ impl Rule {
         Ok(value)
     }
 
-    fn replace(&self, value: &str, labels: &mut MutableLabels) -> Result<(), LabelsTooLarge> {
+    fn replace(&self, value: &str, labels: &mut LabelSet) -> Result<(), LabelsTooLarge> {
         let Some(target_label) = self.regex.try_replace(value, &self.fields.target_label, check_size)? else { return Ok(()) };
         if self.names.allows_label(&target_label) {
             let fits = |bytes: usize| check_size(bytes.saturating_add(labels.bytes() + target_label.len()));
@@ -220,7 +219,7 @@ impl Rule {
     }
 
     /// Copies labels whose names match. All are read before one is written.
-    fn map_names(&self, labels: &mut MutableLabels) -> Result<(), LabelsTooLarge> {
+    fn map_names(&self, labels: &mut LabelSet) -> Result<(), LabelsTooLarge> {
         let (mut copies, mut bytes) = (Vec::new(), labels.bytes());
         for (name, value) in labels.iter() {
             let fits = |name_bytes: usize| {

@@ -1,6 +1,6 @@
 //! Groups of targets: what every kind of discovery yields.
 
-use crate::labels::MutableLabels;
+use model::labels::LabelSet;
 use yaml::{Node, YamlError};
 
 /// The label that holds the address of a target.
@@ -21,14 +21,14 @@ pub struct TargetGroup {
     /// A name that is unique within one discovery: a file and a place in it, an object of Kubernetes.
     pub source: String,
     /// Labels of all targets; a target's own labels take precedence.
-    pub labels: MutableLabels,
+    pub labels: LabelSet,
     /// The labels of each target, [`ADDRESS`] among them.
-    pub targets: Vec<MutableLabels>,
+    pub targets: Vec<LabelSet>,
 }
 
 impl TargetGroup {
     /// A target that has nothing but an address.
-    pub fn target(address: impl Into<String>) -> MutableLabels {
+    pub fn target(address: impl Into<String>) -> LabelSet {
         [(ADDRESS, address.into())].into_iter().collect()
     }
 

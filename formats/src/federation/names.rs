@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
+use model::labels::is_legacy_metric_name;
 use scraping::exposition::Escaping;
-use scraping::labels::is_legacy_metric_name;
 
 /// Escapes a name by a scheme.
 pub fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {

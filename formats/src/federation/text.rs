@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
+use model::labels::is_legacy_metric_name;
 use scraping::exposition::Escaping;
-use scraping::labels::is_legacy_metric_name;
 
 use crate::federation::family::{Kind, Newest, NewestValue};
 use crate::federation::names::escaped;

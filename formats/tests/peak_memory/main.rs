@@ -13,10 +13,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use formats::columns::SampleColumns;
+use model::labels::LabelSet;
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::{consul, docker, docker_swarm, target_list};
 use scraping::exposition::Format;
-use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
 use scraping::scrape_target::{Batch, Scrape, ScrapeResponse, ScrapeState, targets_of};
@@ -94,7 +94,7 @@ fn scrape(job: &ScrapeConfig, target_label: &str, format: Format, body: &[u8]) {
     let scrape = Scrape { job, target: &target, time_ms: 0, duration: Duration::ZERO };
     let (mut left, mut stored) = (2 * MIB, String::new());
     let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(String::new);
-    let store = &mut |labels: &MutableLabels| labels.iter().for_each(|(_, value)| stored.push_str(value));
+    let store = &mut |labels: &LabelSet| labels.iter().for_each(|(_, value)| stored.push_str(value));
     ScrapeState::new(1).apply(&scrape, Ok(ScrapeResponse { format, body, reserve }), store, &mut Batch::default());
 }
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use alerting::manager::labels::LabelSet;
 use alerting::manager::notification_log::Fingerprints;
+use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::keys::HISTORY;

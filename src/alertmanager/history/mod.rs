@@ -234,7 +234,7 @@ impl History {
         let Some(newest_forgotten) = self.forgotten.take() else { return };
         // Firing alerts are recorded again in a newer piece, unless they are so large that they would keep evicting themselves.
         let firing = || manager.alerts().filter(|(_, alert)| !alert.is_resolved(now_ms));
-        if firing().map(|(_, alert)| pairs_bytes(&alert.labels) + 64).sum::<usize>() <= BYTES_MAX / 2 {
+        if firing().map(|(_, alert)| pairs_bytes(alert.labels.iter()) + 64).sum::<usize>() <= BYTES_MAX / 2 {
             for (fingerprint, alert) in firing() {
                 if self.firing.get(&fingerprint).is_some_and(|piece| *piece <= newest_forgotten) {
                     self.begin(fingerprint, alert, now_ms);
@@ -277,8 +277,8 @@ impl OpenPiece {
 #[cfg(test)]
 mod tests {
     use alerting::manager::alert::PostedAlert;
-    use alerting::manager::labels::LabelSet;
     use alerting::manager::{Setup, default_templates};
+    use model::labels::LabelSet;
 
     use super::super::configuration::Configuration;
     use super::*;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use model::labels::LabelSet;
 use model::time_text::rfc3339;
 use proto::scrape as wire;
-use scraping::labels::MutableLabels;
 use scraping::scrape_target::Target;
 use scraping::scrape_target::api::{Health, active_target, dropped_target, steps};
 use serde_json::{Map, Value, json};
@@ -114,7 +114,6 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
         });
         let entries = known.flat_map(|(target, metrics)| metrics.iter().map(move |entry| (target, entry)));
         let shown = entries.map(|(target, entry)| {
-            let target: BTreeMap<_, _> = target.iter().collect();
             let mut shown = json!({"target": target, "type": entry.r#type, "help": entry.help, "unit": entry.unit});
             if shows_metric {
                 shown["metric"] = entry.metric.as_str().into();
@@ -130,9 +129,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
 pub async fn relabel_steps(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let name = scrape_pool(&params)?;
     let labels = params.get("labels").ok_or_else(|| Failure::bad_data("no labels parameter provided"))?;
-    let labels: BTreeMap<String, String> =
-        serde_json::from_str(labels).map_err(|error| Failure::bad_data(format!("error parsing labels: {error}")))?;
-    let labels: MutableLabels = labels.into_iter().collect();
+    let labels: LabelSet = serde_json::from_str(labels).map_err(|error| Failure::bad_data(format!("error parsing labels: {error}")))?;
     let pool = Arc::clone(app.scraper.pools().get(name).ok_or_else(|| no_such_pool(name))?);
     let values = pool.job.config.relabel_configs.len() * TARGET_VALUES;
     envelope::success(read, ResponseAnnotations::default(), values, move |out| {

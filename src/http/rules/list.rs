@@ -140,7 +140,7 @@ fn has_labels(rule: &Rule, selectors: &[Vec<Matcher>]) -> bool {
     // Match the redacted labels, or a client could guess a secret one character at a time.
     let mut labels = rule.definition.labels.clone();
     shown::hide_address(&mut labels);
-    let passes = |matcher: &Matcher| matcher.matches(labels.get(&*matcher.name).map_or("", String::as_str));
+    let passes = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name));
     selectors.iter().any(|selector| selector.iter().all(passes))
 }
 

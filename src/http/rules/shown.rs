@@ -1,8 +1,7 @@
 //! Shared by the rule endpoints: reads the current groups, and redacts secrets in their labels.
 
-use std::collections::BTreeMap;
-
 use alerting::rules::NOTIFY_LABEL;
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::http::App;
@@ -26,9 +25,9 @@ async fn view(app: &App, is_wanted: fn(&RuleGroup) -> bool) -> Result<Vec<GroupV
 }
 
 /// Redacts the secret part of the notification URL in the labels.
-pub fn hide_address(labels: &mut BTreeMap<String, String>) {
-    if let Some(address) = labels.get_mut(NOTIFY_LABEL) {
-        *address = shown_address(address);
+pub fn hide_address(labels: &mut LabelSet) {
+    if let Some(address) = labels.find(NOTIFY_LABEL) {
+        labels.put(NOTIFY_LABEL, shown_address(address));
     }
 }
 

@@ -5,9 +5,8 @@ use formats::url_labels::{AddressProblem, extra_label};
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 
-pub type ExtraLabels = Vec<(String, String)>;
-
-pub fn extra_labels(params: &Params) -> Result<ExtraLabels, NativeFailure> {
+/// In the order given, with any name that is given twice: an import refuses it, and a push takes the first.
+pub fn extra_labels(params: &Params) -> Result<Vec<(String, String)>, NativeFailure> {
     params.all("extra_label").map(|text| extra_label(text).map_err(refused_address)).collect()
 }
 

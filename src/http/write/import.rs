@@ -24,7 +24,7 @@ use crate::http::failure::Failure;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::{BodyError, Upload};
-use crate::http::write::extra_labels::{ExtraLabels, extra_labels};
+use crate::http::write::extra_labels::extra_labels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding};
 use crate::ingest::origin::Origin;
@@ -82,7 +82,7 @@ fn refused_early(failure: NativeFailure) -> Response {
 /// A format that is read line by line.
 struct Format {
     decode: DecodeBlock,
-    labels: ExtraLabels,
+    labels: Vec<(String, String)>,
     quotes: Quotes,
     /// Whether a small block is sure to be decoded quickly. The cost of a CSV row grows with the columns in `format=`.
     may_be_inline: bool,

@@ -13,7 +13,6 @@ use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
-use crate::http::write::extra_labels::ExtraLabels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding, write};
 
@@ -22,7 +21,7 @@ const HINT: &str = "send lines of the Prometheus text format: http_requests{serv
 /// `POST /api/v1/import/prometheus`: the text format, or OpenMetrics or protobuf by its content type.
 pub async fn prometheus(State(app): State<Arc<App>>, headers: HeaderMap, uri: Uri, body: Upload) -> Result<Response, NativeFailure> {
     let params = Params::from_query(uri.query().unwrap_or(""));
-    write_text(&app, &headers, body, &params, ExtraLabels::new()).await
+    write_text(&app, &headers, body, &params, Vec::new()).await
 }
 
 /// Imports a body once; every series of it gets `labels`.
@@ -31,7 +30,7 @@ pub async fn write_text(
     headers: &HeaderMap,
     body: Upload,
     params: &Params,
-    labels: ExtraLabels,
+    labels: Vec<(String, String)>,
 ) -> Result<Response, NativeFailure> {
     let now_ms = match params.get("timestamp") {
         Some(text) => text.parse().map_err(|_| NativeFailure::bad_request(format!("timestamp {text:?} is not milliseconds"), HINT))?,

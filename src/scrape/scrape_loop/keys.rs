@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use formats::columns::{KeptLabels, SampleColumns};
 use formats::decode_error::DecodeError;
-use scraping::labels::MutableLabels;
+use model::labels::LabelSet;
 use scraping::scrape_target::ScrapeState;
 
 /// Unused keys are compacted once they exceed the used ones by this much.
@@ -23,12 +23,12 @@ pub struct SeriesKeys {
 }
 
 impl SeriesKeys {
-    pub fn new(target: &MutableLabels) -> SeriesKeys {
+    pub fn new(target: &LabelSet) -> SeriesKeys {
         SeriesKeys { labels: Arc::new(KeptLabels::new(target.iter())), tidy_bytes: 0 }
     }
 
     /// Adds a series and returns its index.
-    pub fn add(&mut self, target: &MutableLabels, labels: &MutableLabels) -> u32 {
+    pub fn add(&mut self, target: &LabelSet, labels: &LabelSet) -> u32 {
         let has_common = target.iter().all(|(name, value)| labels.get(name) == value);
         Arc::make_mut(&mut self.labels).add(labels.iter().filter(|(name, _)| !has_common || !target.contains(name)), has_common)
     }
@@ -63,7 +63,7 @@ impl SeriesKeys {
 mod tests {
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> MutableLabels {
+    fn labels(pairs: &[(&str, &str)]) -> LabelSet {
         pairs.iter().copied().collect()
     }
 

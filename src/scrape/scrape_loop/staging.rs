@@ -126,14 +126,14 @@ pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<Sample
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scraping::labels::MutableLabels;
+    use model::labels::LabelSet;
     use storage::MetricType;
 
     #[test]
     fn a_scrape_becomes_columns() {
-        let target: MutableLabels = [("job", "j")].into_iter().collect();
+        let target: LabelSet = [("job", "j")].into_iter().collect();
         let mut keys = SeriesKeys::new(&target);
-        let named = |name: &str| [("__name__", name), ("job", "j")].into_iter().collect::<MutableLabels>();
+        let named = |name: &str| [("__name__", name), ("job", "j")].into_iter().collect::<LabelSet>();
         let (a, h) = (keys.add(&target, &named("a")), keys.add(&target, &named("h")));
         let exemplar = ExposedExemplar { labels: [("trace_id", "t")].into_iter().collect(), value: 2.0, timestamp_ms: Some(5) };
         let batch = Batch {
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_large_scrape_becomes_several_writes_with_up_first() {
-        let target: MutableLabels = [("job", "j".repeat(10_000))].into_iter().collect();
+        let target: LabelSet = [("job", "j".repeat(10_000))].into_iter().collect();
         let mut keys = SeriesKeys::new(&target);
         let series = keys.add(&target, &target);
         let batch = Batch { floats: (0..10_001).map(|time_ms| (series, time_ms, 1.0)).collect(), own_floats: 1, ..Batch::default() };

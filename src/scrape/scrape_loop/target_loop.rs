@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::labels::LabelSet;
 use parking_lot::Mutex;
-use scraping::labels::MutableLabels;
 use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, ScrapeState, Target};
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
@@ -390,7 +390,7 @@ impl TargetLoop {
         }
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed() };
         let mut batch = Batch::default();
-        let store = &mut |labels: &MutableLabels| keys.add(&target.labels, labels);
+        let store = &mut |labels: &LabelSet| keys.add(&target.labels, labels);
         let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| timer.exceeds(time_max)) else { return Ok(None) };
         let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scraping::labels::MutableLabels;
+use model::labels::LabelSet;
 use scraping::prometheus_config::Config;
 use scraping::scrape_target::{Target, targets_of};
 use scraping::target_group::TargetGroup;
@@ -18,7 +18,7 @@ pub struct Pool {
     found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
     pub active: Vec<Arc<Target>>,
     /// Discovered labels of the targets that relabeling dropped, at most `keep_dropped_targets`.
-    pub dropped: Vec<MutableLabels>,
+    pub dropped: Vec<LabelSet>,
     pub dropped_count: usize,
     /// Targets with invalid labels or addresses.
     pub failed_count: usize,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use formats::compression;
+use model::labels::LabelSet;
 use prost::Message;
 use proto::scrape as wire;
-use scraping::labels::MutableLabels;
 use scraping::target_group::TargetGroup;
 
 /// The limit for all labels of all targets, uncompressed.
@@ -70,15 +70,14 @@ pub fn unpack(packed: Bytes) -> Result<FoundGroups, String> {
 }
 
 fn to_wire(group: &TargetGroup) -> wire::Group {
-    let labels = |labels: &MutableLabels| {
-        labels.iter().map(|(name, value)| wire::Label { name: name.to_owned(), value: value.to_owned() }).collect()
-    };
+    let labels =
+        |labels: &LabelSet| labels.iter().map(|(name, value)| wire::Label { name: name.to_owned(), value: value.to_owned() }).collect();
     let targets = group.targets.iter().map(|target| wire::LabelSet { labels: labels(target) }).collect();
     wire::Group { source: group.source.clone(), labels: labels(&group.labels), targets }
 }
 
 fn from_wire(group: wire::Group) -> TargetGroup {
-    let labels = |labels: Vec<wire::Label>| labels.into_iter().map(|label| (label.name, label.value)).collect::<MutableLabels>();
+    let labels = |labels: Vec<wire::Label>| labels.into_iter().map(|label| (label.name, label.value)).collect::<LabelSet>();
     let targets = group.targets.into_iter().map(|target| labels(target.labels)).collect();
     TargetGroup { source: group.source, labels: labels(group.labels), targets }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::labels::LabelSet;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
@@ -9,7 +10,7 @@ use crate::manager::alert::PostedAlert;
 use crate::manager::config::integration::Settings;
 use crate::manager::documents::AlertRecord;
 use crate::manager::intake::Batch;
-use crate::manager::labels::{LabelSet, label_set_order, notification_order};
+use crate::manager::labels::{label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
 use crate::manager::notification_log::Reason;
@@ -81,7 +82,7 @@ impl Serialize for ShownGroup<'_> {
 
 /// Labels in the order of their names.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Pairs<'a>(Vec<(&'a String, &'a String)>);
+struct Pairs<'a>(Vec<(&'a str, &'a str)>);
 
 impl Serialize for Pairs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -191,7 +192,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown]
         budget.hold_text(text).ok();
     }
     let (setup, now_ms) = (&listing.snapshot.setup, listing.now_ms);
-    let group_labels = labels.0.iter().map(|&(name, value)| (name.clone(), value.clone())).collect();
+    let group_labels = labels.0.iter().copied().collect();
     let (alerts, left_out) =
         notified_alerts(alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true)).collect());
     let notification = Notification {

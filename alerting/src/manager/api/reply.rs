@@ -1,12 +1,12 @@
 //! Replies of the API, and parsing of its parameters.
 
+use model::labels::LabelSet;
 use model::matcher::{MatchOp, Matcher};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::manager::config::Receiver;
-use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{PatternBudget, TooMuchWork, Work, all_match_within, new_matcher, parse_matcher};
 
 /// Limit on the size of a reply. As many alerts as the manager can hold fit, unless each is in several groups.

@@ -1,11 +1,11 @@
 //! Validates request bodies against the API's schema, with the error codes of Alertmanager's OpenAPI library.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use model::labels::LabelSet;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
@@ -158,7 +158,7 @@ impl<'a> Object<'a> {
         self.flag(member)?.ok_or_else(|| self.missing(member))
     }
 
-    pub fn texts(&self, member: &str) -> Result<Option<BTreeMap<String, String>>, Reply> {
+    pub fn texts(&self, member: &str) -> Result<Option<LabelSet>, Reply> {
         let Some(value) = self.get(member) else { return Ok(None) };
         let members = value.as_object().ok_or_else(|| self.mismatch(member, value, "object of strings"))?;
         let text = |(name, text): (&String, &Value)| match text.as_str().or(text.is_null().then_some("")) {
@@ -168,7 +168,7 @@ impl<'a> Object<'a> {
         members.iter().map(text).collect::<Result<_, _>>().map(Some)
     }
 
-    pub fn required_texts(&self, member: &str) -> Result<BTreeMap<String, String>, Reply> {
+    pub fn required_texts(&self, member: &str) -> Result<LabelSet, Reply> {
         self.texts(member)?.ok_or_else(|| self.missing(member))
     }
 
@@ -254,7 +254,7 @@ mod tests {
             [&br#"{"Labels": {"a": null, "b": "\ud83d \ud83d\udd25 \\ud83d "#[..], b"\xc3", br#""}, "endsAt": "9999-12-31T23:59:59Z"}"#];
         let body = parse("alert", &body.concat()).unwrap();
         let alert = Object::new("alert", String::new(), &body).unwrap();
-        assert_eq!(alert.required_texts("labels").unwrap().into_values().collect::<Vec<_>>(), ["", "\u{fffd} 🔥 \\ud83d ?"]);
+        assert_eq!(alert.required_texts("labels").unwrap().values().collect::<Vec<_>>(), ["", "\u{fffd} 🔥 \\ud83d ?"]);
         assert!(time_text(alert.time("endsAt").unwrap().unwrap()).starts_with("9999-12-30T"));
     }
 

@@ -19,6 +19,7 @@ pub mod route;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use model::labels::LabelSet;
 use serde_yaml_ng::{Mapping, Value};
 use yaml::section::Fields;
 use yaml::setting::Context;
@@ -31,7 +32,6 @@ use self::route::{InhibitRule, Route, names, print_time_interval, read_time_inte
 use self::setting::{DurationMs, Setting};
 use self::url::Url;
 use super::hash::sha256;
-use super::labels::LabelSet;
 use super::time_interval::TimeInterval;
 use crate::duration::duration_ms;
 use crate::template::Templates;
@@ -379,17 +379,17 @@ impl Receiver {
             let cure = "split it into several receivers, on routes with `continue: true`";
             return Err(node.error(format!("receiver {name:?} has more than {INTEGRATIONS_MAX} integrations; {cure}")));
         }
-        if let Some(given) = labels.insert("name".to_owned(), name.clone()).filter(|given| *given != name) {
+        if let Some(given) = labels.find("name").filter(|given| *given != name) {
             return Err(node.error(format!("receiver label \"name\" must match receiver name {name:?}, got {given:?}")));
         }
+        labels.put("name", &name);
         Ok(Receiver { name, labels, integrations, fallback_receiver, fallback_after_ms: fallback_after_ms.unwrap_or(FALLBACK_AFTER_MS) })
     }
 
     fn print(&self) -> Value {
         let mut map = Mapping::from_iter([("name".into(), self.name.as_str().into())]);
         // amtool 0.25 does not know labels, so the one that every receiver has is left out.
-        let route_labels: LabelSet =
-            self.labels.iter().filter(|(name, _)| *name != "name").map(|(name, value)| (name.clone(), value.clone())).collect();
+        let route_labels: LabelSet = self.labels.iter().filter(|(name, _)| *name != "name").collect();
         if let Some(labels) = route_labels.print() {
             map.insert("labels".into(), labels);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use model::labels::is_classic_label_name;
+use model::labels::{LabelSet, is_classic_label_name};
 use model::matcher::{MatchOp, Matcher};
 use serde_yaml_ng::{Mapping, Value};
 use yaml::section::Fields;
@@ -12,7 +12,6 @@ use yaml::{Node, Position, YamlError};
 use super::budget::{Budget, VALUE_BYTES};
 use super::setting::{DurationMs, Setting};
 use crate::duration::duration_ms;
-use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{matcher_text, matchers_text, new_matcher, parse_matchers_with};
 use crate::manager::time_interval::{InclusiveRange, Location, MinuteRange, TimeInterval, minute_text, weekday_name};
 
@@ -61,7 +60,7 @@ impl Route {
         route.repeat_interval_ms = read_interval(&mut fields, "repeat_interval")?;
         route.resolved_at_once = fields.take("resolved_at_once").map(Node::boolean).transpose()?;
         route.labels = fields.take("labels").map_or(Ok(LabelSet::new()), |node| LabelSet::read(node, context))?;
-        if route.labels.contains_key("") {
+        if route.labels.contains("") {
             return Err(node.error("invalid label name \"\" in route labels"));
         }
         route.routes = fields
@@ -77,7 +76,7 @@ impl Route {
     /// The most that the routing tree copies from this node to each node below it.
     pub(super) fn passed_on_bytes(&self) -> usize {
         let group_by = if let Some(GroupBy::Labels(names)) = &self.group_by { names.as_slice() } else { &[] };
-        let texts = self.labels.keys().chain(self.labels.values()).chain(group_by).chain([&self.receiver]);
+        let texts = self.labels.iter().flat_map(<[&str; 2]>::from).chain(group_by.iter().chain([&self.receiver]).map(String::as_str));
         matchers_text(&self.matchers).len() + texts.map(|text| VALUE_BYTES + text.len()).sum::<usize>()
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::LabelSet;
 use model::time_text::format_duration_ms;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
@@ -210,6 +211,16 @@ impl<T: Setting> Setting for BTreeMap<String, T> {
     fn print(&self) -> Option<Value> {
         let entries = self.iter().map(|(key, value)| (key.as_str().into(), value.print().unwrap_or(Value::String(String::new()))));
         (!self.is_empty()).then(|| Value::Mapping(entries.collect()))
+    }
+}
+
+impl Setting for LabelSet {
+    fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
+        BTreeMap::<String, String>::read(node, context).map(LabelSet::from_iter)
+    }
+
+    fn print(&self) -> Option<Value> {
+        BTreeMap::from_iter(self.clone()).print()
     }
 }
 

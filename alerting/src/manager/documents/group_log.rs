@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::LabelSet;
+
 use super::{Change, MEMBER_BYTES};
 use crate::manager::group::Group;
-use crate::manager::labels::LabelSet;
 use crate::manager::notification_log::{Fingerprints, NotificationLogEntry};
 
 /// A group up to this size is always written whole.

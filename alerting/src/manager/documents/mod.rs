@@ -7,6 +7,7 @@ mod group_log;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::group_log::{GroupLog, write_group};
@@ -15,7 +16,7 @@ use super::alert::Alert;
 use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
-use super::labels::{LabelSet, fingerprint, json_bytes, pairs_bytes, value};
+use super::labels::{fingerprint, json_bytes, pairs_bytes};
 use super::matcher::UNUSABLE;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
@@ -110,25 +111,25 @@ impl AlertRecord {
     }
 
     /// The labels of its group at a node, in the order of the names.
-    pub fn group_pairs<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a String, &'a String)> {
+    pub fn group_pairs<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (&'a str, &'a str)> {
         node.group_pairs(&self.alert.labels).filter(move |_| !self.is_ungrouped)
     }
 
     pub fn group_labels(&self, node: &Node) -> LabelSet {
-        self.group_pairs(node).map(|(name, value)| (name.clone(), value.clone())).collect()
+        self.group_pairs(node).collect()
     }
 
     pub fn claim(&self) -> Claim {
         let paid_bytes: usize = self.charged_groups.iter().map(|(_, bytes)| *bytes).sum();
         let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
-        Claim::new(self.sender, value(&alert.labels, "alertname"), bytes, alert.updated_ms, alert.ends_ms)
+        Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }
 }
 
 /// The bytes that an alert adds to a group.
 pub(super) fn member_bytes(config: &Config, route: &RouteName, labels: &LabelSet) -> usize {
     let count: usize = config.fallback_chain(&route.receiver).map(entries).sum();
-    MEMBER_BYTES + MEMBER_ENTRY_BYTES * count.saturating_sub(1) + pairs_bytes(labels)
+    MEMBER_BYTES + MEMBER_ENTRY_BYTES * count.saturating_sub(1) + pairs_bytes(labels.iter())
 }
 
 /// The bytes of a group's document, apart from its labels and alerts.

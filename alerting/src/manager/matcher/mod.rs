@@ -8,6 +8,7 @@ mod classic;
 mod utf8;
 mod work;
 
+use model::labels::LabelSet;
 use model::matcher::{MatchOp, Matcher, PREFIX_BYTES_MAX};
 use model::quote::quote;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -15,7 +16,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use self::work::{TooMuchWork, Work};
 
 use self::work::compile_bytes;
-use super::labels::{LabelSet, value};
 
 /// The cost of checking one label, in steps of [`Work`].
 const MATCHER_STEPS: usize = 16;
@@ -121,14 +121,14 @@ pub fn matcher_text(matcher: &Matcher) -> String {
 
 /// Whether every matcher matches. An empty list matches everything.
 pub fn all_match(matchers: &[Matcher], labels: &LabelSet) -> bool {
-    matchers.iter().all(|matcher| matcher.matches(value(labels, &matcher.name)))
+    matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
 }
 
 /// [`all_match`] for the configuration's matchers, which have to run. Adds their cost to `taken`.
 pub fn all_match_counting(matchers: &[Matcher], labels: &LabelSet, taken: &mut u64) -> bool {
     *taken += 1;
     matchers.iter().all(|matcher| {
-        let value = value(labels, &matcher.name);
+        let value = labels.get(&matcher.name);
         *taken = taken.saturating_add(steps(matcher, value) as u64);
         matcher.matches(value)
     })
@@ -140,7 +140,7 @@ pub fn all_match_within(matchers: &[Matcher], labels: &LabelSet, work: &mut Work
     work.spend(matchers.len())?;
     let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.op.is_regex() == wanted);
     for matcher in with_pattern(false).chain(with_pattern(true)) {
-        let value = value(labels, &matcher.name);
+        let value = labels.get(&matcher.name);
         work.spend(steps(matcher, value))?;
         if !matcher.matches(value) {
             return Ok(false);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::LabelSet;
 use model::quote::quote;
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use crate::manager::config::chat::{Mattermost, RocketChat, Slack};
 use crate::manager::config::integration::Settings;
 use crate::manager::config::kinds::{Email, Pushover};
 use crate::manager::config::services::{Jira, OpsGenie, PagerDuty};
-use crate::manager::labels::{LabelSet, value};
 use crate::manager::notification::{FALLBACK_REASON, Notification, NotifiedAlert};
 
 use super::exchange::{HttpResponse, ReceiverResponse, cut_bytes};
@@ -240,7 +240,7 @@ fn title(notification: &Notification) -> String {
     };
     let common = notification.common_labels();
     let others = common.iter().filter(|(name, _)| *name != "alertname").map(|(_, value)| value);
-    let words: Vec<&str> = [&status].into_iter().chain(common.get("alertname")).chain(others).map(String::as_str).collect();
+    let words: Vec<&str> = [status.as_str()].into_iter().chain(common.find("alertname")).chain(others).collect();
     cut_bytes(&words.join(" ").replace(char::is_control, " "), TITLE_BYTES_MAX)
 }
 
@@ -266,8 +266,8 @@ fn body(notification: &Notification, fault: &str) -> String {
 fn line(notified: &NotifiedAlert) -> String {
     let (labels, annotations): (&LabelSet, &LabelSet) = (&notified.alert.labels, &notified.alert.annotations);
     let pairs: Vec<String> = labels.iter().filter(|(name, _)| *name != "alertname").map(|(name, text)| format!("{name}={text}")).collect();
-    let mut line = format!("{}: {}", notified.status(), value(labels, "alertname"));
+    let mut line = format!("{}: {}", notified.status(), labels.get("alertname"));
     line.extend((!pairs.is_empty()).then(|| format!(" ({})", cut_bytes(&pairs.join(", "), LINE_BYTES_MAX / 2))));
-    line.extend(["summary", "description", "message"].iter().find_map(|name| annotations.get(*name)).map(|text| format!(": {text}")));
+    line.extend(["summary", "description", "message"].iter().find_map(|name| annotations.find(name)).map(|text| format!(": {text}")));
     cut_bytes(&line, LINE_BYTES_MAX)
 }

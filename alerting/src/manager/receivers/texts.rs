@@ -4,12 +4,12 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use model::labels::LabelSet;
 use serde_json::Value as Json;
 use yaml::setting::{FilePath, Setting};
 
 use crate::manager::config::http::HttpConfig;
 use crate::manager::flush::Outcome;
-use crate::manager::labels::LabelSet;
 use crate::manager::notification::Notification;
 use crate::template::{Escaping, SharedBudget, Value};
 

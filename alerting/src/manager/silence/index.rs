@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use model::labels::LabelSet;
 use model::matcher::{Matcher, PREFIX_BYTES_MAX};
 
 use super::{Silence, SilenceState};
-use crate::manager::labels::LabelSet;
 use crate::manager::matcher::{TooMuchWork, Work, all_match_within, prefix_and_infix};
 
 const TRIGRAM_BYTES: usize = 3;
@@ -104,7 +104,7 @@ impl Silences {
 
     /// Adds the silences that match these labels to `found`. On error, `found` has the matches so far.
     pub fn find(&self, labels: &LabelSet, found: &mut SilenceSet, work: &mut Work) -> Result<(), TooMuchWork> {
-        for (name, value) in labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain([("", "")]) {
+        for (name, value) in labels.iter().chain([("", "")]) {
             let Some([by_prefix, by_trigram]) = self.by_label.get(name) else { continue };
             let value = value.as_bytes();
             let mut trigrams = BTreeMap::new();

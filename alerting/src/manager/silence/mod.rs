@@ -2,12 +2,13 @@
 
 mod index;
 
+use model::labels::LabelSet;
 use model::matcher::Matcher;
 use serde::{Deserialize, Serialize};
 
 pub use self::index::{SilenceSet, Silences};
 
-use super::labels::{LabelSet, json_bytes, pairs_bytes};
+use super::labels::{json_bytes, pairs_bytes};
 use super::matcher::{fixed_steps, pattern_bytes, steps_per_byte};
 use super::quota::{Claim, Sender};
 
@@ -102,7 +103,7 @@ impl Silence {
         let sum = |of: fn(&Matcher) -> usize| self.matchers.iter().map(of).fold(0, usize::saturating_add);
         let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
         let matchers = sum(|matcher| json_bytes(&matcher.name) + json_bytes(&matcher.value) + MATCHER_BYTES);
-        let text = matchers + pairs_bytes(&self.annotations) + json_bytes(&self.comment) + json_bytes(&self.created_by);
+        let text = matchers + pairs_bytes(self.annotations.iter()) + json_bytes(&self.comment) + json_bytes(&self.created_by);
         let kept = sum(pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
         if self.ends_ms <= now_ms {
             return kept;

@@ -15,10 +15,15 @@ pub fn alerts(check: &AlertCheck, firing: &[&Alert]) -> Result<(), String> {
     let mut expected: Vec<(Labels, Labels)> = check
         .expected
         .iter()
-        .map(|alert| (Labels::from_pairs(&alert.labels).with(ALERT_NAME, check.alertname.as_str()), Labels::from_pairs(&alert.annotations)))
+        .map(|alert| {
+            (
+                Labels::from_pairs(alert.labels.iter()).with(ALERT_NAME, check.alertname.as_str()),
+                Labels::from_pairs(alert.annotations.iter()),
+            )
+        })
         .collect();
     let mut got: Vec<(Labels, Labels)> =
-        firing.iter().map(|alert| (alert.labels.clone(), Labels::from_pairs(&alert.annotations))).collect();
+        firing.iter().map(|alert| (alert.labels.clone(), Labels::from_pairs(alert.annotations.iter()))).collect();
     expected.sort();
     got.sort();
     if expected == got { Ok(()) } else { Err(format!("\n        exp:{}\n        got:{}", show_alerts(&expected), show_alerts(&got))) }

@@ -1,12 +1,12 @@
 //! Reading test files.
 
 use jiff::Timestamp;
+use model::labels::LabelSet;
 use promql::parser::{ParserOptions, SeriesDescription, parse_series_description};
 use yaml::section::Fields;
 use yaml::{Node, YamlError, parse};
 
 use crate::duration::duration_ms;
-use crate::rules::definition::Texts;
 
 /// A file of unit tests for rules.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct TestCase {
     /// Unix milliseconds; all other times of the test count from here.
     pub start_ms: i64,
     pub input_series: Vec<SeriesDescription>,
-    pub external_labels: Texts,
+    pub external_labels: LabelSet,
     pub external_url: String,
     pub alert_checks: Vec<AlertCheck>,
     pub query_checks: Vec<QueryCheck>,
@@ -48,8 +48,8 @@ pub struct AlertCheck {
 /// `alertname` need not be among the labels.
 #[derive(Clone, Debug, Default)]
 pub struct ExpectedAlert {
-    pub labels: Texts,
-    pub annotations: Texts,
+    pub labels: LabelSet,
+    pub annotations: LabelSet,
 }
 
 /// The expected result of a query at a time, checked after all evaluations.
@@ -184,7 +184,7 @@ fn duration(node: Option<&Node>) -> Result<Option<i64>, YamlError> {
     node.map(duration_ms).transpose()
 }
 
-fn texts(node: Option<&Node>) -> Result<Texts, YamlError> {
+fn texts(node: Option<&Node>) -> Result<LabelSet, YamlError> {
     let entries = node.map(Node::map).transpose()?.unwrap_or_default();
     entries.iter().map(|(name, text)| Ok((name.name.clone(), text.text()?.to_owned()))).collect()
 }

@@ -1,5 +1,6 @@
 //! Consul: `/v1/catalog/services` names the services, `/v1/health/service/NAME` their instances.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::target_group::{ADDRESS, TargetGroup};
@@ -28,7 +29,7 @@ pub fn group(service: &str, datacenter: &str, tag_separator: &str, body: &[u8]) 
     Ok(TargetGroup { source: service.to_owned(), labels: common.labels, targets })
 }
 
-fn target(instance: &Value, tag_separator: &str) -> crate::labels::MutableLabels {
+fn target(instance: &Value, tag_separator: &str) -> LabelSet {
     let mut meta = MetaLabels::new("__meta_consul_");
     meta.set_all(
         instance,

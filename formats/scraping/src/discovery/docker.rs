@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::labels::MutableLabels;
 use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::{ADDRESS, TargetGroup};
 
@@ -15,7 +15,7 @@ use super::limits::DiscoveryBudget;
 const SHARING_CONTAINERS_MAX: usize = 16;
 
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
-pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, MutableLabels>, DiscoveryError> {
+pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, LabelSet>, DiscoveryError> {
     let network = |network: &Value| {
         let mut meta = MetaLabels::new(prefix);
         meta.set_all(network, &[("network_id", "/Id"), ("network_name", "/Name"), ("network_scope", "/Scope")]);
@@ -64,9 +64,9 @@ fn networks_of<'v>(container: &'v Value, by_id: &HashMap<String, &'v Value>, onl
 fn for_each_target(
     container: &Value,
     network: &Value,
-    networks: &HashMap<String, MutableLabels>,
+    networks: &HashMap<String, LabelSet>,
     config: &DockerSd,
-    mut each: impl FnMut(MutableLabels) -> Result<(), DiscoveryError>,
+    mut each: impl FnMut(LabelSet) -> Result<(), DiscoveryError>,
 ) -> Result<(), DiscoveryError> {
     let ipv4 = text(network, "/IPAddress");
     let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };

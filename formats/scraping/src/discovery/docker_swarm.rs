@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::labels::MutableLabels;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::docker::network_labels;
@@ -14,7 +14,7 @@ use super::limits::DiscoveryBudget;
 const PREFIX: &str = "__meta_dockerswarm_";
 const SOURCE: &str = "DockerSwarm";
 
-fn group(targets: Vec<MutableLabels>) -> TargetGroup {
+fn group(targets: Vec<LabelSet>) -> TargetGroup {
     TargetGroup { source: SOURCE.to_owned(), targets, ..TargetGroup::default() }
 }
 
@@ -155,13 +155,13 @@ fn by_id(objects: Vec<Value>) -> HashMap<String, Value> {
 
 /// One target per port, or one with the configured port if there are none.
 fn at_ports<'v>(
-    common: &MutableLabels,
-    network: Option<&MutableLabels>,
+    common: &LabelSet,
+    network: Option<&LabelSet>,
     ip: &str,
     ports: impl Iterator<Item = &'v Value>,
     fields: &[(&str, &str)],
     port: u16,
-) -> impl Iterator<Item = MutableLabels> {
+) -> impl Iterator<Item = LabelSet> {
     let mut ports = ports.peekable();
     let without_ports = ports.peek().is_none().then(|| {
         let mut meta = MetaLabels { prefix: PREFIX, labels: common.clone() };
@@ -172,7 +172,7 @@ fn at_ports<'v>(
     ports.map(move |port| at_port(common, network, ip, port, fields)).chain(without_ports)
 }
 
-fn at_port(common: &MutableLabels, network: Option<&MutableLabels>, ip: &str, port: &Value, fields: &[(&str, &str)]) -> MutableLabels {
+fn at_port(common: &LabelSet, network: Option<&LabelSet>, ip: &str, port: &Value, fields: &[(&str, &str)]) -> LabelSet {
     let mut meta = MetaLabels { prefix: PREFIX, labels: common.clone() };
     network.into_iter().for_each(|network| meta.add(network));
     meta.set_all(port, fields);

@@ -2,18 +2,18 @@
 
 use std::collections::HashMap;
 
+use model::labels::LabelSet;
 use roxmltree::{Document, Node};
 
-use crate::labels::MutableLabels;
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::json::{DiscoveryError, MetaLabels, address};
+use super::json::{DiscoveryError, MetaLabels, address, sanitized};
 use super::limits::DiscoveryBudget;
 
 /// One page of instances.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    pub targets: Vec<MutableLabels>,
+    pub targets: Vec<LabelSet>,
     /// To be sent as `NextToken` for the next page.
     pub next_token: Option<String>,
 }
@@ -50,7 +50,7 @@ pub fn zone_ids(body: &str) -> Result<HashMap<String, String>, DiscoveryError> {
 }
 
 /// All pages together as one group.
-pub fn group(region: &str, targets: Vec<MutableLabels>) -> TargetGroup {
+pub fn group(region: &str, targets: Vec<LabelSet>) -> TargetGroup {
     TargetGroup { source: region.to_owned(), targets, ..TargetGroup::default() }
 }
 
@@ -98,7 +98,7 @@ const FIELDS: [(&str, &str); 13] = [
 ];
 
 /// `None` for an instance without an address, such as a terminated one.
-fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<MutableLabels> {
+fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<LabelSet> {
     FIELDS.iter().for_each(|(name, path)| meta.set(name, text(instance, path)));
     let (all, primary) = ipv6_addresses(instance);
     let default = primary.iter().chain(&all).find(|address| !address.is_empty()).cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option
         meta.set("subnet_id", format!(",{},", subnets.join(",")));
     }
     for tag in items(instance, "tagSet") {
-        meta.set(&format!("tag_{}", crate::labels::sanitized(&text(tag, "key"))), text(tag, "value"));
+        meta.set(&format!("tag_{}", sanitized(&text(tag, "key"))), text(tag, "value"));
     }
     Some(meta.labels)
 }

@@ -1,8 +1,7 @@
 //! Reads optional fields from JSON documents.
 
+use model::labels::LabelSet;
 use serde_json::Value;
-
-use crate::labels::{MutableLabels, sanitized};
 
 /// Why a discovery response cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,12 +83,12 @@ pub fn address(host: &str, port: impl std::fmt::Display) -> String {
 /// Builds labels whose names share a prefix.
 pub struct MetaLabels<'p> {
     pub prefix: &'p str,
-    pub labels: MutableLabels,
+    pub labels: LabelSet,
 }
 
 impl<'p> MetaLabels<'p> {
     pub fn new(prefix: &'p str) -> Self {
-        MetaLabels { prefix, labels: MutableLabels::new() }
+        MetaLabels { prefix, labels: LabelSet::new() }
     }
 
     /// Sets a label, unless the value is empty.
@@ -114,8 +113,13 @@ impl<'p> MetaLabels<'p> {
         self.labels.retain(|_, value| !value.is_empty());
     }
 
-    pub fn add(&mut self, others: &MutableLabels) {
+    pub fn add(&mut self, others: &LabelSet) {
         self.labels.extend(others.iter());
         self.labels.retain(|_, value| !value.is_empty());
     }
+}
+
+/// Converts an external name for use in a label name: every character but letters, digits and `_` becomes `_`.
+pub fn sanitized(name: &str) -> String {
+    name.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '_' }).collect()
 }

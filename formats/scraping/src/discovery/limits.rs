@@ -1,8 +1,8 @@
 //! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::labels::MutableLabels;
 use crate::target_group::{TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
@@ -89,14 +89,14 @@ impl DiscoveryBudget {
     }
 
     /// Reserves memory for a target, and adds it to a list.
-    pub fn push(&mut self, targets: &mut Vec<MutableLabels>, target: MutableLabels) -> Result<(), DiscoveryError> {
+    pub fn push(&mut self, targets: &mut Vec<LabelSet>, target: LabelSet) -> Result<(), DiscoveryError> {
         self.take(TARGET_BYTES + target.bytes())?;
         targets.push(target);
         Ok(())
     }
 
     /// Reserves memory for each target before the next one is built.
-    pub fn collect(&mut self, targets: impl Iterator<Item = MutableLabels>) -> Result<Vec<MutableLabels>, DiscoveryError> {
+    pub fn collect(&mut self, targets: impl Iterator<Item = LabelSet>) -> Result<Vec<LabelSet>, DiscoveryError> {
         let mut all = Vec::new();
         for target in targets {
             self.push(&mut all, target)?;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use model::labels::LabelSet;
 use proptest::prelude::*;
 
-use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
 use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::ADDRESS;
@@ -18,7 +18,7 @@ fn ample() -> DiscoveryBudget {
 }
 
 /// Checks some labels of a target; the names are given without their prefix.
-fn expect(target: &MutableLabels, prefix: &str, expected: &[(&str, &str)]) {
+fn expect(target: &LabelSet, prefix: &str, expected: &[(&str, &str)]) {
     for (name, value) in expected {
         let name = if name.starts_with("__") || *name == "instance" { (*name).to_owned() } else { format!("{prefix}{name}") };
         assert_eq!(target.get(&name), *value, "{name} in {target:?}");
@@ -363,4 +363,9 @@ proptest! {
         let _ = target_list::read_answer("u", pod.as_bytes(), ample());
         let _ = ec2::page("r", 1, &HashMap::new(), &pod, &mut ample());
     }
+}
+
+#[test]
+fn external_names_become_label_names() {
+    assert_eq!(super::json::sanitized("app.kubernetes.io/né"), "app_kubernetes_io_n_");
 }

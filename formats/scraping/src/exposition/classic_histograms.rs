@@ -4,9 +4,7 @@
 use std::collections::HashMap;
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Counts, Histogram, Span};
-use model::labels::METRIC_NAME;
-
-use crate::labels::MutableLabels;
+use model::labels::{LabelSet, METRIC_NAME};
 
 use super::feed::Attached;
 use super::number;
@@ -84,7 +82,7 @@ fn spans_of(indexes: impl Iterator<Item = i32>) -> Vec<Span> {
 /// A histogram that is complete: its labels, its numbers, and time and exemplars.
 pub struct Collected {
     /// With the name of the family, without `le`.
-    pub labels: MutableLabels,
+    pub labels: LabelSet,
     pub classic: Classic,
     pub attached: Attached,
     /// Samples that are left out because the histogram had that bucket, sum or count already.
@@ -109,7 +107,7 @@ pub struct Collector {
     /// The name on the last `TYPE` line. Samples with other names do not belong to it.
     pub family: String,
     /// By labels and time.
-    histograms: HashMap<(MutableLabels, Option<i64>), Collecting>,
+    histograms: HashMap<(LabelSet, Option<i64>), Collecting>,
 }
 
 /// Which part of a histogram a sample is.
@@ -121,7 +119,7 @@ enum Part {
 
 impl Collector {
     /// Adds a sample under `TYPE histogram`. Returns the bytes of memory needed to keep it, or `None` if it is not part of a histogram.
-    pub fn take(&mut self, mut labels: MutableLabels, value: f64, attached: &Attached) -> Option<usize> {
+    pub fn take(&mut self, mut labels: LabelSet, value: f64, attached: &Attached) -> Option<usize> {
         let part = part(&mut labels).filter(|_| labels.get(METRIC_NAME) == self.family)?;
         let (position, mut bytes) = (self.histograms.len(), size_of::<(f64, f64)>());
         let Collecting { classic, sum, attached: kept, samples, .. } =
@@ -155,7 +153,7 @@ impl Collector {
 }
 
 /// Removes the suffix from the name, and `le` from the labels.
-fn part(labels: &mut MutableLabels) -> Option<Part> {
+fn part(labels: &mut LabelSet) -> Option<Part> {
     let name = labels.get(METRIC_NAME);
     let (family, part) = if let Some(family) = name.strip_suffix("_bucket") {
         (family, Part::Bucket(number::parse_value(labels.get("le").as_bytes()).filter(|bound| !bound.is_nan())?))

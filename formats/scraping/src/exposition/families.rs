@@ -7,12 +7,10 @@
 //! ```
 //! A series' key is made of the family's name, the raw bytes of the labels, and which part of a histogram it is.
 
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use storage::exemplar::{HELP_BYTES_MAX, UNIT_BYTES_MAX};
 use storage::{Metadata, MetricType};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::labels::MutableLabels;
 
 use super::HistogramOptions;
 use super::comments::kept_text;
@@ -191,8 +189,8 @@ impl<S: Sink> Families<'_, S> {
     }
 }
 
-fn labels(header: &Header<'_>, metric: &Metric<'_>, part: &Part<'_>) -> Result<MutableLabels, Problem> {
-    let mut labels = MutableLabels::new();
+fn labels(header: &Header<'_>, metric: &Metric<'_>, part: &Part<'_>) -> Result<LabelSet, Problem> {
+    let mut labels = LabelSet::new();
     if header.name.is_empty() {
         return Err(Problem::NoName);
     }

@@ -1,8 +1,7 @@
 //! Connects the parsers to the sink: finds the cached handle of a series, or asks the sink for a new one.
 
+use model::labels::LabelSet;
 use storage::Metadata;
-
-use crate::labels::MutableLabels;
 
 use super::problem::{Problem, ReadError};
 use super::sample::{ExposedExemplar, ExposedSample, Sink};
@@ -35,7 +34,7 @@ impl<'f, S: Sink> Feed<'f, S> {
         &mut self,
         key: &[u8],
         context: Context,
-        labels: impl FnOnce() -> Result<MutableLabels, Problem>,
+        labels: impl FnOnce() -> Result<LabelSet, Problem>,
     ) -> Result<S::Handle, Problem> {
         // Known series count too: their keys are assembled and hashed at every scrape.
         self.spend(key.len())?;
@@ -70,7 +69,7 @@ impl<'f, S: Sink> Feed<'f, S> {
     }
 
     /// A sample of a series that is given by its labels.
-    pub fn composed(&mut self, labels: &MutableLabels, sample: &ExposedSample<'_>) -> Result<(), Problem> {
+    pub fn composed(&mut self, labels: &LabelSet, sample: &ExposedSample<'_>) -> Result<(), Problem> {
         let mut key = std::mem::take(&mut self.key);
         key.clear();
         for (name, value) in labels.iter() {

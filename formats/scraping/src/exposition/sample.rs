@@ -1,9 +1,8 @@
 //! The output of the parsers: samples, exemplars, metadata, and the trait that receives them.
 
 use model::histogram::Histogram;
+use model::labels::LabelSet;
 use storage::Metadata;
-
-use crate::labels::MutableLabels;
 
 use super::problem::ReadError;
 
@@ -19,7 +18,7 @@ pub enum Value<'a> {
 /// An exemplar: a value with a reference, such as a trace id.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExposedExemplar {
-    pub labels: MutableLabels,
+    pub labels: LabelSet,
     pub value: f64,
     /// Milliseconds since 1970, if the target gave a time.
     pub timestamp_ms: Option<i64>,
@@ -78,7 +77,7 @@ pub trait Sink {
 
     /// Registers a series that is not cached, with all its labels, including empty ones. It may already be registered under another
     /// series text. An error stops parsing and becomes [`super::Problem::Refused`].
-    fn meet(&mut self, labels: &MutableLabels) -> Result<Self::Handle, String>;
+    fn meet(&mut self, labels: &LabelSet) -> Result<Self::Handle, String>;
 
     /// Called for every sample in the body, in order. An error stops parsing.
     fn sample(&mut self, series: Self::Handle, sample: &ExposedSample<'_>) -> Result<(), String>;

@@ -3,9 +3,7 @@
 //! [`end`] finds its end without validating it; [`labels`] parses it strictly. Cached series need only the former.
 
 use memchr::{memchr, memchr2, memchr3};
-use model::labels::{METRIC_NAME, is_classic_label_name};
-
-use crate::labels::{MutableLabels, is_legacy_metric_name};
+use model::labels::{LabelSet, METRIC_NAME, is_classic_label_name, is_legacy_metric_name};
 
 use super::number;
 use super::problem::{LABELS_MAX, Problem, check_entry};
@@ -63,13 +61,13 @@ pub fn quoted_end(bytes: &[u8], mut at: usize) -> Option<usize> {
 }
 
 /// The labels of a whole series text; empty ones are among them.
-pub fn labels(text: &[u8], is_openmetrics: bool, context: Context) -> Result<MutableLabels, Problem> {
+pub fn labels(text: &[u8], is_openmetrics: bool, context: Context) -> Result<LabelSet, Problem> {
     let text = std::str::from_utf8(check_entry(text)?).map_err(|_| Problem::NotUtf8)?;
     let (name, braces) = match text.find('{') {
         Some(brace) => (text[..brace].trim_end_matches([' ', '\t']), Some(&text[brace + 1..])),
         None => (text, None),
     };
-    let mut labels = MutableLabels::new();
+    let mut labels = LabelSet::new();
     if !name.is_empty() {
         if !is_legacy_metric_name(name) {
             return Err(Problem::NoName);
@@ -129,15 +127,15 @@ fn is_written_as_number(value: &[u8]) -> bool {
 }
 
 /// Parses an exemplar's labels, starting after the opening brace, and returns them with the position after the closing one.
-pub fn exemplar_labels(text: &str) -> Result<(MutableLabels, usize), Problem> {
-    let mut labels = MutableLabels::new();
+pub fn exemplar_labels(text: &str) -> Result<(LabelSet, usize), Problem> {
+    let mut labels = LabelSet::new();
     let mut braces = Braces { text, at: 0, is_openmetrics: true };
     braces.read(&mut labels, false)?;
     Ok((labels, braces.at))
 }
 
 /// Normalizes a numeric label. Otherwise a histogram's series would change when its target changes its format or library.
-fn write_as_number(labels: &mut MutableLabels, name: &str) {
+fn write_as_number(labels: &mut LabelSet, name: &str) {
     if let Some(bound) = number::parse_value(labels.get(name).as_bytes()) {
         labels.put(name, model::number::open_metrics(bound));
     }
@@ -163,7 +161,7 @@ impl<'a> Braces<'a> {
     }
 
     /// Reads to the closing brace. One quoted name may be the metric name.
-    fn read(&mut self, labels: &mut MutableLabels, may_name_metric: bool) -> Result<(), Problem> {
+    fn read(&mut self, labels: &mut LabelSet, may_name_metric: bool) -> Result<(), Problem> {
         loop {
             self.skip_blanks();
             if self.peek() == Some(b'}') {
@@ -194,7 +192,7 @@ impl<'a> Braces<'a> {
         }
     }
 
-    fn value_of(&mut self, name: String, labels: &mut MutableLabels) -> Result<(), Problem> {
+    fn value_of(&mut self, name: String, labels: &mut LabelSet) -> Result<(), Problem> {
         if self.peek() != Some(b'=') {
             return Err(Problem::NoEquals);
         }

@@ -1,11 +1,9 @@
 //! Tests of both parsers: small inputs, the series cache, and that damaged input gives an error.
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram};
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use proptest::prelude::*;
 use storage::{Metadata, MetricType};
-
-use crate::labels::MutableLabels;
 
 use super::*;
 
@@ -23,7 +21,7 @@ struct Lines {
 impl Sink for Lines {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &LabelSet) -> Result<u32, String> {
         let others = labels.iter().filter(|(name, _)| *name != METRIC_NAME);
         self.met.push(others.fold(labels.get(METRIC_NAME).to_owned(), |line, (name, value)| format!("{line} {name}={value}")));
         Ok(self.met.len() as u32 - 1)

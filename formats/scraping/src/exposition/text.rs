@@ -8,11 +8,9 @@
 //! too.
 
 use memchr::memchr;
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use storage::MetricType;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::labels::MutableLabels;
 
 use super::HistogramOptions;
 use super::classic_histograms::{Classic, Collected, Collector};
@@ -375,7 +373,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
         }
     }
 
-    fn classic(&mut self, labels: &MutableLabels, classic: &Classic) -> Result<(), Problem> {
+    fn classic(&mut self, labels: &LabelSet, classic: &Classic) -> Result<(), Problem> {
         if self.options.classic_to_custom_buckets {
             match classic.to_custom_buckets() {
                 Some(histogram) => self.feed.composed(labels, &self.attached.sample(Value::Histogram(&histogram)))?,
@@ -389,7 +387,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
     }
 
     /// The ordinary series of a histogram or summary.
-    fn parts(&mut self, labels: &MutableLabels, classic: &Classic, suffix: &str, bound_label: &str) -> Result<(), Problem> {
+    fn parts(&mut self, labels: &LabelSet, classic: &Classic, suffix: &str, bound_label: &str) -> Result<(), Problem> {
         let name = labels.get(METRIC_NAME);
         let mut part = labels.clone();
         for (suffix, value) in [("_count", classic.count.unwrap_or_default()), ("_sum", classic.sum)] {

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
+use model::labels::NameValidation;
 use yaml::section::Fields;
 use yaml::setting::{Context, FilePath, Setting, read_or_zero};
 use yaml::{Kind, Node, Position, YamlError};
-
-use crate::labels::NameValidation;
 
 use super::alerting::Alerting;
 use super::files::{Files, has_star_only_in_name};

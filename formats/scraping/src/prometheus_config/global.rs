@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::exposition::{Escaping, ScrapeProtocol};
-use crate::labels::NameValidation;
+use model::labels::NameValidation;
 use yaml::section::{Check, Fields};
 use yaml::setting::{ByteSize, Context, FilePath, Setting};
 use yaml::{Node, YamlError, section, word_setting};
@@ -93,7 +93,7 @@ pub fn default_escaping(names: NameValidation) -> Escaping {
 word_setting!(ScrapeProtocol, const IS_OPTIONAL_ELEMENT: bool = true;);
 word_setting!(Escaping);
 
-impl Setting for NameValidation {
+impl Setting<Global> for NameValidation {
     fn read(node: &Node, _: &Context) -> Result<Self, YamlError> {
         match node.as_text() {
             Some("utf8") => Ok(NameValidation::Utf8),

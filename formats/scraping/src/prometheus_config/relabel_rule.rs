@@ -1,8 +1,8 @@
 //! A relabelling rule as a field of the configuration.
 
-use crate::labels::NameValidation;
 use crate::relabel::{Action, Rule, RuleFields};
 use crate::target_group::TargetGroup;
+use model::labels::NameValidation;
 use yaml::section::Fields;
 use yaml::setting::{Context, Setting, read_or_zero};
 use yaml::{Node, YamlError};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::exposition::{Escaping, ScrapeProtocol, protocol};
-use crate::labels::NameValidation;
 use crate::relabel::Rule;
 use crate::target_group::ADDRESS;
+use model::labels::NameValidation;
 use yaml::http_config::HttpConfig;
 use yaml::section::{Check, Fields};
 use yaml::setting::{ByteSize, Context, FilePath, Setting};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use model::labels::LabelSet;
 use serde_json::{Value, json};
 
 use crate::duration;
-use crate::labels::MutableLabels;
 use crate::prometheus_config::Setting;
 use crate::relabel::{Rule, relabel_steps};
 
@@ -30,8 +30,8 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 /// port that it listens on.
 pub fn active_target(job_name: &str, target: &Target, health: &Health, outside: &str, own_port: u16) -> Value {
     json!({
-        "discoveredLabels": labels(&target.discovered),
-        "labels": labels(&target.labels),
+        "discoveredLabels": target.discovered,
+        "labels": target.labels,
         "scrapePool": job_name,
         "scrapeUrl": target.url,
         "globalUrl": global_url(&target.url, outside, own_port),
@@ -45,17 +45,13 @@ pub fn active_target(job_name: &str, target: &Target, health: &Health, outside: 
 }
 
 /// An element of `droppedTargets`.
-pub fn dropped_target(job_name: &str, discovered: &MutableLabels) -> Value {
-    json!({ "discoveredLabels": labels(discovered), "scrapePool": job_name })
+pub fn dropped_target(job_name: &str, discovered: &LabelSet) -> Value {
+    json!({ "discoveredLabels": discovered, "scrapePool": job_name })
 }
 
 /// The steps of `relabel_steps`: `{rule, output, keep}`. They are made one at a time, because each has a copy of the labels.
-pub fn steps(rules: &[Rule], discovered: &MutableLabels) -> impl Iterator<Item = Value> {
-    relabel_steps(rules, discovered).map(|step| json!({ "rule": rule(step.rule), "output": labels(&step.output), "keep": step.keep }))
-}
-
-fn labels(labels: &MutableLabels) -> Value {
-    labels.iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<serde_json::Map<_, _>>().into()
+pub fn steps(rules: &[Rule], discovered: &LabelSet) -> impl Iterator<Item = Value> {
+    relabel_steps(rules, discovered).map(|step| json!({ "rule": rule(step.rule), "output": step.output, "keep": step.keep }))
 }
 
 /// A rule with the fields that the configuration has.
@@ -113,8 +109,8 @@ mod tests {
     #[test]
     fn steps_are_made_one_at_a_time() {
         let fields = crate::relabel::RuleFields { target_label: "a".to_owned(), replacement: "b".to_owned(), ..Default::default() };
-        let rules = [Rule::new(fields, crate::labels::NameValidation::Utf8).expect("a rule")];
-        let first = steps(&rules, &MutableLabels::default()).next().expect("a step");
+        let rules = [Rule::new(fields, model::labels::NameValidation::Utf8).expect("a rule")];
+        let first = steps(&rules, &LabelSet::default()).next().expect("a step");
         assert_eq!((&first["output"], &first["keep"]), (&json!({"a": "b"}), &json!(true)));
     }
 }

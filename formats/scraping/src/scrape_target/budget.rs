@@ -1,8 +1,7 @@
 //! What samples and series cost while a body is parsed, and how that is reserved.
 
 use model::histogram::Histogram;
-
-use crate::labels::MutableLabels;
+use model::labels::LabelSet;
 
 /// Memory of one sample until it is written: in the scrape cache, in the batch, and in the caller's own form.
 pub const SAMPLE_BYTES: usize = 72;
@@ -49,8 +48,8 @@ impl<'a> Budget<'a> {
     }
 }
 
-pub fn new_series_bytes(labels: &MutableLabels, target: &MutableLabels) -> usize {
-    let text_bytes = |labels: &MutableLabels| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
+pub fn new_series_bytes(labels: &LabelSet, target: &LabelSet) -> usize {
+    let text_bytes = |labels: &LabelSet| labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
     let has_all = target.iter().all(|(name, value)| labels.get(name) == value);
     let shared = if has_all { text_bytes(target).min(SHARED_LABEL_BYTES) } else { 0 };
     SERIES_BYTES + text_bytes(labels).saturating_sub(shared)

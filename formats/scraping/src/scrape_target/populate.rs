@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::duration;
 use crate::exposition::HistogramOptions;
-use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::{LabelsTooLarge, try_relabel};
 use crate::target_group::{ADDRESS, META, TargetGroup};
+use model::labels::LabelSet;
 use storage::labels::LABELS_MAX;
 
 use super::target::Target;
@@ -71,10 +71,10 @@ impl fmt::Display for TargetFailure {
 pub struct Targets {
     pub active: Vec<Target>,
     /// Discovered labels of those that relabelling dropped, at most `keep_dropped_targets`.
-    pub dropped: Vec<MutableLabels>,
+    pub dropped: Vec<LabelSet>,
     pub dropped_count: usize,
     /// Discovered labels and the reason.
-    pub failed: Vec<(MutableLabels, TargetFailure)>,
+    pub failed: Vec<(LabelSet, TargetFailure)>,
 }
 
 impl Targets {
@@ -107,8 +107,8 @@ pub fn targets_of(job: &ScrapeConfig, groups: &[TargetGroup]) -> Targets {
 
 /// The labels of a target before relabelling: its own, those of its group, and the job's settings where
 /// neither says otherwise.
-fn discovered_labels(job: &ScrapeConfig, group: &MutableLabels, target: &MutableLabels) -> MutableLabels {
-    let mut labels: MutableLabels = target.iter().filter(|(_, value)| !value.is_empty()).collect();
+fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> LabelSet {
+    let mut labels: LabelSet = target.iter().filter(|(_, value)| !value.is_empty()).collect();
     let switch = |value: Option<bool>| value.unwrap_or_default().to_string();
     let defaults = [
         ("job", job.job_name.clone()),
@@ -136,7 +136,7 @@ fn discovered_labels(job: &ScrapeConfig, group: &MutableLabels, target: &Mutable
 }
 
 /// `None`: dropped by relabelling.
-fn populate(job: &ScrapeConfig, discovered: MutableLabels) -> Result<Option<Target>, TargetFailure> {
+fn populate(job: &ScrapeConfig, discovered: LabelSet) -> Result<Option<Target>, TargetFailure> {
     let mut labels = discovered.clone();
     if !try_relabel(&job.relabel_configs, &mut labels).map_err(TargetFailure::Relabelling)? {
         return Ok(None);
@@ -170,7 +170,7 @@ fn populate(job: &ScrapeConfig, discovered: MutableLabels) -> Result<Option<Targ
 }
 
 /// The job's URL parameters; a label `__param_NAME` replaces the first value.
-fn parameters(job: &ScrapeConfig, labels: &MutableLabels) -> std::collections::BTreeMap<String, Vec<String>> {
+fn parameters(job: &ScrapeConfig, labels: &LabelSet) -> std::collections::BTreeMap<String, Vec<String>> {
     let mut parameters = job.params.clone();
     for (name, value) in labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(PARAMETER)?, value))) {
         let values = parameters.entry(name.to_owned()).or_default();
@@ -182,14 +182,14 @@ fn parameters(job: &ScrapeConfig, labels: &MutableLabels) -> std::collections::B
     parameters
 }
 
-fn duration_of(labels: &MutableLabels, name: &'static str) -> Result<Duration, TargetFailure> {
+fn duration_of(labels: &LabelSet, name: &'static str) -> Result<Duration, TargetFailure> {
     let text = labels.get(name);
     let duration = duration::parse(text).ok_or_else(|| TargetFailure::BadDuration(name, text.to_owned()))?;
     if duration.is_zero() { Err(TargetFailure::ZeroDuration(name)) } else { Ok(duration) }
 }
 
 /// As Go's `ParseBool`; absent is false.
-fn switch_of(labels: &MutableLabels, name: &'static str) -> Result<bool, TargetFailure> {
+fn switch_of(labels: &LabelSet, name: &'static str) -> Result<bool, TargetFailure> {
     match labels.get(name) {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

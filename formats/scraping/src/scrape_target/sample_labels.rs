@@ -1,8 +1,7 @@
 //! From the labels that a target exposes to those that are stored.
 
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 
-use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::try_relabel;
 
@@ -22,7 +21,7 @@ pub enum LabelError {
 ///
 /// Where both have a label the target's wins and the exposed one becomes `exported_NAME`; with `honor_labels` the exposed one wins, and an
 /// exposed empty label removes the target's.
-pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &MutableLabels) -> Result<Option<MutableLabels>, LabelError> {
+pub fn stored_labels(job: &ScrapeConfig, target: &LabelSet, exposed: &LabelSet) -> Result<Option<LabelSet>, LabelError> {
     let mut labels = exposed.clone();
     if job.honor_labels {
         for (name, value) in target.iter().filter(|(name, _)| !exposed.contains(name)) {
@@ -40,7 +39,7 @@ pub fn stored_labels(job: &ScrapeConfig, target: &MutableLabels, exposed: &Mutab
     Ok(Some(labels))
 }
 
-fn join(labels: &mut MutableLabels, target: &MutableLabels) {
+fn join(labels: &mut LabelSet, target: &LabelSet) {
     let mut clashes = Vec::new();
     for (name, value) in target.iter() {
         let exposed = labels.get(name);
@@ -59,7 +58,7 @@ fn join(labels: &mut MutableLabels, target: &MutableLabels) {
     }
 }
 
-fn check_names(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
+fn check_names(job: &ScrapeConfig, labels: &LabelSet) -> Result<(), String> {
     let name = labels.get(METRIC_NAME);
     if name.is_empty() {
         return Err("a sample has no metric name after metric_relabel_configs; labelkeep may have taken __name__ away".to_owned());
@@ -74,7 +73,7 @@ fn check_names(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String>
     Ok(())
 }
 
-fn check_limits(job: &ScrapeConfig, labels: &MutableLabels) -> Result<(), String> {
+fn check_limits(job: &ScrapeConfig, labels: &LabelSet) -> Result<(), String> {
     let (name, limit) = (labels.get(METRIC_NAME), job.label_limit);
     if limit > 0 && labels.len() as u64 > limit {
         return Err(format!("{name} has {} labels with those of the target, label_limit is {limit}", labels.len()));

@@ -1,8 +1,7 @@
 //! The stored series of one target, and which of them the last scrape had.
 
 use hashbrown::HashTable;
-
-use crate::labels::MutableLabels;
+use model::labels::LabelSet;
 
 /// One stored series.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +36,7 @@ impl<S: Copy> SeriesTable<S> {
 
     /// The index of a series. A 64-bit hash suffices within one target; see `SeriesMemory`. `store` creates the reference for a new series,
     /// and its error is passed on.
-    pub fn place<E>(&mut self, labels: &MutableLabels, store: impl FnOnce(&MutableLabels) -> Result<S, E>) -> Result<u32, E> {
+    pub fn place<E>(&mut self, labels: &LabelSet, store: impl FnOnce(&LabelSet) -> Result<S, E>) -> Result<u32, E> {
         let hash = labels.stable_hash();
         let series = &self.series;
         if let Some(place) = self.by_hash.find(hash, |&place| series[place as usize].hash == hash) {

@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use storage::Metadata;
 use storage::exemplar::LABEL_CHARS_MAX;
 
 use crate::exposition::{self, ExposedSample, Format, ReadError, SeriesMemory, Sink, Value};
-use crate::labels::MutableLabels;
 use crate::prometheus_config::ScrapeConfig;
 
 use super::budget::{Budget, DROPPED_BYTES, SAMPLE_BYTES, histogram_bytes, new_series_bytes};
@@ -132,7 +131,7 @@ impl<S: Copy> ScrapeState<S> {
         &mut self,
         scrape: &Scrape<'_>,
         answer: Result<ScrapeResponse<'_>, Failure>,
-        store: &mut dyn FnMut(&MutableLabels) -> S,
+        store: &mut dyn FnMut(&LabelSet) -> S,
         batch: &mut Batch<S>,
     ) -> Report {
         self.try_apply(scrape, answer, store, batch, &|| false).unwrap_or_default()
@@ -144,7 +143,7 @@ impl<S: Copy> ScrapeState<S> {
         &mut self,
         scrape: &Scrape<'_>,
         answer: Result<ScrapeResponse<'_>, Failure>,
-        store: &mut dyn FnMut(&MutableLabels) -> S,
+        store: &mut dyn FnMut(&LabelSet) -> S,
         batch: &mut Batch<S>,
         is_late: &dyn Fn() -> bool,
     ) -> Option<Report> {
@@ -199,7 +198,7 @@ impl<S: Copy> ScrapeState<S> {
         &mut self,
         scrape: &Scrape<'_>,
         answer: ScrapeResponse<'_>,
-        store: &mut dyn FnMut(&MutableLabels) -> S,
+        store: &mut dyn FnMut(&LabelSet) -> S,
         batch: &mut Batch<S>,
         is_late: &dyn Fn() -> bool,
     ) -> Option<Report> {
@@ -244,7 +243,7 @@ impl<S: Copy> ScrapeState<S> {
         scrape: &Scrape<'_>,
         report: &Report,
         body_bytes: f64,
-        store: &mut dyn FnMut(&MutableLabels) -> S,
+        store: &mut dyn FnMut(&LabelSet) -> S,
         batch: &mut Batch<S>,
     ) {
         let values = [
@@ -288,7 +287,7 @@ struct Reading<'a, S> {
     series: &'a mut SeriesTable<S>,
     /// The newest timestamp of each series in this body, by index; empty if the target exposes none.
     exposed_times: Vec<i64>,
-    store: &'a mut dyn FnMut(&MutableLabels) -> S,
+    store: &'a mut dyn FnMut(&LabelSet) -> S,
     batch: &'a mut Batch<S>,
     report: Report,
     budget: Budget<'a>,
@@ -299,7 +298,7 @@ struct Reading<'a, S> {
 impl<S: Copy> Sink for Reading<'_, S> {
     type Handle = u32;
 
-    fn meet(&mut self, exposed: &MutableLabels) -> Result<u32, String> {
+    fn meet(&mut self, exposed: &LabelSet) -> Result<u32, String> {
         self.budget.check_time()?;
         let target = &self.scrape.target.labels;
         let mut labels = match stored_labels(self.scrape.job, target, exposed) {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use model::labels::LabelSet;
+
 use crate::exposition::HistogramOptions;
-use crate::labels::MutableLabels;
 
 /// A target that is scraped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
     /// The labels added to its series; no name begins with `__`.
-    pub labels: MutableLabels,
+    pub labels: LabelSet,
     /// Before relabelling, for the API.
-    pub discovered: MutableLabels,
+    pub discovered: LabelSet,
     pub url: String,
     /// A path to connect to instead of the URL's address.
     pub unix_socket: Option<String>,
@@ -29,7 +30,7 @@ const TICK_MAX_MS: i64 = 50;
 
 impl Target {
     /// FNV-1a over the hash of all labels that are left after relabelling, and the URL, as Prometheus does.
-    pub(super) fn hash_of(labels: &MutableLabels, url: &str) -> u64 {
+    pub(super) fn hash_of(labels: &LabelSet, url: &str) -> u64 {
         let text = format!("{:016}{url}", labels.stable_hash());
         text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
     }
@@ -72,14 +73,14 @@ mod tests {
     use proptest::prelude::*;
 
     fn target(hash: u64, interval: Duration) -> Target {
-        let (labels, histograms) = (MutableLabels::new(), HistogramOptions::default());
+        let (labels, histograms) = (LabelSet::new(), HistogramOptions::default());
         let (url, unix_socket) = ("http://h/".to_owned(), None);
         Target { discovered: labels.clone(), labels, url, unix_socket, interval, timeout: interval, histograms, hash }
     }
 
     #[test]
     fn the_phase_depends_on_the_target_alone() {
-        let labels: MutableLabels = [("__address__", "h:1"), ("job", "j")].into_iter().collect();
+        let labels: LabelSet = [("__address__", "h:1"), ("job", "j")].into_iter().collect();
         // The number must never change: nodes of two versions share targets.
         assert_eq!(Target::hash_of(&labels, "http://h:1/metrics"), Target::hash_of(&labels.clone(), "http://h:1/metrics"));
         assert_ne!(Target::hash_of(&labels, "http://h:1/metrics"), Target::hash_of(&labels, "http://h:1/other"));

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use model::labels::LabelSet;
 use proptest::prelude::*;
 
 use crate::exposition::Format;
-use crate::labels::MutableLabels;
 use crate::prometheus_config::setting::Context;
 use crate::prometheus_config::{Global, ScrapeConfig};
 use crate::target_group::TargetGroup;
@@ -18,7 +18,7 @@ struct Bench {
     job: ScrapeConfig,
     target: Target,
     state: ScrapeState<u32>,
-    stored: Vec<MutableLabels>,
+    stored: Vec<LabelSet>,
     batch: Batch<u32>,
     now_ms: i64,
     bytes_max: usize,
@@ -53,7 +53,7 @@ impl Bench {
         let reserve = &mut |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or_else(|| "no room".to_owned());
         let answer = answer.map(|body| ScrapeResponse { format: Format::Text, body: body.as_bytes(), reserve });
         let stored = &mut self.stored;
-        let mut store = |labels: &MutableLabels| {
+        let mut store = |labels: &LabelSet| {
             stored.push(labels.clone());
             stored.len() as u32 - 1
         };

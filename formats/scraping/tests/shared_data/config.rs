@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use model::labels::NameValidation;
 use proptest::prelude::*;
 use scraping::duration;
 use scraping::exposition::Escaping;
-use scraping::labels::NameValidation;
 use scraping::prometheus_config::service_discovery::OTHER_KINDS;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Config, Disk, Files, HttpConfig, ScrapeConfig, Setting};

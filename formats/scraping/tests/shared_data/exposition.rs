@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use model::labels::LabelSet;
 use scraping::exposition::{ExposedExemplar, ExposedSample, Format, HistogramOptions, SeriesMemory, Sink, Value, number, read};
-use scraping::labels::MutableLabels;
 use storage::Metadata;
 use yaml::Node;
 
@@ -11,7 +11,7 @@ use crate::support::{all, cases, field, folder, is_true, labels, text};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Read {
-    labels: MutableLabels,
+    labels: LabelSet,
     value: String,
     timestamp_ms: Option<i64>,
     exemplars: Vec<ExposedExemplar>,
@@ -20,7 +20,7 @@ pub struct Read {
 /// Keeps everything it is given.
 #[derive(Default)]
 pub struct Keeper {
-    met: Vec<MutableLabels>,
+    met: Vec<LabelSet>,
     pub samples: Vec<Read>,
     pub families: Vec<Metadata>,
 }
@@ -28,7 +28,7 @@ pub struct Keeper {
 impl Sink for Keeper {
     type Handle = u32;
 
-    fn meet(&mut self, labels: &MutableLabels) -> Result<u32, String> {
+    fn meet(&mut self, labels: &LabelSet) -> Result<u32, String> {
         let mut labels = labels.clone();
         labels.retain(|_, value| !value.is_empty());
         self.met.push(labels);

@@ -1,6 +1,6 @@
 //! `relabel.yaml`
 
-use scraping::labels::NameValidation;
+use model::labels::NameValidation;
 use scraping::relabel::{Action, Rule, RuleFields, RuleProblem, relabel, relabel_steps};
 use yaml::Node;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use scraping::labels::MutableLabels;
+use model::labels::LabelSet;
 use yaml::Node;
 
 /// `shared/scraping` of the nearest folder above that has it.
@@ -35,7 +35,7 @@ pub fn is_true(case: &Node, name: &str) -> bool {
     field(case, name) == "true"
 }
 
-pub fn labels(node: &Node) -> MutableLabels {
+pub fn labels(node: &Node) -> LabelSet {
     node.entries().unwrap().iter().map(|(key, value)| (key.name.clone(), value.as_text().unwrap_or_default())).collect()
 }
 

@@ -1,7 +1,7 @@
 //! `targets.yaml` and `samples.yaml`
 
+use model::labels::LabelSet;
 use scraping::duration;
-use scraping::labels::MutableLabels;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{Global, ScrapeConfig};
 use scraping::scrape_target::{stored_labels, targets_of};
@@ -41,7 +41,7 @@ fn job_of(case: &Node) -> ScrapeConfig {
     if let Some(rules) = case.get("rules") {
         entries.push(("metric_relabel_configs", rules.clone()));
     }
-    if names(case) == scraping::labels::NameValidation::Legacy {
+    if names(case) == model::labels::NameValidation::Legacy {
         entries.push(("metric_name_validation_scheme", Node::from_text("legacy")));
     }
     let limits = case.get("limits").and_then(Node::entries).unwrap_or_default();
@@ -71,7 +71,7 @@ fn the_phase_of_a_target_never_changes() {
     let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
     let config = yaml::parse("job_name: j").unwrap();
     let first = targets_of(&job(&config), &groups).active.remove(0);
-    assert_eq!(first.labels, [("instance", "h:1"), ("job", "j")].into_iter().collect::<MutableLabels>());
+    assert_eq!(first.labels, [("instance", "h:1"), ("job", "j")].into_iter().collect::<LabelSet>());
     // This number is the same on every node and in every version.
     assert_eq!(first.phase_ms(), 38_377);
 }

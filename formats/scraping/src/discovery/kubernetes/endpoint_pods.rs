@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::discovery::limits::DiscoveryBudget;
-use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
 
@@ -17,7 +17,7 @@ use super::pod::{container_labels, containers, pod_labels};
 pub struct EndpointPods<'c> {
     pub cluster: &'c Cluster,
     pub attach: &'c AttachMetadata,
-    pub targets: Vec<MutableLabels>,
+    pub targets: Vec<LabelSet>,
     /// Each target has all annotations of its pod, and an object can reference one pod thousands of times.
     room: DiscoveryBudget,
     /// Each pod with the ports that already are targets.
@@ -56,7 +56,7 @@ impl<'c> EndpointPods<'c> {
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
-    pub fn finish(mut self) -> Result<Vec<MutableLabels>, DiscoveryError> {
+    pub fn finish(mut self) -> Result<Vec<LabelSet>, DiscoveryError> {
         for (pod, covered) in self.seen.into_values() {
             let ip = text(pod, "/status/podIP");
             if ip.is_empty() {

@@ -1,9 +1,9 @@
 //! Role `endpointslice`: parts of a service's addresses.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text, texts};
-use crate::labels::{MutableLabels, sanitized};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, sanitized, text, texts};
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, namespaced, object_labels};
@@ -16,7 +16,7 @@ fn service_of<'c>(cluster: &'c Cluster, slice: &Value) -> Option<&'c Value> {
     cluster.get(Kind::Service, &namespaced(&text(slice, "/metadata/namespace"), &name))
 }
 
-pub fn slice_labels(cluster: &Cluster, slice: &Value) -> MutableLabels {
+pub fn slice_labels(cluster: &Cluster, slice: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(slice, "/metadata/namespace"));
     meta.set("endpointslice_address_type", text(slice, "/addressType"));

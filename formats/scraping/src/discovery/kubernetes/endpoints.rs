@@ -1,16 +1,16 @@
 //! Role `endpoints`: the older list of a service's addresses.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
-use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, key, object_labels};
 use super::endpoint_pods::EndpointPods;
 use super::service::service_labels;
 
-pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> MutableLabels {
+pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(endpoints, "/metadata/namespace"));
     // The service of the same name.

@@ -1,15 +1,15 @@
 //! Role `ingress`: each host and path.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, list, text};
 use crate::discovery::limits::DiscoveryBudget;
-use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
 
-pub fn ingress_labels(ingress: &Value) -> MutableLabels {
+pub fn ingress_labels(ingress: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(ingress, "/metadata/namespace"));
     meta.set("ingress_class_name", text(ingress, "/spec/ingressClassName"));
@@ -17,7 +17,7 @@ pub fn ingress_labels(ingress: &Value) -> MutableLabels {
     meta.labels
 }
 
-pub fn targets(ingress: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
+pub fn targets(ingress: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let tls_hosts: Vec<&str> = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
     let mut targets = Vec::new();
     for rule in list(ingress, "/spec/rules") {

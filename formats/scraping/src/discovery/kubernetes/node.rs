@@ -1,9 +1,9 @@
 //! Role `node`: the kubelet of each node.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, text};
-use crate::labels::{MutableLabels, sanitized};
+use crate::discovery::json::{MetaLabels, address, list, sanitized, text};
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
@@ -11,7 +11,7 @@ use super::cluster::{PREFIX, object_labels};
 /// The address types of a node, in order of preference.
 const ADDRESS_TYPES: [&str; 6] = ["InternalIP", "InternalDNS", "ExternalIP", "ExternalDNS", "LegacyHostIP", "Hostname"];
 
-pub fn node_labels(node: &Value) -> MutableLabels {
+pub fn node_labels(node: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("node_provider_id", text(node, "/spec/providerID"));
     for condition in list(node, "/status/conditions") {
@@ -22,7 +22,7 @@ pub fn node_labels(node: &Value) -> MutableLabels {
     meta.labels
 }
 
-pub fn targets(node: &Value) -> Vec<MutableLabels> {
+pub fn targets(node: &Value) -> Vec<LabelSet> {
     let addresses = list(node, "/status/addresses");
     let first = |kind: &str| addresses.iter().find(|address| text(address, "/type") == kind).map(|address| text(address, "/address"));
     let Some(host) = ADDRESS_TYPES.into_iter().find_map(first) else { return Vec::new() };

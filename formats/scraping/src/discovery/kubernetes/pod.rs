@@ -1,17 +1,17 @@
 //! Role `pod`: each declared port of each container.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::discovery::limits::DiscoveryBudget;
-use crate::labels::MutableLabels;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, controller, namespaced, object_labels};
 
 /// Labels that every target of a pod has, except its namespace.
-pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> MutableLabels {
+pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set_all(
         pod,
@@ -66,7 +66,7 @@ pub fn container_labels(container: &Value, is_init: bool, port: Option<&Value>) 
 }
 
 /// A pod without an address has no targets yet; a container without ports is one target at the address alone.
-pub fn targets(pod: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
+pub fn targets(pod: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let ip = text(pod, "/status/podIP");
     let mut targets = Vec::new();
     if ip.is_empty() {

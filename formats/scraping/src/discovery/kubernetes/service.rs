@@ -1,22 +1,22 @@
 //! Role `service`: each port at the name that the cluster's DNS knows.
 
+use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::discovery::limits::DiscoveryBudget;
-use crate::labels::MutableLabels;
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
 
-pub fn service_labels(service: &Value) -> MutableLabels {
+pub fn service_labels(service: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(service, "/metadata/namespace"));
     object_labels(&mut meta, service, "service");
     meta.labels
 }
 
-pub fn targets(service: &Value, mut room: DiscoveryBudget) -> Result<Vec<MutableLabels>, DiscoveryError> {
+pub fn targets(service: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let host = format!("{}.{}.svc", text(service, "/metadata/name"), text(service, "/metadata/namespace"));
     let target = |port: &Value| {
         let mut meta = MetaLabels::new(PREFIX);

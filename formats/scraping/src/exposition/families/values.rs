@@ -1,16 +1,15 @@
 //! Parsers for fields that several messages share: numbers, timestamps, labels and exemplars.
 
-use model::labels::METRIC_NAME;
+use model::labels::{LabelSet, METRIC_NAME};
 use storage::histogram::NORMAL_NAN_BITS;
 
 use crate::exposition::problem::{LABELS_MAX, Problem};
 use crate::exposition::sample::ExposedExemplar;
 use crate::exposition::wire::Field;
-use crate::labels::MutableLabels;
 use crate::protobuf::Cursor;
 
 /// The labels of `LabelPair { name 1; value 2 }` messages.
-pub fn read_labels(pairs: &[&[u8]], labels: &mut MutableLabels) -> Result<(), Problem> {
+pub fn read_labels(pairs: &[&[u8]], labels: &mut LabelSet) -> Result<(), Problem> {
     for pair in pairs {
         let (mut name, mut value) = ("", "");
         let mut fields = Cursor::new(pair);

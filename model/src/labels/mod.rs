@@ -1,12 +1,17 @@
-//! Label sets: sorted, cheap to clone, sharing their strings.
+//! The two kinds of label sets, as in Prometheus: [`Labels`] identifies a series and is shared; [`LabelSet`] is changed in place.
+
+mod set;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use crate::quote::quote;
+
+pub use set::LabelSet;
 
 /// The label that holds the metric name.
 pub const METRIC_NAME: &str = "__name__";
@@ -49,7 +54,7 @@ impl Label {
 /// A set of labels.
 ///
 /// Invariants: sorted by name, no name twice, no empty value (an empty value means that the label is absent; but see
-/// [`Labels::from_map_keeping_empty`]). Cloning copies one pointer.
+/// [`Labels::keeping_empty`]). Cloning copies one pointer.
 /// The order of two sets is Prometheus's: label by label, name before value, and a set that is a prefix of the other comes first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(Arc<[Label]>);
@@ -87,9 +92,14 @@ impl Labels {
         Self::from_vec(pairs.into_iter().map(|(name, value)| Label::new(name.as_ref(), value.as_ref())).collect())
     }
 
-    /// The entries of a map, even the empty ones, which templates show. Never the labels of a series.
-    pub fn from_map_keeping_empty(map: &BTreeMap<String, String>) -> Self {
-        Self(map.iter().map(|(name, value)| Label::new(name.as_str(), value.as_str())).collect())
+    /// The labels of `set`, even the empty ones, which templates show. Never the labels of a series.
+    pub fn keeping_empty(set: &LabelSet) -> Self {
+        Self(set.iter().map(|(name, value)| Label::new(name, value)).collect())
+    }
+
+    /// Names and values, by name.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.iter().map(|label| (&*label.name, &*label.value))
     }
 
     /// The value of `name`, empty when there is none.
@@ -202,6 +212,18 @@ impl FromIterator<Label> for Labels {
     }
 }
 
+impl Serialize for Labels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.pairs())
+    }
+}
+
+impl<'de> Deserialize<'de> for Labels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        LabelSet::deserialize(deserializer).map(Self::from_pairs)
+    }
+}
+
 /// `{a="1", b="2"}`, the metric name as an ordinary label, as Prometheus prints label sets.
 impl fmt::Display for Labels {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -234,6 +256,42 @@ pub fn is_classic_label_name(name: &str) -> bool {
     !bytes.is_empty() && !bytes[0].is_ascii_digit() && bytes.iter().all(|&byte| byte == b'_' || byte.is_ascii_alphanumeric())
 }
 
+/// Whether a metric name is valid without quotes: like a label name, but it may contain colons.
+#[inline]
+pub fn is_legacy_metric_name(name: &str) -> bool {
+    let mut bytes = name.bytes();
+    bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || matches!(first, b'_' | b':'))
+        && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':'))
+}
+
+/// Which names are allowed (`metric_name_validation_scheme`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum NameValidation {
+    /// Any text that is not empty.
+    #[default]
+    Utf8,
+    /// Letters, digits, `_`, and `:` in names of metrics.
+    Legacy,
+}
+
+impl NameValidation {
+    /// Whether a label may have this name.
+    pub fn allows_label(self, name: &str) -> bool {
+        match self {
+            NameValidation::Utf8 => !name.is_empty(),
+            NameValidation::Legacy => is_classic_label_name(name),
+        }
+    }
+
+    /// Whether a metric may have this name.
+    pub fn allows_metric(self, name: &str) -> bool {
+        match self {
+            NameValidation::Utf8 => !name.is_empty(),
+            NameValidation::Legacy => is_legacy_metric_name(name),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -261,6 +319,14 @@ mod tests {
     #[test]
     fn names_beyond_the_classic_form_are_quoted() {
         assert_eq!(Labels::from_pairs([("a.b", "x\"y")]).to_string(), r#"{"a.b"="x\"y"}"#);
+    }
+
+    #[test]
+    fn names_follow_their_scheme() {
+        assert!(
+            is_legacy_metric_name("a:b") && !is_classic_label_name("a:b") && !is_classic_label_name("1a") && !is_classic_label_name("")
+        );
+        assert!(NameValidation::Utf8.allows_label("a.b") && !NameValidation::Legacy.allows_label("a.b"));
     }
 
     #[test]
