@@ -172,49 +172,47 @@ pub enum MetricValue {
     },
 }
 
-impl Page {
-    pub fn family(&mut self, name: &str, kind: &'static str, help: &'static str) {
-        self.families.push(Family { name: name.to_string(), kind, help, series: Vec::new() });
+impl From<f64> for MetricValue {
+    fn from(value: f64) -> MetricValue {
+        MetricValue::Number(value)
     }
+}
 
-    /// Adds a sample to the current family. `labels` are the label pairs without braces; values must already be escaped.
-    pub fn sample(&mut self, name: &str, labels: &str, value: f64) {
-        self.push(name, labels, MetricValue::Number(value));
-    }
-
-    pub fn counter(&mut self, name: &str, help: &'static str, value: u64) {
-        self.family(name, "counter", help);
-        self.sample(name, "", value as f64);
-    }
-
-    pub fn gauge(&mut self, name: &str, help: &'static str, value: f64) {
-        self.family(name, "gauge", help);
-        self.sample(name, "", value);
-    }
-
-    pub fn histogram(&mut self, name: &str, help: &'static str, histogram: &DurationHistogram) {
-        self.family(name, "histogram", help);
-        self.histogram_series(name, "", histogram);
-    }
-
-    /// Adds a histogram to the current family.
-    pub fn histogram_series(&mut self, name: &str, labels: &str, histogram: &DurationHistogram) {
+impl From<&DurationHistogram> for MetricValue {
+    fn from(histogram: &DurationHistogram) -> MetricValue {
         let mut cumulative = 0;
         let bounds = DURATION_BOUNDS.into_iter().chain([f64::INFINITY]);
         let buckets = bounds.zip(&histogram.buckets).map(|(bound, bucket)| {
             cumulative += bucket.load(Ordering::Relaxed);
             (bound, cumulative)
         });
-        let buckets = buckets.collect();
-        let sum = histogram.sum_microseconds.load(Ordering::Relaxed) as f64 / 1e6;
-        self.push(name, labels, MetricValue::Histogram { buckets, sum });
+        MetricValue::Histogram { buckets: buckets.collect(), sum: histogram.sum_microseconds.load(Ordering::Relaxed) as f64 / 1e6 }
+    }
+}
+
+impl Page {
+    /// Adds a family. Each series is its label pairs without braces, already escaped ([`label_pair`]), and its value.
+    pub fn family<L: Into<String>, V: Into<MetricValue>>(
+        &mut self,
+        name: &str,
+        kind: &'static str,
+        help: &'static str,
+        series: impl IntoIterator<Item = (L, V)>,
+    ) {
+        let series = series.into_iter().map(|(labels, value)| Metric { labels: labels.into(), value: value.into() }).collect();
+        self.families.push(Family { name: name.to_string(), kind, help, series });
     }
 
-    fn push(&mut self, name: &str, labels: &str, value: MetricValue) {
-        debug_assert_eq!(self.families.last().map(|family| family.name.as_str()), Some(name));
-        if let Some(family) = self.families.last_mut() {
-            family.series.push(Metric { labels: labels.to_string(), value });
-        }
+    pub fn counter(&mut self, name: &str, help: &'static str, value: u64) {
+        self.family(name, "counter", help, [("", value as f64)]);
+    }
+
+    pub fn gauge(&mut self, name: &str, help: &'static str, value: f64) {
+        self.family(name, "gauge", help, [("", value)]);
+    }
+
+    pub fn histogram(&mut self, name: &str, help: &'static str, histogram: &DurationHistogram) {
+        self.family(name, "histogram", help, [("", histogram)]);
     }
 
     pub fn into_families(self) -> Vec<Family> {
@@ -272,11 +270,9 @@ impl SelfMetrics {
 
     fn write_http(&self, page: &mut Page) {
         page.gauge("tern_http_requests_in_flight", "HTTP requests being answered.", self.http_in_flight.get() as f64);
-        let name = "tern_http_request_duration_seconds";
-        page.family(name, "histogram", "HTTP requests by route and status code.");
-        for ((route, code), histogram) in self.http.series.read().iter() {
-            page.histogram_series(name, &format!("route=\"{route}\",code=\"{code}\""), histogram);
-        }
+        let all = self.http.series.read();
+        let series = all.iter().map(|((route, code), histogram)| (format!("route=\"{route}\",code=\"{code}\""), &**histogram));
+        page.family("tern_http_request_duration_seconds", "histogram", "HTTP requests by route and status code.", series);
     }
 }
 
@@ -284,8 +280,6 @@ impl IngestMetrics {
     fn write(&self, page: &mut Page) {
         page.gauge("tern_ingest_requests_in_flight", "Write requests under way.", self.in_flight.get() as f64);
         page.counter("tern_ingest_requests_total", "Write requests received.", self.requests.get());
-        let name = "tern_ingest_samples_total";
-        page.family(name, "counter", "Samples by what became of them.");
         let outcomes = [
             ("accepted", &self.samples_accepted),
             ("duplicate", &self.samples_duplicate),
@@ -295,9 +289,8 @@ impl IngestMetrics {
             ("invalid", &self.samples_invalid),
             ("aborted", &self.samples_aborted),
         ];
-        for (outcome, counter) in outcomes {
-            page.sample(name, &format!("outcome=\"{outcome}\""), counter.get() as f64);
-        }
+        let series = outcomes.map(|(outcome, counter)| (label_pair("outcome", outcome), counter.get() as f64));
+        page.family("tern_ingest_samples_total", "counter", "Samples by what became of them.", series);
         let help = "Samples that came to an hour of which their series had an aggregate already, which stays as it is.";
         page.counter("tern_ingest_samples_already_downsampled_total", help, self.samples_downsampled.get());
         page.counter("tern_ingest_series_created_total", "Series first seen in writes through this node.", self.series_created.get());

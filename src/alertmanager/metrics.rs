@@ -10,7 +10,7 @@ use alerting::manager::{AlertCounts, CounterIncrements, Outcome};
 use parking_lot::Mutex;
 
 use crate::coordination::publish::Reload;
-use crate::self_metrics::{Counter, DurationHistogram, Page};
+use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
 use crate::version;
 
 /// The values of Alertmanager's label `reason`.
@@ -138,9 +138,8 @@ impl ManagerMetrics {
         let help = "Hash of the configuration that the whole cluster has.";
         page.gauge("alertmanager_config_hash", help, gauges.config_hash as f64);
         page.gauge("alertmanager_cluster_enabled", "1 if the cluster has more than one node.", number(gauges.members > 1));
-        let name = "alertmanager_build_info";
-        page.family(name, "gauge", "The version of Alertmanager that this one behaves like; the revision is Tern's version.");
-        page.sample(name, &format!("version=\"{VERSION}\",revision=\"{}\"", version::TERN), 1.0);
+        let help = "The version of Alertmanager that this one behaves like; the revision is Tern's version.";
+        page.family("alertmanager_build_info", "gauge", help, [(format!("version=\"{VERSION}\",revision=\"{}\"", version::TERN), 1.0)]);
         self.write_sizes(page, gauges.counts);
         self.write_alerts(page, gauges.counts);
         self.write_notifications(page);
@@ -163,69 +162,55 @@ impl ManagerMetrics {
             ("alertmanager_inhibition_rules", "Inhibition rules of the configuration.", inhibit_rules),
             ("alertmanager_dispatcher_aggregation_groups", "Groups of alerts.", counts.map_or(0, |counts| counts.groups)),
         ] {
-            match counts {
-                Some(_) => page.gauge(name, help, size as f64),
-                None => page.family(name, "gauge", help),
-            }
+            page.family(name, "gauge", help, counts.map(|_| ("", size as f64)));
         }
     }
 
     fn write_alerts(&self, page: &mut Page, counts: Option<AlertCounts>) {
         let stats = *self.stats.lock();
-        let name = "alertmanager_alerts_received_total";
-        page.family(name, "counter", "Alerts that came in, by status.");
-        page.sample(name, "status=\"firing\",version=\"v2\"", stats.firing as f64);
-        page.sample(name, "status=\"resolved\",version=\"v2\"", stats.resolved as f64);
-        let name = "alertmanager_alerts_invalid_total";
-        page.family(name, "counter", "Alerts that were refused.");
-        page.sample(name, "version=\"v2\"", stats.invalid as f64);
+        let received = [("firing", stats.firing), ("resolved", stats.resolved)];
+        let series = received.map(|(status, count)| (format!("status=\"{status}\",version=\"v2\""), count as f64));
+        page.family("alertmanager_alerts_received_total", "counter", "Alerts that came in, by status.", series);
+        page.family(
+            "alertmanager_alerts_invalid_total",
+            "counter",
+            "Alerts that were refused.",
+            [("version=\"v2\"", stats.invalid as f64)],
+        );
         let help = "Alerts of the largest sender that were dropped to make room for those of others.";
         page.counter("tern_alertmanager_dropped_total", help, stats.alerts_dropped);
         let help = "Stored alerts that were routed again, and lacked room for some of their groups or inhibition rules.";
         page.counter("tern_alertmanager_partly_routed_total", help, stats.partly_routed);
         let Some(counts) = counts else { return };
-        let name = "alertmanager_alerts";
-        page.family(name, "gauge", "Alerts that fire, by state.");
-        page.sample(name, "state=\"active\"", counts.alerts_active as f64);
-        page.sample(name, "state=\"suppressed\"", counts.alerts_suppressed as f64);
-        let name = "alertmanager_silences";
-        page.family(name, "gauge", "Silences by state.");
-        page.sample(name, "state=\"active\"", counts.silences_active as f64);
-        page.sample(name, "state=\"pending\"", counts.silences_pending as f64);
-        page.sample(name, "state=\"expired\"", counts.silences_expired as f64);
+        let by_state = |(state, count): (&str, usize)| (label_pair("state", state), count as f64);
+        let alerts = [("active", counts.alerts_active), ("suppressed", counts.alerts_suppressed)];
+        page.family("alertmanager_alerts", "gauge", "Alerts that fire, by state.", alerts.map(by_state));
+        let silences = [("active", counts.silences_active), ("pending", counts.silences_pending), ("expired", counts.silences_expired)];
+        page.family("alertmanager_silences", "gauge", "Silences by state.", silences.map(by_state));
     }
 
     fn write_notifications(&self, page: &mut Page) {
         let integrations = self.integrations.lock();
+        let labelled = || integrations.iter().map(|(kind, stats)| (label_pair("integration", kind), stats));
         for (name, help, count) in INTEGRATION_COUNTERS {
-            page.family(name, "counter", help);
-            for (kind, stats) in integrations.iter() {
-                page.sample(name, &format!("integration=\"{kind}\""), count(stats) as f64);
-            }
+            page.family(name, "counter", help, labelled().map(|(label, stats)| (label, count(stats) as f64)));
         }
-        let name = "alertmanager_notifications_failed_total";
-        page.family(name, "counter", "Notifications that were refused, or given up after their last attempt.");
-        for (kind, stats) in integrations.iter() {
-            for (reason, count) in REASONS.iter().zip(&stats.failed) {
-                page.sample(name, &format!("integration=\"{kind}\",reason=\"{reason}\""), *count as f64);
-            }
-        }
-        let name = "alertmanager_notification_latency_seconds";
-        page.family(name, "histogram", "How long attempts to notify took.");
-        for (kind, stats) in integrations.iter() {
-            page.histogram_series(name, &format!("integration=\"{kind}\""), &stats.latency);
-        }
+        let series = labelled().flat_map(|(label, stats)| {
+            REASONS.iter().zip(stats.failed).map(move |(reason, count)| (format!("{label},reason=\"{reason}\""), count as f64))
+        });
+        let help = "Notifications that were refused, or given up after their last attempt.";
+        page.family("alertmanager_notifications_failed_total", "counter", help, series);
+        let series = labelled().map(|(label, stats)| (label, &stats.latency));
+        page.family("alertmanager_notification_latency_seconds", "histogram", "How long attempts to notify took.", series);
         let stats = *self.stats.lock();
-        let name = "alertmanager_notifications_suppressed_total";
-        page.family(name, "counter", "Alerts that were left out of notifications.");
-        for (reason, count) in [
+        let suppressed = [
             ("silence", stats.silenced),
             ("inhibition", stats.inhibited),
             ("active_time_interval", stats.inactive),
             ("mute_time_interval", stats.muted),
-        ] {
-            page.sample(name, &format!("reason=\"{reason}\""), count as f64);
-        }
+        ];
+        let series = suppressed.map(|(reason, count)| (label_pair("reason", reason), count as f64));
+        page.family("alertmanager_notifications_suppressed_total", "counter", "Alerts that were left out of notifications.", series);
     }
 }
 

@@ -192,21 +192,17 @@ impl RefusalLog {
     /// `tern_ingest_refused_samples_total` and `tern_ingest_refused_requests_total`.
     pub fn write_metrics(&self, page: &mut Page) {
         let totals = self.state.lock().totals.clone();
-        let name = "tern_ingest_refused_samples_total";
-        page.family(name, "counter", "Samples that were not stored, by the way they came and the cause.");
-        for ((protocol, cause), (samples, _)) in totals.iter().filter(|(_, (samples, _))| *samples > 0) {
-            page.sample(name, &format!("protocol=\"{}\",cause=\"{}\"", protocol.name(), name_and_advice(*cause).0), *samples as f64);
-        }
-        let name = "tern_ingest_refused_requests_total";
-        page.family(
-            name,
-            "counter",
-            "Requests and scrapes of which nothing was stored, because they were denied, malformed, too large or aborted.",
-        );
-        for protocol in Protocol::ALL {
+        let series = totals.iter().filter(|(_, (samples, _))| *samples > 0).map(|((protocol, cause), (samples, _))| {
+            (format!("protocol=\"{}\",cause=\"{}\"", protocol.name(), name_and_advice(*cause).0), *samples as f64)
+        });
+        let help = "Samples that were not stored, by the way they came and the cause.";
+        page.family("tern_ingest_refused_samples_total", "counter", help, series);
+        let series = Protocol::ALL.map(|protocol| {
             let requests: u64 = totals.iter().filter(|((counted, _), _)| *counted == protocol).map(|(_, (_, requests))| requests).sum();
-            page.sample(name, &format!("protocol=\"{}\"", protocol.name()), requests as f64);
-        }
+            (format!("protocol=\"{}\"", protocol.name()), requests as f64)
+        });
+        let help = "Requests and scrapes of which nothing was stored, because they were denied, malformed, too large or aborted.";
+        page.family("tern_ingest_refused_requests_total", "counter", help, series);
     }
 
     /// The gRPC service through which other nodes read the entries.

@@ -131,16 +131,10 @@ impl Notifier {
         page.gauge("prometheus_notifications_queue_length", "Alerts that wait for the slowest of them.", longest as f64);
         let label = |alertmanager: &Alertmanager| label_pair("alertmanager", &alertmanager.url);
         for (name, help, counter_of) in COUNTERS {
-            page.family(name, "counter", help);
-            for alertmanager in &alertmanagers {
-                page.sample(name, &label(alertmanager), counter_of(alertmanager).get() as f64);
-            }
+            page.family(name, "counter", help, alertmanagers.iter().map(|one| (label(one), counter_of(one).get() as f64)));
         }
-        let name = "prometheus_notifications_latency_seconds";
-        page.family(name, "histogram", "How long they took to answer.");
-        for alertmanager in &alertmanagers {
-            page.histogram_series(name, &label(alertmanager), &alertmanager.latency);
-        }
+        let series = alertmanagers.iter().map(|one| (label(one), &one.latency));
+        page.family("prometheus_notifications_latency_seconds", "histogram", "How long they took to answer.", series);
     }
 }
 

@@ -124,10 +124,8 @@ impl Forwarder {
             ("prometheus_remote_storage_samples_retried_total", "Samples that were sent again.", |endpoint| &endpoint.retried),
         ];
         for (name, help, counter_of) in families.into_iter().filter(|_| !endpoints.is_empty()) {
-            page.family(name, "counter", help);
-            for endpoint in &endpoints {
-                page.sample(name, &label_pair("remote_name", &endpoint.name), counter_of(endpoint).get() as f64);
-            }
+            let series = endpoints.iter().map(|endpoint| (label_pair("remote_name", &endpoint.name), counter_of(endpoint).get() as f64));
+            page.family(name, "counter", help, series);
         }
     }
 }

@@ -62,26 +62,17 @@ impl RuleMetrics {
     pub fn write(&self, page: &mut Page) {
         page.histogram("prometheus_rule_evaluation_duration_seconds", "How long single rules took.", &self.evaluation);
         let groups = self.groups.lock().clone();
+        let labelled = || groups.iter().map(|(group, metrics)| (label_pair("rule_group", group), metrics));
         for (name, kind, help, value_of) in FAMILIES {
-            page.family(name, kind, help);
-            for (group, metrics) in &groups {
-                page.sample(name, &label(group), value_of(metrics));
-            }
+            page.family(name, kind, help, labelled().map(|(label, metrics)| (label, value_of(metrics))));
         }
-        let name = "prometheus_rule_group_duration_seconds";
-        page.family(name, "histogram", "How long evaluations of the group took.");
-        for (group, metrics) in &groups {
-            page.histogram_series(name, &label(group), &metrics.duration);
-        }
+        let series = labelled().map(|(label, metrics)| (label, &metrics.duration));
+        page.family("prometheus_rule_group_duration_seconds", "histogram", "How long evaluations of the group took.", series);
     }
 }
 
 fn name(group: &RuleGroup) -> String {
     format!("{};{}", group.group.file, group.group.name)
-}
-
-fn label(group: &str) -> String {
-    label_pair("rule_group", group)
 }
 
 type GroupFamily = (&'static str, &'static str, &'static str, fn(&GroupMetrics) -> f64);

@@ -87,12 +87,11 @@ impl ScrapeMetrics {
         self.write_scrapes(page);
         page.gauge("tern_scrape_bytes_held", "Answers of targets, and samples of them that wait for a shard.", bytes_held as f64);
         let discoveries = self.discoveries.lock();
-        let name = "prometheus_sd_updates_total";
-        page.family(name, "counter", "Lists of targets that discovery brought and that were new.");
-        discoveries.iter().for_each(|(kind, stats)| page.sample(name, &format!("name=\"{kind}\""), stats.updates as f64));
-        let name = "prometheus_sd_refresh_failures_total";
-        page.family(name, "counter", "Attempts to find targets that failed; those known before stay.");
-        discoveries.iter().for_each(|(kind, stats)| page.sample(name, &format!("mechanism=\"{kind}\""), stats.failures as f64));
+        let series = discoveries.iter().map(|(kind, stats)| (label_pair("name", kind), stats.updates as f64));
+        page.family("prometheus_sd_updates_total", "counter", "Lists of targets that discovery brought and that were new.", series);
+        let series = discoveries.iter().map(|(kind, stats)| (label_pair("mechanism", kind), stats.failures as f64));
+        let help = "Attempts to find targets that failed; those known before stay.";
+        page.family("prometheus_sd_refresh_failures_total", "counter", help, series);
     }
 
     fn write_pools(&self, page: &mut Page, pools: &[PoolStats]) {
@@ -104,10 +103,7 @@ impl ScrapeMetrics {
             ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.owned),
         ];
         for (name, label, help, value_of) in stats {
-            page.family(name, "gauge", help);
-            for pool in pools {
-                page.sample(name, &label_pair(label, &pool.job), value_of(pool) as f64);
-            }
+            page.family(name, "gauge", help, pools.iter().map(|pool| (label_pair(label, &pool.job), value_of(pool) as f64)));
         }
         page.counter("prometheus_target_scrape_pool_sync_total", "Times that a job's targets were computed.", self.pools_computed.get());
         page.histogram("prometheus_target_sync_length_seconds", "Computing the targets of all jobs that changed.", &self.pools_computing);
@@ -140,11 +136,9 @@ impl ScrapeMetrics {
             ("prometheus_target_scrapes_exemplar_out_of_order_total", "Exemplars left out.", &self.exemplars_refused),
         ];
         counters.into_iter().for_each(|(name, help, counter)| page.counter(name, help, counter.get()));
-        let name = "prometheus_target_interval_length_seconds";
-        page.family(name, "histogram", "Time between two scrapes of a target.");
-        for (planned, histogram) in self.intervals.lock().iter() {
-            page.histogram_series(name, &format!("interval=\"{}\"", duration::format(*planned)), histogram);
-        }
+        let intervals = self.intervals.lock();
+        let series = intervals.iter().map(|(planned, histogram)| (label_pair("interval", &duration::format(*planned)), histogram));
+        page.family("prometheus_target_interval_length_seconds", "histogram", "Time between two scrapes of a target.", series);
     }
 }
 

@@ -47,8 +47,7 @@ fn write_reload(page: &mut Page, app: &App) {
 
 async fn collect(app: &App) -> Page {
     let mut page = Page::default();
-    page.family("tern_build_info", "gauge", "Version of this build.");
-    page.sample("tern_build_info", &format!("version=\"{}\"", version::TERN), 1.0);
+    page.family("tern_build_info", "gauge", "Version of this build.", [(format!("version=\"{}\"", version::TERN), 1.0)]);
     app.metrics.write(&mut page);
     app.writer.refusals().write_metrics(&mut page);
     app.alertmanager.write_metrics(&mut page);
@@ -65,11 +64,10 @@ async fn collect(app: &App) -> Page {
     }
     let refuses = app.node.space() != raft::Space::Ample;
     page.gauge("tern_disk_full", "1 while writes are refused for want of room (storage.free_bytes_min).", f64::from(u8::from(refuses)));
-    let name = "tern_certificate_expiry_timestamp_seconds";
-    page.family(name, "gauge", "When the certificate in use expires, by the setting that names its file.");
-    for certificate in app.trust.certificates() {
-        page.sample(name, &format!("setting=\"{}\"", certificate.setting), (certificate.expires_ms / 1000) as f64);
-    }
+    let certificates = app.trust.certificates().into_iter();
+    let series = certificates.map(|certificate| (format!("setting=\"{}\"", certificate.setting), (certificate.expires_ms / 1000) as f64));
+    let help = "When the certificate in use expires, by the setting that names its file.";
+    page.family("tern_certificate_expiry_timestamp_seconds", "gauge", help, series);
     write_reload(&mut page, app);
     app.rules.write_metrics(&mut page);
     app.notifier.write_metrics(&mut page);
@@ -110,10 +108,7 @@ fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
         status.mismatches.len() as f64,
     );
     for (name, help, value_of) in GROUP_FAMILIES {
-        page.family(name, "gauge", help);
-        for group in &status.groups {
-            page.sample(name, &format!("group=\"{}\"", group.group), value_of(group));
-        }
+        page.family(name, "gauge", help, status.groups.iter().map(|group| (format!("group=\"{}\"", group.group), value_of(group))));
     }
 }
 
@@ -140,24 +135,16 @@ fn write_storage(page: &mut Page, stats: &EngineStats) {
     page.gauge("tern_storage_series_bytes", "Series records on disk.", stats.series_bytes as f64);
     page.gauge("tern_storage_recent_bytes", "Memory of recently sealed chunks.", stats.recent_bytes as f64);
     for (name, help, value_of) in SHARD_FAMILIES {
-        page.family(name, "gauge", help);
-        for (shard, shard_stats) in &stats.shards {
-            page.sample(name, &format!("shard=\"{shard}\""), value_of(shard_stats) as f64);
-        }
+        page.family(name, "gauge", help, stats.shards.iter().map(|(id, shard)| (format!("shard=\"{id}\""), value_of(shard) as f64)));
     }
-    let name = "tern_storage_lowest_timestamp_seconds";
-    page.family(name, "gauge", "The start of the oldest day with sealed raw samples. It advances as days are rolled up or expire.");
-    for (shard, shard_stats) in &stats.shards {
-        if let Some(day_ms) = shard_stats.oldest_day_ms {
-            page.sample(name, &format!("shard=\"{shard}\""), day_ms as f64 / 1000.0);
-        }
-    }
+    let series = stats.shards.iter().filter_map(|(id, shard)| Some((format!("shard=\"{id}\""), shard.oldest_day_ms? as f64 / 1000.0)));
+    let help = "The start of the oldest day with sealed raw samples. It advances as days are rolled up or expire.";
+    page.family("tern_storage_lowest_timestamp_seconds", "gauge", help, series);
 }
 
 fn write_process(page: &mut Page, app: &App) {
     let stats = ProcessStats::read();
-    page.family("process_cpu_seconds_total", "counter", "User and system time of the process.");
-    page.sample("process_cpu_seconds_total", "", stats.cpu_seconds);
+    page.family("process_cpu_seconds_total", "counter", "User and system time of the process.", [("", stats.cpu_seconds)]);
     page.gauge("process_resident_memory_bytes", "Memory of the process.", stats.resident_bytes as f64);
     page.gauge("process_virtual_memory_bytes", "Address space of the process.", stats.virtual_bytes as f64);
     page.gauge("process_open_fds", "Open files.", stats.open_files as f64);
