@@ -11,6 +11,7 @@ use raft::meta::kv::KvEntry;
 
 use super::keys::{RULES, RuleGroupId, Source};
 use super::native_rule::NativeRule;
+use crate::system::blocking::spawn_blocking;
 
 /// A parsed rule group.
 #[derive(Debug)]
@@ -66,6 +67,12 @@ impl Catalog {
         }
         *known = now;
         groups
+    }
+
+    /// [`Self::groups`] on a blocking thread. Empty after a panic.
+    pub async fn load(self: &Arc<Self>, meta: Arc<MetaState>) -> Vec<Arc<RuleGroup>> {
+        let catalog = Arc::clone(self);
+        spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
     /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.

@@ -24,7 +24,7 @@ use super::owner::{SLEEP_MAX, confirm_owner};
 use crate::clock;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
-use crate::system::blocking::{run_in_slot, spawn_blocking};
+use crate::system::blocking::run_in_slot;
 
 /// The longest wait, whatever the group's interval.
 const WAIT_MS_MAX: i64 = 300_000;
@@ -36,26 +36,26 @@ static RESOLVING: Semaphore = Semaphore::const_new(2);
 static ENDING_SERIES: Semaphore = Semaphore::const_new(2);
 
 /// Runs until the group's state is deleted, or another node has written it.
-pub async fn clean_up(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: RuleGroupId, last_eval: LastEvalTime) {
+pub async fn clean_up(evaluator: Arc<Evaluator>, id: RuleGroupId, last_eval: LastEvalTime) {
     let deleted_ms = clock::now_ms();
     let (committed, mut epoch) = Committed::read(&evaluator, &id, &last_eval);
-    let summary = read(&committed, &catalog, &id, |group, state| (wait_ms(group.interval_ms), has_firing(&state))).await;
+    let summary = read(&committed, &evaluator.catalog, &id, |group, state| (wait_ms(group.interval_ms), has_firing(&state))).await;
     let (wait_ms, is_firing) = summary.unwrap_or_default();
     tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
     if is_firing {
         let _slot = RESOLVING.acquire().await.ok();
-        let state = read(&committed, &catalog, &id, |_, state| state).await.unwrap_or_default();
+        let state = read(&committed, &evaluator.catalog, &id, |_, state| state).await.unwrap_or_default();
         if !is_still_owner(&evaluator, &id, &mut epoch).await {
             return;
         }
-        let alive = names_of_all(&evaluator, &catalog).await;
+        let alive = names_of_all(&evaluator).await;
         let resolved = resolved(&state, &alive, &evaluator.own_labels, deleted_ms);
         if !resolved.is_empty() && (evaluator.send_alerts)(resolved).await.is_err() {
             tracing::warn!(group = id.name, "failed to send the resolved alerts of a deleted rule group to the alert manager");
         }
     }
     let _slot = ENDING_SERIES.acquire().await.ok();
-    let decoded = read(&committed, &catalog, &id, |group, state| (group, state)).await;
+    let decoded = read(&committed, &evaluator.catalog, &id, |group, state| (group, state)).await;
     if !is_still_owner(&evaluator, &id, &mut epoch).await {
         return;
     }
@@ -67,7 +67,7 @@ pub async fn clean_up(evaluator: Arc<Evaluator>, catalog: Arc<Catalog>, id: Rule
                 let mut memory = GroupMemory::new(&evaluator.memory);
                 // An attempt fails only after seconds of retries.
                 while !(evaluator.restore_series(&group, &mut state, &mut memory).await
-                    && end_series(&evaluator, &catalog, (&id, &group), &state, end_ms).await)
+                    && end_series(&evaluator, &id, &group, &state, end_ms).await)
                 {
                     tracing::warn!(group = id.name, "the stale markers of a deleted rule group wait for a shard; retrying");
                 }
@@ -126,14 +126,8 @@ fn uncommitted_state(group: &Group, committed: &GroupState, deleted_ms: i64) -> 
 }
 
 /// Writes stale markers for the series that no current rule has. Returns false if the cluster is unavailable.
-async fn end_series(
-    evaluator: &Evaluator,
-    catalog: &Arc<Catalog>,
-    (id, group): (&RuleGroupId, &Group),
-    state: &GroupState,
-    end_ms: i64,
-) -> bool {
-    let alive = names_of_all(evaluator, catalog).await;
+async fn end_series(evaluator: &Evaluator, id: &RuleGroupId, group: &Group, state: &GroupState, end_ms: i64) -> bool {
+    let alive = names_of_all(evaluator).await;
     let mut ended = state.all_series(group);
     ended.extend_from_slice(&state.ended_series);
     ended.retain(|series| !is_alive(series, &alive));
@@ -142,9 +136,8 @@ async fn end_series(
 }
 
 /// The names of all current rules.
-async fn names_of_all(evaluator: &Evaluator, catalog: &Arc<Catalog>) -> BTreeSet<String> {
-    let (meta, catalog) = (evaluator.node.meta(), Arc::clone(catalog));
-    let groups = spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default();
+async fn names_of_all(evaluator: &Evaluator) -> BTreeSet<String> {
+    let groups = evaluator.catalog.load(evaluator.node.meta()).await;
     groups.iter().flat_map(|group| &group.definition.rules).map(|rule| rule.name.clone()).collect()
 }
 

@@ -48,12 +48,10 @@ pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
     publisher: Publisher,
     alertmanager: AlertManager,
-    catalog: Arc<Catalog>,
     /// See [`EDITS_MAX`].
     pub(super) edits: Semaphore,
     /// An async lock, so that waiting requests hold no thread.
     views: Arc<Mutex<Views>>,
-    metrics: Arc<RuleMetrics>,
 }
 
 /// The dependencies of a [`RuleDriver`].
@@ -99,8 +97,8 @@ impl RuleDriver {
             query_offset_ms: rules.query_offset.as_millis() as i64,
             parser: queries.parser(),
         };
-        let metrics = Arc::<RuleMetrics>::default();
         let evaluator = Evaluator {
+            catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
             queries,
             samples: SampleWriter::new(writer),
             barrier: SharedBarrier::default(),
@@ -112,23 +110,21 @@ impl RuleDriver {
             configured_labels,
             own_labels: settings.bulk_read.external_labels.pairs().collect(),
             external_url: settings.external_url(),
-            metrics: Arc::clone(&metrics),
+            metrics: RuleMetrics::default(),
             send_alerts,
         };
         Arc::new(RuleDriver {
             publisher: Publisher::new(Arc::clone(&evaluator.node), "rules"),
             evaluator: Arc::new(evaluator),
             alertmanager,
-            catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
             edits: Semaphore::new(EDITS_MAX),
             views: Arc::new(Mutex::new(Views::new(rules.memory_bytes))),
-            metrics,
         })
     }
 
     /// The parsed groups.
     pub fn catalog(&self) -> &Arc<Catalog> {
-        &self.catalog
+        &self.evaluator.catalog
     }
 
     pub(super) fn node(&self) -> &Node {
@@ -141,7 +137,7 @@ impl RuleDriver {
 
     /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, sources: RuleSources, stop: CancellationToken) {
-        let options = self.catalog.options();
+        let options = self.evaluator.catalog.options();
         let publishing = stop.run_until_cancelled(self.publisher.load_at_start(move || files::read(&sources, &options)));
         let syncing = stop.run_until_cancelled(self.sync_groups());
         tokio::join!(publishing, syncing);
@@ -149,7 +145,7 @@ impl RuleDriver {
 
     /// Reads the rule files again and publishes their valid parts. The error has one line for each invalid part.
     pub async fn reload(&self, sources: &RuleSources) -> Result<(), String> {
-        let (sources, options) = (sources.clone(), self.catalog.options());
+        let (sources, options) = (sources.clone(), self.evaluator.catalog.options());
         self.publisher.reload(move || files::read(&sources, &options)).await
     }
 
@@ -158,7 +154,7 @@ impl RuleDriver {
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
-        self.metrics.write(page);
+        self.evaluator.metrics.write(page);
     }
 
     async fn sync_groups(&self) {
@@ -174,7 +170,7 @@ impl RuleDriver {
             let meta = Arc::clone(&changes.borrow_and_update());
             let now = Some(Revision::of(&meta));
             if now != last || tasks.values().any(|task| task.handle.is_finished()) {
-                let groups = self.groups(&meta).await;
+                let groups = self.evaluator.catalog.load(Arc::clone(&meta)).await;
                 self.assign(&meta, &groups, &mut tasks);
                 last = now;
             }
@@ -186,11 +182,6 @@ impl RuleDriver {
                 return;
             }
         }
-    }
-
-    async fn groups(&self, meta: &Arc<MetaState>) -> Vec<Arc<RuleGroup>> {
-        let (catalog, meta) = (Arc::clone(&self.catalog), Arc::clone(meta));
-        spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
     /// Stops the tasks of groups that have moved or changed, and starts the missing ones.
@@ -214,26 +205,20 @@ impl RuleDriver {
             }
             stays
         });
-        self.metrics.keep_only(owned.values().map(|group| &***group));
+        self.evaluator.metrics.keep_only(owned.values().map(|group| &***group));
         for (path, group) in owned {
             if tasks.contains_key(path) {
                 continue;
             }
-            let (metrics, last_eval) = (self.metrics.group(group), last_evals.remove(path).unwrap_or_default());
-            let work = owner::run_group(
-                Arc::clone(&self.evaluator),
-                Arc::clone(&self.catalog),
-                Arc::clone(group),
-                metrics,
-                Arc::clone(&last_eval),
-            );
+            let (metrics, last_eval) = (self.evaluator.metrics.group(group), last_evals.remove(path).unwrap_or_default());
+            let work = owner::run_group(Arc::clone(&self.evaluator), Arc::clone(group), metrics, Arc::clone(&last_eval));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: Some(group.version), handle, last_eval });
         }
         for path in deleted {
             let Some(id) = RuleGroupId::of_path(path).filter(|_| !tasks.contains_key(path)) else { continue };
             let last_eval = last_evals.remove(path).unwrap_or_default();
-            let work = clean_up(Arc::clone(&self.evaluator), Arc::clone(&self.catalog), id, Arc::clone(&last_eval));
+            let work = clean_up(Arc::clone(&self.evaluator), id, Arc::clone(&last_eval));
             let handle = AbortOnDropHandle::new(tokio::spawn(work));
             tasks.insert(path.to_owned(), Task { version: None, handle, last_eval });
         }
@@ -244,7 +229,7 @@ impl RuleDriver {
         let node = &self.evaluator.node;
         node.meta_barrier(Instant::now() + timeout).await.map_err(|error| error.to_string())?;
         let mut views = Arc::clone(&self.views).lock_owned().await;
-        let (catalog, meta) = (Arc::clone(&self.catalog), node.meta());
+        let (catalog, meta) = (Arc::clone(&self.evaluator.catalog), node.meta());
         spawn_blocking(move || views.of(&catalog, &meta, is_wanted)).await.map_err(|error| error.to_string())
     }
 }

@@ -13,7 +13,7 @@ use raft::Node;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::catalog::RuleGroup;
+use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::samples::{SampleWriter, WrittenSeries};
@@ -47,6 +47,7 @@ const HISTOGRAM_TEXT_BYTES: usize = 160;
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
     pub node: Arc<Node>,
+    pub catalog: Arc<Catalog>,
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
     /// Limits concurrent groups.
@@ -62,7 +63,7 @@ pub struct Evaluator {
     pub own_labels: LabelSet,
     /// Without a trailing slash.
     pub external_url: String,
-    pub metrics: Arc<RuleMetrics>,
+    pub metrics: RuleMetrics,
     pub send_alerts: SendAlerts,
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raft::meta::kv::KvEntry;
 use tokio::sync::Semaphore;
 
-use super::catalog::{Catalog, RuleGroup};
+use super::catalog::RuleGroup;
 use super::evaluation::Evaluator;
 use super::keys::{RuleGroupId, STATES};
 use super::memory::{GroupMemory, StateTooLarge};
@@ -77,16 +77,13 @@ impl Committed {
     }
 
     /// The state for the current rules of the group.
-    pub async fn load(
-        &self,
-        evaluator: &Arc<Evaluator>,
-        catalog: &Arc<Catalog>,
-        group: &Arc<RuleGroup>,
-    ) -> Result<(StoredState, GroupMemory), LoadError> {
+    pub async fn load(&self, evaluator: &Arc<Evaluator>, group: &Arc<RuleGroup>) -> Result<(StoredState, GroupMemory), LoadError> {
         let mut restores_series = true;
         loop {
-            let (committed, parts) = (self.clone(), (Arc::clone(evaluator), Arc::clone(catalog), Arc::clone(group)));
-            let work = run_in_slot(&DECODING, move || committed.charged(&parts.0, &parts.1, &parts.2, restores_series));
+            let work = {
+                let (committed, evaluator, group) = (self.clone(), Arc::clone(evaluator), Arc::clone(group));
+                run_in_slot(&DECODING, move || committed.charged(&evaluator, &group, restores_series))
+            };
             let (mut stored, mut memory, rules) = work.await.map_err(|_| LoadError::Fault)?.map_err(LoadError::TooLarge)?;
             match rules {
                 StoredRules::New => return Ok((stored, memory)),
@@ -113,7 +110,6 @@ impl Committed {
     fn charged(
         &self,
         evaluator: &Evaluator,
-        catalog: &Catalog,
         group: &RuleGroup,
         restores_series: bool,
     ) -> Result<(StoredState, GroupMemory, StoredRules), StateTooLarge> {
@@ -123,7 +119,7 @@ impl Committed {
             let memory = GroupMemory::of_state(&evaluator.memory, &mut stored.state)?;
             return Ok((stored, memory, StoredRules::Same));
         }
-        match catalog.group_of_state(&group.id, &definition) {
+        match evaluator.catalog.group_of_state(&group.id, &definition) {
             Ok(before) => {
                 let mut lease = evaluator.memory.share().lease();
                 if restores_series

@@ -20,7 +20,7 @@ use alerting::rules::{Due, GroupState, OutgoingAlert};
 use raft::MetaState;
 use raft::meta::kv::KvChange;
 
-use super::catalog::{Catalog, RuleGroup};
+use super::catalog::RuleGroup;
 use super::evaluation::{Evaluator, Outcome, Rules};
 use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
@@ -72,13 +72,7 @@ struct Owner {
 }
 
 /// Evaluates a group until it moves to another node or the task is dropped.
-pub async fn run_group(
-    evaluator: Arc<Evaluator>,
-    catalog: Arc<Catalog>,
-    group: Arc<RuleGroup>,
-    metrics: Arc<GroupMetrics>,
-    last_eval: LastEvalTime,
-) {
+pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>, last_eval: LastEvalTime) {
     let memory = GroupMemory::new(&evaluator.memory);
     let (committed, epoch) = Committed::read(&evaluator, &group.id, &last_eval);
     let mut owner = Owner {
@@ -97,7 +91,7 @@ pub async fn run_group(
         wrote: Instant::now(),
         last_eval,
     };
-    if owner.take_over(committed, &catalog).await.is_err() {
+    if owner.take_over(committed).await.is_err() {
         return;
     }
     while owner.next_iteration().await.is_ok() {}
@@ -105,13 +99,13 @@ pub async fn run_group(
 
 impl Owner {
     /// Loads the committed state, once there is room for it. Until then its alerts stay in the store as they are.
-    async fn take_over(&mut self, committed: Committed, catalog: &Arc<Catalog>) -> Result<(), NotOwner> {
+    async fn take_over(&mut self, committed: Committed) -> Result<(), NotOwner> {
         let (evaluator, group) = (Arc::clone(&self.evaluator), Arc::clone(&self.group));
         if let Some(error) = &group.error {
             self.report_error(&committed, error, || true).await?;
         }
         loop {
-            match committed.load(&evaluator, catalog, &group).await {
+            match committed.load(&evaluator, &group).await {
                 Ok((stored, memory)) => {
                     (self.stored, self.memory) = (stored, memory);
                     (self.began_ms, self.wrote) = (clock::now_ms(), Instant::now());
