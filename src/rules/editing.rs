@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerting::rules::{GroupDefinition, ReadOptions, read_group};
-use raft::meta::kv::{Expect, KvChange, KvCondition};
+use raft::meta::kv::{Expect, Kv, KvChange, KvCondition};
 use tokio::time::Instant;
 use yaml::Node;
 
@@ -69,11 +69,10 @@ impl RuleDriver {
     }
 
     pub async fn delete_namespace(&self, namespace: &str) -> Result<(), EditError> {
-        self.barrier().await?;
-        let meta = self.node().meta();
+        let kv = self.read().await?;
         let prefix = |source| format!("{RULES}{}", folder(source, namespace));
-        let keys: Vec<String> = meta.kv.list(&prefix(Source::Ruler)).map(|(key, _)| key.to_owned()).collect();
-        if keys.is_empty() && meta.kv.list(&prefix(Source::File)).next().is_some() {
+        let keys: Vec<String> = kv.list(&prefix(Source::Ruler)).map(|(key, _)| key.to_owned()).collect();
+        if keys.is_empty() && kv.list(&prefix(Source::File)).next().is_some() {
             return Err(EditError::Foreign(format!("{namespace} is a rule file; change rules.files and reload")));
         }
         if keys.is_empty() {
@@ -86,7 +85,7 @@ impl RuleDriver {
     pub async fn add_native(&self, rule: &NativeRule) -> Result<String, EditError> {
         let id = format!("{:016x}", rand::random::<u64>());
         self.check_native(rule, &id).await?;
-        self.barrier().await?;
+        self.read().await?;
         self.write_native(&id, rule, Expect::Absent).await?;
         Ok(id)
     }
@@ -94,9 +93,8 @@ impl RuleDriver {
     /// Replaces a rule. If `notify` is the redacted form of the current address, that address is kept.
     pub async fn replace_native(&self, id: &str, mut rule: NativeRule) -> Result<(), EditError> {
         self.check_native(&rule, id).await?;
-        self.barrier().await?;
-        let meta = self.node().meta();
-        let entry = meta.kv.get(&native_id(id).rules_key()).ok_or(EditError::Missing)?;
+        let kv = self.read().await?;
+        let entry = kv.get(&native_id(id).rules_key()).ok_or(EditError::Missing)?;
         let before = serde_json::from_slice::<NativeRule>(&entry.value).ok().and_then(|rule| rule.notify);
         if before.as_deref().is_some_and(|address| rule.notify.as_deref() == Some(&*shown_address(address))) {
             rule.notify = before;
@@ -125,18 +123,16 @@ impl RuleDriver {
     }
 
     async fn delete(&self, id: &RuleGroupId) -> Result<(), EditError> {
-        self.barrier().await?;
         let key = id.rules_key();
-        if self.node().meta().kv.get(&key).is_none() {
+        if self.read().await?.get(&key).is_none() {
             return Err(EditError::Missing);
         }
         self.change(vec![KvChange::Delete { key }], Vec::new()).await
     }
 
     async fn refuse_foreign(&self, id: &RuleGroupId) -> Result<(), EditError> {
-        self.barrier().await?;
-        let meta = self.node().meta();
-        let is_there = |id: &RuleGroupId| meta.kv.get(&id.rules_key()).is_some();
+        let kv = self.read().await?;
+        let is_there = |id: &RuleGroupId| kv.get(&id.rules_key()).is_some();
         let of = |source| RuleGroupId { source, ..id.clone() };
         match () {
             () if is_there(&of(Source::File)) => {
@@ -149,9 +145,9 @@ impl RuleDriver {
         }
     }
 
-    async fn barrier(&self) -> Result<(), EditError> {
-        store::read(self.node(), Instant::now() + TIMEOUT).await?;
-        Ok(())
+    /// A linearizable read, which also brings this node's copy of the store up to date.
+    async fn read(&self) -> Result<Arc<Kv>, StoreError> {
+        store::read(self.node(), Instant::now() + TIMEOUT).await
     }
 
     async fn put(&self, id: RuleGroupId, text: String, conditions: Vec<KvCondition>) -> Result<(), EditError> {
