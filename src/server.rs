@@ -181,7 +181,7 @@ fn start_tasks(app: &Arc<App>, stop: &CancellationToken, scrape_runtime: &Handle
             maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), app.settings.storage.scrub, stop)
         })),
         tokio::spawn(supervised("push gateway", app, stop, |app, stop| push::run(Arc::clone(&app.pushes), stop))),
-        tokio::spawn(supervised("alert manager", app, stop, |app, stop| app.alertmanager.clone().run(stop))),
+        tokio::spawn(supervised("alert manager", app, stop, |app, stop| Arc::clone(&app.alertmanager).run(stop))),
         rules_runtime.spawn(supervised("rules", app, stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop))),
         tokio::spawn(supervised("notifier", app, stop, |app, stop| Arc::clone(&app.notifier).run(stop))),
         tokio::spawn(supervised("remote write", app, stop, |app, stop| Arc::clone(&app.forwarder).run(stop))),
@@ -217,7 +217,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     // Use the cluster's time, so that a wrong local clock does not reject or hide valid samples.
     clock::follow(NodeClock(Arc::clone(&node)));
     let alertmanager = AlertManager::new(Arc::clone(&node), settings.alertmanager.clone(), settings.external_url());
-    alerting_service.attach(alertmanager.clone());
+    alerting_service.attach(Arc::clone(&alertmanager));
     let peers = Peers::new(Arc::clone(&node));
     let history = settings.storage.history();
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
@@ -232,12 +232,12 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
     let notifier = Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?);
     let parts = RuleParts {
-        alertmanager: alertmanager.clone(),
+        alertmanager: Arc::clone(&alertmanager),
         node: Arc::clone(&node),
         queries: Arc::clone(&queries),
         writer: Arc::clone(&writer),
         configured_labels: external_labels(&scraper),
-        send_alerts: alert_sender(alertmanager.clone(), Arc::clone(&notifier)),
+        send_alerts: alert_sender(Arc::clone(&alertmanager), Arc::clone(&notifier)),
     };
     let rules = RuleDriver::new(parts, &settings);
     let lanes = http::Lanes::new(&settings);
@@ -283,9 +283,9 @@ async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_d
 }
 
 /// Sends the alerts of the cluster's own rules to the built-in alert manager and to external ones.
-fn alert_sender(alertmanager: AlertManager, notifier: Arc<Notifier>) -> SendAlerts {
+fn alert_sender(alertmanager: Arc<AlertManager>, notifier: Arc<Notifier>) -> SendAlerts {
     Arc::new(move |alerts| {
-        let (alertmanager, notifier) = (alertmanager.clone(), Arc::clone(&notifier));
+        let (alertmanager, notifier) = (Arc::clone(&alertmanager), Arc::clone(&notifier));
         Box::pin(async move {
             let alerts = notifier.prepared(alerts).await;
             notifier.queue(&alerts);

@@ -54,11 +54,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest that a call can take: the wait for a leader, and then for its response.
 pub const CALL_TIME_MAX: Duration = LEADER_WAIT.saturating_add(ATTEMPT_TIMEOUT).saturating_add(LEADER_CHECK_INTERVAL);
 
-/// A handle to the cluster's alert manager. Cheap to clone.
-#[derive(Clone)]
-pub struct AlertManager(Arc<Shared>);
-
-struct Shared {
+/// A node's handle to the cluster's alert manager.
+pub struct AlertManager {
     node: Arc<Node>,
     settings: AlertmanagerSettings,
     publisher: Publisher,
@@ -84,7 +81,7 @@ enum Leader {
 
 impl AlertManager {
     /// `external_url` is the base of links in notifications.
-    pub fn new(node: Arc<Node>, settings: AlertmanagerSettings, external_url: String) -> AlertManager {
+    pub fn new(node: Arc<Node>, settings: AlertmanagerSettings, external_url: String) -> Arc<AlertManager> {
         let external_url = external_url.into();
         let history_ms = i64::try_from(settings.history.as_millis()).unwrap_or(i64::MAX);
         let context = ManagerContext { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
@@ -92,7 +89,7 @@ impl AlertManager {
         let (leading, started_ms, start_warnings) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
         let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
         let publisher = Publisher::new(Arc::clone(&node), "alertmanager");
-        AlertManager(Arc::new(Shared {
+        Arc::new(AlertManager {
             node,
             settings,
             publisher,
@@ -104,18 +101,18 @@ impl AlertManager {
             large_writes: FairSemaphore::new(1, usize::MAX),
             started_ms,
             start_warnings,
-        }))
+        })
     }
 
     /// Runs the manager whenever this node leads the meta group.
-    pub async fn run(self, stop: CancellationToken) {
-        let publishing = stop.run_until_cancelled(self.0.publisher.load_at_start(self.file_reader()));
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let publishing = stop.run_until_cancelled(self.publisher.load_at_start(self.file_reader()));
         let leading = async {
-            while !self.0.node.is_ready() && !stop.is_cancelled() {
+            while !self.node.is_ready() && !stop.is_cancelled() {
                 tokio::time::sleep(RETRY_INTERVAL / 5).await;
             }
-            while stop.run_until_cancelled(self.0.node.wait_until_leads_meta(true)).await.is_some() && !stop.is_cancelled() {
-                if self.0.node.is_time_confirmed() {
+            while stop.run_until_cancelled(self.node.wait_until_leads_meta(true)).await.is_some() && !stop.is_cancelled() {
+                if self.node.is_time_confirmed() {
                     self.lead(&stop).await;
                 }
                 stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
@@ -125,14 +122,14 @@ impl AlertManager {
     }
 
     async fn lead(&self, stop: &CancellationToken) {
-        match Leadership::begin(Arc::clone(&self.0.node), self.0.context.clone()).await {
+        match Leadership::begin(Arc::clone(&self.node), self.context.clone()).await {
             Ok(leadership) => {
                 tracing::info!("this node runs the alert manager");
-                self.0.leading.store(Some(Arc::clone(&leadership)));
-                leadership.run(Arc::clone(&self.0.sender), stop.clone()).await;
-                self.0.leading.store(None);
+                self.leading.store(Some(Arc::clone(&leadership)));
+                leadership.run(Arc::clone(&self.sender), stop.clone()).await;
+                self.leading.store(None);
             }
-            Err(error) if self.0.start_warnings.is_due() => tracing::warn!(%error, "failed to start the alert manager"),
+            Err(error) if self.start_warnings.is_due() => tracing::warn!(%error, "failed to start the alert manager"),
             Err(_) => {}
         }
     }
@@ -166,7 +163,7 @@ impl AlertManager {
         if call.method != "GET" || !is_listing(&call.path) {
             return self.call_leader(call).await;
         }
-        let listing = self.0.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
+        let listing = self.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
         // It may wait in the queue as long as for a leader.
         let answer = tokio::time::timeout(2 * LEADER_WAIT, listing).await;
         answer.unwrap_or_else(|_| Err("too many requests to list alerts or silences; try again later".to_string()))
@@ -200,7 +197,7 @@ impl AlertManager {
                 },
                 None => "no node runs the alert manager now; a majority of the nodes is needed".to_string(),
             };
-            let wait_max = if self.0.node.hears_majority() { LEADER_WAIT } else { LEADER_WAIT_IN_MINORITY };
+            let wait_max = if self.node.hears_majority() { LEADER_WAIT } else { LEADER_WAIT_IN_MINORITY };
             if start.elapsed() >= wait_max {
                 return Err(failure);
             }
@@ -210,21 +207,21 @@ impl AlertManager {
 
     fn leader(&self) -> Option<(NodeId, Leader)> {
         if let Some(leadership) = self.here() {
-            return Some((self.0.node.id(), Leader::Here(leadership)));
+            return Some((self.node.id(), Leader::Here(leadership)));
         }
-        let leader = self.meta_leader().filter(|leader| *leader != self.0.node.id())?;
-        let client = AlertingClient::new(self.0.node.channel(leader).ok()?);
+        let leader = self.meta_leader().filter(|leader| *leader != self.node.id())?;
+        let client = AlertingClient::new(self.node.channel(leader).ok()?);
         let client = client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
         Some((leader, Leader::There(Box::new(client))))
     }
 
     fn meta_leader(&self) -> Option<NodeId> {
-        self.0.node.status().groups.iter().find(|group| group.group == META_GROUP)?.leader
+        self.node.status().groups.iter().find(|group| group.group == META_GROUP)?.leader
     }
 
     /// This node's leadership, if it runs the manager.
     fn here(&self) -> Option<Arc<Leadership>> {
-        self.0.leading.load_full().filter(|leadership| !leadership.has_ended())
+        self.leading.load_full().filter(|leadership| !leadership.has_ended())
     }
 
     /// Handles alerts that another node forwards.
@@ -242,7 +239,7 @@ impl AlertManager {
         let reply = if call.method == "GET" {
             self.read_here(leadership, call).await
         } else {
-            write_here(leadership, &self.0.large_writes, call).await
+            write_here(leadership, &self.large_writes, call).await
         };
         let Reply { status, body, allow } = reply?;
         Ok(wire::ApiAnswer { status: status.into(), body: body.map(Into::into), allow: allow.map(str::to_string) })
@@ -252,7 +249,7 @@ impl AlertManager {
         let wire::ApiCall { path, query, .. } = call;
         let queue = (!query.is_empty()).then_some(READERS);
         let parameters = read_on_blocking_thread(queue, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
-        let slot = if is_listing(&path) { Arc::clone(&self.0.listers).acquire_owned().await.ok() } else { None };
+        let slot = if is_listing(&path) { Arc::clone(&self.listers).acquire_owned().await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
             // Held until the work ends, even if the client has disconnected.
@@ -263,11 +260,11 @@ impl AlertManager {
     }
 
     fn describe(&self) -> Server {
-        let node = &self.0.node;
+        let node = &self.node;
         let meta = node.meta();
         let members = meta.members.values().filter(|member| !member.is_removed());
         Server {
-            started_ms: self.0.started_ms,
+            started_ms: self.started_ms,
             name: node.id().to_string(),
             peers: members.map(|member| (member.id.to_string(), member.http.clone())).collect(),
             is_ready: node.hears_majority(),
@@ -277,7 +274,7 @@ impl AlertManager {
 
     /// Validates a `__notify__` value. The error says what to change.
     pub async fn check_notify(&self, notify: &str) -> Result<(), String> {
-        let meta = self.0.node.meta();
+        let meta = self.node.meta();
         let config = parse_one_at_a_time(move || stored(&meta.kv)).await?.config;
         if config.receiver(notify).is_some() {
             return Ok(());
@@ -291,20 +288,20 @@ impl AlertManager {
 
     /// Reads the configuration file again and publishes it if it has changed. An invalid file changes nothing.
     pub async fn reload(&self) -> Result<(), String> {
-        self.0.publisher.reload(self.file_reader()).await
+        self.publisher.reload(self.file_reader()).await
     }
 
     pub fn last_reload(&self) -> Reload {
-        self.0.publisher.last_reload()
+        self.publisher.last_reload()
     }
 
     fn file_reader(&self) -> impl FnOnce() -> Result<OwnFile, String> + Clone + Send + use<> {
-        let path = self.0.settings.config_file.clone();
+        let path = self.settings.config_file.clone();
         move || path.map_or(Ok(OwnFile::default()), |path| OwnFile::read(&path))
     }
 
     async fn read_store(&self) -> Result<Arc<Kv>, String> {
-        store::read(&self.0.node, store::deadline()).await.map_err(|error| error.to_string())
+        store::read(&self.node, store::deadline()).await.map_err(|error| error.to_string())
     }
 
     /// The active configuration, if there is one.
@@ -315,7 +312,7 @@ impl AlertManager {
     /// Sets the configuration for all nodes; `None` removes it.
     pub async fn set_configuration(&self, document: Option<&Document>) -> Result<(), String> {
         let bytes = document.map(Document::encode).transpose()?;
-        let written = store::write(&self.0.node, Vec::new(), vec![store::set(CONFIG.to_string(), bytes)], store::deadline()).await;
+        let written = store::write(&self.node, Vec::new(), vec![store::set(CONFIG.to_string(), bytes)], store::deadline()).await;
         written.map(drop).map_err(|error| error.to_string())
     }
 
@@ -329,15 +326,12 @@ impl AlertManager {
 
     pub fn write_metrics(&self, page: &mut Page) {
         let counts = self.here().map(|leadership| leadership.counts());
-        let (meta, has_majority) = (self.0.node.meta(), self.0.node.hears_majority());
+        let (meta, has_majority) = (self.node.meta(), self.node.hears_majority());
         let members = meta.members.values().filter(|member| !member.is_removed()).count();
         // Without a majority, the list of members may be outdated.
         let living = if has_majority { Members::of(&meta).evaluators.len().clamp(1, members.max(1)) } else { 1 };
         let config_hash = meta.kv.get(CONFIG).map_or(0, |entry| hash(&entry.value));
-        self.0
-            .context
-            .metrics
-            .write(page, &ClusterGauges { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
+        self.context.metrics.write(page, &ClusterGauges { counts, members, living, config_hash, reload: self.last_reload(), has_majority });
     }
 }
 

@@ -15,7 +15,7 @@ use crate::large_calls::LargeCalls;
 /// Registered before the manager exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone)]
 pub struct AlertingService {
-    manager: Arc<OnceCell<AlertManager>>,
+    manager: Arc<OnceCell<Arc<AlertManager>>>,
     /// The runtime that handles calls, so that they do not delay heartbeats on Raft's threads, where they arrive.
     workers: Handle,
 }
@@ -26,7 +26,7 @@ impl AlertingService {
     }
 
     /// Called once, when the node has started.
-    pub fn attach(&self, manager: AlertManager) {
+    pub fn attach(&self, manager: Arc<AlertManager>) {
         let _ = self.manager.set(manager);
     }
 
@@ -35,7 +35,7 @@ impl AlertingService {
         LargeCalls::new(server, MESSAGE_BYTES_MAX)
     }
 
-    async fn work<T, F>(&self, work: impl FnOnce(AlertManager) -> F) -> Result<Response<T>, Status>
+    async fn work<T, F>(&self, work: impl FnOnce(Arc<AlertManager>) -> F) -> Result<Response<T>, Status>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Status>> + Send + 'static,

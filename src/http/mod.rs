@@ -77,7 +77,7 @@ pub struct App {
     pub scraper: Arc<Scraper>,
     pub metrics: Arc<SelfMetrics>,
     pub notifications: Arc<Notifications>,
-    pub alertmanager: AlertManager,
+    pub alertmanager: Arc<AlertManager>,
     /// `None`: authentication is disabled.
     pub accounts: Option<Arc<Authenticator>>,
     /// Used to report when certificates expire.

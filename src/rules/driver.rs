@@ -47,7 +47,7 @@ const EDITS_MAX: usize = 4;
 pub struct RuleDriver {
     evaluator: Arc<Evaluator>,
     publisher: Publisher,
-    alertmanager: AlertManager,
+    alertmanager: Arc<AlertManager>,
     /// See [`EDITS_MAX`].
     pub(super) edits: Semaphore,
     /// An async lock, so that waiting requests hold no thread.
@@ -56,7 +56,7 @@ pub struct RuleDriver {
 
 /// The dependencies of a [`RuleDriver`].
 pub struct RuleParts {
-    pub alertmanager: AlertManager,
+    pub alertmanager: Arc<AlertManager>,
     pub node: Arc<Node>,
     pub queries: Arc<Runner>,
     pub writer: Arc<Writer>,
