@@ -77,13 +77,7 @@ pub struct Leadership {
     sending: TaskTracker,
 }
 
-type Job = Box<dyn FnOnce(&mut VersionedState) + Send>;
-
-/// The state, and the number of changes made to it.
-struct VersionedState {
-    state: ManagerState,
-    changes: u64,
-}
+type Job = Box<dyn FnOnce(&mut ManagerState) + Send>;
 
 impl Leadership {
     /// Starts a new epoch and loads the state.
@@ -175,14 +169,14 @@ impl Leadership {
         work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
     ) -> Result<(T, u64), NotLeader> {
         let (node, changed) = (Arc::clone(&self.node), Arc::clone(&self.changed));
-        let change = move |versioned: &mut VersionedState| {
+        let change = move |state: &mut ManagerState| {
             let now_ms = clock::now_ms();
-            versioned.state.follow_config(&node.meta().kv, now_ms);
-            let answer = work(&mut versioned.state, now_ms);
-            versioned.changes += 1;
+            state.follow_config(&node.meta().kv, now_ms);
+            let answer = work(state, now_ms);
+            state.change_number += 1;
             // Inside the job, because the caller may be cancelled.
             changed.notify_one();
-            (answer, versioned.changes)
+            (answer, state.change_number)
         };
         self.run_job(queue, change).await
     }
@@ -190,17 +184,17 @@ impl Leadership {
     async fn run_job<T: Send + 'static>(
         &self,
         queue: Queue,
-        work: impl FnOnce(&mut VersionedState) -> T + Send + 'static,
+        work: impl FnOnce(&mut ManagerState) -> T + Send + 'static,
     ) -> Result<T, NotLeader> {
         let first = Arc::clone(&self.queues[queue as usize]).lock_owned().await;
         if self.has_ended() {
             return Err(NotLeader);
         }
         let (reply, answer) = oneshot::channel();
-        let job = move |versioned: &mut VersionedState| {
+        let job = move |state: &mut ManagerState| {
             // Held until the job ends, even if the caller is cancelled.
             let _first = first;
-            let _ = reply.send(work(versioned));
+            let _ = reply.send(work(state));
         };
         self.jobs.send(Box::new(job)).map_err(|_| NotLeader)?;
         answer.await.map_err(|_| NotLeader)
@@ -215,7 +209,7 @@ impl Leadership {
     }
 
     async fn count_alerts(&self) {
-        let look = |versioned: &mut VersionedState| (versioned.state.manager.snapshot(), versioned.state.manager.group_count());
+        let look = |state: &mut ManagerState| (state.manager.snapshot(), state.manager.group_count());
         while let Ok((snapshot, groups)) = self.run_job(Queue::Readers, look).await {
             let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(POLL_INTERVAL, COUNT_PAUSE_MAX);
             if let Ok(counts) = spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
@@ -229,7 +223,7 @@ impl Leadership {
         loop {
             self.changed.notified().await;
             let node = Arc::clone(&self.node);
-            let take = move |versioned: &mut VersionedState| (versioned.state.commit(&node.meta().kv, clock::now_ms()), versioned.changes);
+            let take = move |state: &mut ManagerState| (state.commit(&node.meta().kv, clock::now_ms()), state.change_number);
             let Ok((commit, count)) = self.run_job(Queue::Commits, take).await else { return };
             if let Err(error) = self.write(commit).await {
                 self.context.metrics.commits_failed.add(1);
@@ -253,7 +247,7 @@ impl Leadership {
     async fn flush_groups(self: &Arc<Self>, sender: &Arc<Sender>) {
         let mut meta = self.node.watch_meta();
         loop {
-            let look = |versioned: &mut VersionedState| (versioned.state.manager.next_wakeup(), versioned.state.manager.group_count());
+            let look = |state: &mut ManagerState| (state.manager.next_wakeup(), state.manager.group_count());
             let Ok((wakeup_ms, groups)) = self.run_job(Queue::Flushes, look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(POLL_INTERVAL);
@@ -307,10 +301,9 @@ fn times(each: Duration, count: usize) -> Duration {
 async fn start_state_thread(load: impl FnOnce() -> Result<ManagerState, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
     let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
     let run = move || match load() {
-        Ok(state) => {
+        Ok(mut state) => {
             let _ = reply.send(Ok(jobs));
-            let mut versioned = VersionedState { state, changes: 0 };
-            queue.into_iter().for_each(|job| job(&mut versioned));
+            queue.into_iter().for_each(|job| job(&mut state));
         }
         Err(error) => drop(reply.send(Err(error))),
     };

@@ -45,6 +45,8 @@ pub struct ManagerContext {
 
 pub struct ManagerState {
     pub manager: Manager,
+    /// The number of the last change, which [`super::leadership`] counts to know what a commit covers.
+    pub change_number: u64,
     context: ManagerContext,
     history: History,
     observed_ms: i64,
@@ -86,6 +88,7 @@ impl ManagerState {
         context.metrics.configured(&setup.config);
         Ok(ManagerState {
             manager,
+            change_number: 0,
             context,
             history,
             observed_ms: 0,
