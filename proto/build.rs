@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     files.sort();
     let descriptors = protox::compile(&files, [folder])?;
     // `bytes` for every bytes field: a decoded payload shares the buffer that it was received in.
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    let builder = tonic_prost_build::configure().bytes(".");
+    builder.type_attribute(".tern.scrape.v1.ListVersion", "#[derive(PartialOrd, Ord)]").compile_fds(descriptors)?;
     Ok(())
 }

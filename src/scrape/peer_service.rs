@@ -50,7 +50,7 @@ impl Scrape for ScrapeService {
 
     async fn get_targets(&self, _: Request<wire::GetTargetsRequest>) -> Result<Response<wire::SetTargetsRequest>, Status> {
         let known = self.scraper()?.cluster_targets().list();
-        let version = Some(known.version.into());
+        let version = Some(known.version);
         let packed = spawn_blocking(move || pack(&known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(wire::SetTargetsRequest { version, list: packed.map_err(Status::internal)? }))
     }

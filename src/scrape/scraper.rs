@@ -24,7 +24,6 @@ use super::sharing::cluster_targets::ClusterTargets;
 use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
 use super::sharing::pools::{self, Pools};
-use super::sharing::target_list::ListVersion;
 use crate::config::ScrapeSettings;
 use crate::coordination::contact::Contact;
 use crate::coordination::members::{self, Members};
@@ -64,7 +63,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 #[derive(PartialEq)]
 struct Inputs {
     configuration: u64,
-    list: ListVersion,
+    list: wire::ListVersion,
     members: Epoch,
 }
 

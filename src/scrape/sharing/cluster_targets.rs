@@ -42,7 +42,7 @@ impl ClusterTargets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scrape::sharing::target_list::ListVersion;
+    use proto::scrape::ListVersion;
 
     #[test]
     fn a_leader_that_was_replaced_is_not_followed() {

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use proto::scrape as wire;
 use proto::scrape::scrape_client::ScrapeClient;
+use proto::scrape::{self as wire, ListVersion};
 use raft::{META_GROUP, Node, NodeId, PeerChannel, ProbeRound};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::cluster_targets::ClusterTargets;
-use super::target_list::{FoundGroups, ListVersion, MESSAGE_BYTES_MAX, TargetList, pack, unpack};
+use super::target_list::{FoundGroups, MESSAGE_BYTES_MAX, TargetList, pack, unpack};
 use crate::scrape::discovery::{Discoverer, Provider, providers};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::scrape_loop::request::Job;
@@ -39,7 +39,7 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
 /// Takes a list from another node, unless a newer one is known.
 pub async fn receive_list(node: &Node, cluster_targets: &ClusterTargets, message: wire::SetTargetsRequest) -> Result<(), Status> {
     let wire::SetTargetsRequest { version, list } = message;
-    let version = version.map(ListVersion::from).ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
+    let version = version.ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
     if version > cluster_targets.list().version {
         // A long list takes time, and these threads may carry Raft's heartbeats.
         let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
@@ -208,7 +208,7 @@ impl Discovery<'_> {
                 continue;
             }
             let Ok(mut client) = peer(self.node, id) else { continue };
-            let request = wire::SetTargetsRequest { version: Some(packed.version.into()), list: packed.bytes.clone() };
+            let request = wire::SetTargetsRequest { version: Some(packed.version), list: packed.bytes.clone() };
             let task = tokio::spawn(async move {
                 // After a failure, the next round sends it again.
                 if let Ok(Err(error)) = tokio::time::timeout(LIST_TIMEOUT, client.set_targets(request)).await {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use formats::compression;
 use model::labels::LabelSet;
 use prost::Message;
-use proto::scrape as wire;
+use proto::scrape::{self as wire, ListVersion};
 use scraping::target_group::TargetGroup;
 
 /// The limit for all labels of all targets, uncompressed.
@@ -18,30 +18,11 @@ pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Target groups by job and section index. Sections without a result yet are absent.
 pub type FoundGroups = BTreeMap<(String, u32), Arc<Vec<TargetGroup>>>;
 
-/// Orders lists. The list of a later leader is always newer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ListVersion {
-    pub term: u64,
-    pub number: u64,
-}
-
 /// All discovered targets.
 #[derive(Clone, Debug, Default)]
 pub struct TargetList {
     pub version: ListVersion,
     pub found: FoundGroups,
-}
-
-impl From<wire::ListVersion> for ListVersion {
-    fn from(version: wire::ListVersion) -> ListVersion {
-        ListVersion { term: version.term, number: version.number }
-    }
-}
-
-impl From<ListVersion> for wire::ListVersion {
-    fn from(version: ListVersion) -> wire::ListVersion {
-        wire::ListVersion { term: version.term, number: version.number }
-    }
 }
 
 /// Encodes and compresses the groups.
