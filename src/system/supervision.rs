@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 
+/// Bounds the cost of a panic that recurs at once.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the future that `start` returns, and a new one after each panic until `stop` is cancelled. `task` is its name in the log.
@@ -21,17 +22,24 @@ pub fn supervised<T, F: Future<Output = ()>>(
 ) -> impl Future<Output = ()> + use<T, F> {
     let (shared, stop) = (Arc::clone(shared), stop.clone());
     async move {
-        while AssertUnwindSafe(start(&shared, stop.clone())).catch_unwind().await.is_err() {
-            tracing::error!(task, "a background task panicked and is restarted; please report this");
-            if stop.run_until_cancelled(tokio::time::sleep(RESTART_DELAY)).await.is_none() {
-                return;
-            }
+        let log = || tracing::error!(task, "a background task panicked and is restarted; please report this");
+        restart_after_panics(|| start(&shared, stop.clone()), log, &stop).await;
+    }
+}
+
+/// Runs the future from `start` to its end. After each panic it calls `recover` and starts anew, unless `stop` is cancelled.
+pub async fn restart_after_panics<F: Future<Output = ()>>(start: impl Fn() -> F, recover: impl Fn(), stop: &CancellationToken) {
+    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
+        recover();
+        if stop.run_until_cancelled(tokio::time::sleep(RESTART_DELAY)).await.is_none() {
+            return;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::*;
@@ -52,5 +60,12 @@ mod tests {
         assert_eq!(runs_until(&stop).await, 3);
         stop.cancel();
         assert_eq!(runs_until(&stop).await, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_is_started_until_it_ends_without_a_panic() {
+        let (recovered, stop) = (Cell::new(0), CancellationToken::new());
+        restart_after_panics(|| async { assert_eq!(recovered.get(), 2, "on purpose") }, || recovered.set(recovered.get() + 1), &stop).await;
+        assert_eq!(recovered.get(), 2);
     }
 }

@@ -7,5 +7,4 @@ pub mod outbox;
 pub mod request;
 pub mod reachability;
 pub mod failure_log;
-mod restart;
 pub mod target_loop;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, ScrapeState, Target};
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::failure_log;
 use super::keys::SeriesKeys;
@@ -16,7 +17,6 @@ use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
 use super::reachability::{Reachability, is_unreachable};
 use super::request::{Job, RawResponse, ScrapeError};
-use super::restart::restart_after_panics;
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
@@ -27,6 +27,7 @@ use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::blocking::spawn_blocking;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
+use crate::system::supervision::restart_after_panics;
 use formats::columns::SampleColumns;
 
 /// Metadata is written again after this many scrapes, in case a shard had no room for it.
@@ -169,7 +170,8 @@ impl TargetLoop {
                 self.recover(&assignment, "the scrape loop has panicked");
             }
         };
-        restart_after_panics(|| Arc::clone(&self).follow(commands.clone()), recover).await;
+        // Nothing else would start the loop again until the list of targets changes. It is stopped by closing `commands`.
+        restart_after_panics(|| Arc::clone(&self).follow(commands.clone()), recover, &CancellationToken::new()).await;
     }
 
     /// Reports an internal error, and drops the cache, which it may have left inconsistent.
