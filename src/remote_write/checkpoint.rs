@@ -3,19 +3,15 @@
 //!
 //! It is written under an [`Epoch`], so a former owner cannot move it.
 
-use std::time::Duration;
-
 use raft::meta::kv::KvChange;
 use raft::{MetaState, Node, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use crate::coordination::ownership::Epoch;
 use crate::coordination::quota;
 use crate::coordination::store::{self, StoreError};
 
 const PREFIX: &str = quota::REMOTE_WRITE;
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A position between two samples in a shard's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -84,11 +80,6 @@ impl Checkpoint {
             tracing::info!(key, "remote write: the endpoint is no longer configured; what it has not received will not be sent");
         }
         Ok(())
-    }
-
-    /// Commits the checkpoint and advances the epoch.
-    pub async fn write(&self, node: &Node, epoch: &mut Epoch) -> Result<(), StoreError> {
-        epoch.advance(node, self, Vec::new(), Instant::now() + TIMEOUT).await
     }
 }
 

@@ -107,15 +107,13 @@ impl Request {
 /// Why a request failed.
 enum Failure {
     /// Not recoverable.
-    Refused(Rejection),
+    Refused {
+        answer: String,
+        /// Whether only some of the samples may be at fault.
+        may_be_partial: bool,
+    },
     /// Recoverable, possibly with a `Retry-After`.
     Failed(String, Option<Duration>),
-}
-
-struct Rejection {
-    answer: String,
-    /// Whether only some of the samples may be at fault.
-    may_be_partial: bool,
 }
 
 /// Why an endpoint's configuration is not supported, if so.
@@ -159,7 +157,7 @@ impl Endpoint {
                     self.sent.add(part.len() as u64);
                     self.newest_ms.fetch_max(part.last().map_or(0, |last| last.time_ms), Ordering::Relaxed);
                 }
-                Err(Failure::Refused(Rejection { answer, may_be_partial })) => {
+                Err(Failure::Refused { answer, may_be_partial }) => {
                     let too_old = self.count_too_old(&part, &answer);
                     let mut rest = part.split_off(if may_be_partial && part.len() > 1 { too_old } else { part.len() });
                     self.report_refused(&part, &answer);
@@ -250,7 +248,7 @@ impl Endpoint {
             return Err(Failure::Failed(text, wait));
         }
         // Other statuses, such as 401, 404 or 429, do not depend on the samples, so bisecting would not help.
-        Err(Failure::Refused(Rejection { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) }))
+        Err(Failure::Refused { answer: text, may_be_partial: matches!(status.as_u16(), 400 | 409 | 413 | 422) })
     }
 }
 

@@ -40,6 +40,7 @@ const SPAN_MS: i64 = 1_800_000;
 /// The pause before a span is selected again, if exports have taken the memory for its labels.
 const MEMORY_PAUSE: Duration = Duration::from_secs(10);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends one shard to one endpoint.
 pub struct Sender {
@@ -345,7 +346,7 @@ impl Sender {
 
     async fn write(&self, lease: &mut Lease) -> Result<(), StoreError> {
         lease.checkpoint.term = lease.checkpoint.term.max(self.node.applied_log(self.shard).and_then(|log| log.term()));
-        lease.checkpoint.write(&self.node, &mut lease.epoch).await
+        lease.epoch.advance(&self.node, &lease.checkpoint, Vec::new(), Instant::now() + WRITE_TIMEOUT).await
     }
 
     /// This node can read the entries after this index.
