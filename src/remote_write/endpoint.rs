@@ -116,12 +116,6 @@ enum Failure {
     Failed(String, Option<Duration>),
 }
 
-/// Why an endpoint's configuration is not supported, if so.
-pub fn unusable(config: &RemoteWrite) -> Option<&'static str> {
-    let has_own_signature = config.sigv4.is_some() || config.azuread.is_some() || config.google_iam.is_some();
-    has_own_signature.then_some("remote_write with sigv4, azuread or google_iam (a proxy beside Tern can sign)")
-}
-
 impl Endpoint {
     pub fn new(name: String, config: RemoteWrite) -> Endpoint {
         let client = WebClient::new(&config.http_config);

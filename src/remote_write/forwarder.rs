@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::checkpoint::Checkpoint;
-use super::endpoint::{Endpoint, unusable};
+use super::endpoint::Endpoint;
 use super::entries::Relabeling;
 use super::sender::Sender;
 use crate::scrape::Scraper;
@@ -139,7 +139,8 @@ fn applied(node: &Node) -> Vec<u64> {
 
 /// Returns the configured endpoints. Unchanged ones keep their connections and counters.
 fn configured(config: &Config, before: &[Arc<Endpoint>]) -> Vec<Arc<Endpoint>> {
-    let usable = config.remote_write.iter().filter(|endpoint| unusable(endpoint).is_none());
+    // The others are named in a warning when the configuration is applied.
+    let usable = config.remote_write.iter().filter(|endpoint| !endpoint.has_cloud_credentials());
     let mut all: Vec<Arc<Endpoint>> = Vec::new();
     for config in usable {
         let plain = Endpoint::name_of(config);

@@ -166,7 +166,7 @@ pub fn unused_sections(config: &Config) -> Vec<&'static str> {
     let has_signed_alertmanagers = alertmanagers.any(|section| section.sigv4.is_some());
     let sections = [
         (
-            config.remote_write.iter().any(|store| store.sigv4.is_some() || store.azuread.is_some() || store.google_iam.is_some()),
+            config.remote_write.iter().any(|store| store.has_cloud_credentials()),
             "remote_write with sigv4, azuread or google_iam (a proxy beside Tern can sign)",
         ),
         (config.remote_write.iter().any(|store| store.send_exemplars), "remote_write.send_exemplars"),

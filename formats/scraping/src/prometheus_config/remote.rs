@@ -141,6 +141,13 @@ pub fn check_headers(headers: &BTreeMap<String, String>, fields: &Fields<'_>) ->
     }
 }
 
+impl RemoteWrite {
+    /// Whether requests are to be authenticated by `sigv4`, `azuread` or `google_iam`.
+    pub fn has_cloud_credentials(&self) -> bool {
+        self.sigv4.is_some() || self.azuread.is_some() || self.google_iam.is_some()
+    }
+}
+
 impl Check for RemoteWrite {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
         if self.url.is_zero() {
