@@ -307,8 +307,10 @@ scraping:
   # three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
   # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
-  # begin with __meta_. Kubernetes, which lists everything, may use eight times as much. A larger list is rejected and the previous one is
-  # kept. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of this setting is skipped.
+  # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets.
+  # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
+  # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
+  # this setting is skipped.
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:

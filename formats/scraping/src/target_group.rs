@@ -13,6 +13,8 @@ const LABEL_COPIES: usize = 4;
 /// Memory of a target apart from its discovered labels: the job's labels, its URL, its entries in lists, and its scrape loop. One node may
 /// own all targets.
 pub const TARGET_BYTES: usize = 8 << 10;
+/// While a list changes, a discovered label is in the old and the new list, and in their pools or the message to other nodes.
+pub(crate) const LIST_COPIES: usize = 4;
 
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
 /// deletes it.
@@ -32,7 +34,8 @@ impl TargetGroup {
         [(ADDRESS, address.into())].into_iter().collect()
     }
 
-    /// The approximate memory of its targets once built: each gets a copy of the common labels.
+    /// The approximate memory of its targets once built: each gets a copy of the common labels. Where labels are large, it is the memory
+    /// of their copies while the list changes.
     pub fn expanded_bytes(&self) -> usize {
         let label_bytes = |(name, value): (&str, &str)| {
             let copies = if name.starts_with(META) { 1 } else { LABEL_COPIES };
@@ -40,7 +43,9 @@ impl TargetGroup {
         };
         let target_bytes: usize = self.targets.iter().flat_map(|target| target.iter()).map(label_bytes).sum();
         let common: usize = self.labels.iter().map(label_bytes).sum();
-        size_of::<TargetGroup>() + self.source.len() + common + target_bytes + self.targets.len() * (TARGET_BYTES + common)
+        let built = common + target_bytes + self.targets.len() * (TARGET_BYTES + common);
+        let discovered = self.targets.iter().map(MutableLabels::bytes).sum::<usize>() + (self.targets.len() + 1) * self.labels.bytes();
+        size_of::<TargetGroup>() + self.source.len() + built.max(LIST_COPIES * discovered)
     }
 
     /// Reads `{targets: [address, …], labels: {name: value, …}}`.

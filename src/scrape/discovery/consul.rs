@@ -43,7 +43,7 @@ pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResu
             group(&name, datacenter, &config.tag_separator, &body).map_err(|error| error.to_string())
         }
     };
-    results.ask_each(&names, instances).await
+    Ok(results.ask_each(&names, instances).await)
 }
 
 async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, base: &str) -> Result<String, String> {

@@ -31,6 +31,8 @@ const WATCH_DURATION_MIN: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
+/// How many skipped objects a warning names.
+const NAMED_MAX: usize = 20;
 
 /// What all watches of one section share.
 struct Shared {
@@ -100,25 +102,24 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         let Some(unanswered) = unanswered else { continue };
         let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
         let building = spawn_blocking(move || {
-            let (mut count, mut first) = (0_usize, None);
+            let (mut count, mut first) = (0_usize, Vec::new());
             let groups = shared.cluster.blocking_lock().groups(role, &attach, room, |kind, key| {
                 count += 1;
-                first.get_or_insert_with(|| format!("{kind:?} {key:.512}"));
+                if first.len() < NAMED_MAX {
+                    first.push(format!("{kind:?} {key:.512}"));
+                }
             });
-            (groups, count, first)
+            (groups, count, first.join(", "))
         });
         let Ok((groups, count, first)) = building.await else { return };
-        if let Some(first) = first.filter(|_| complaints.is_due()) {
+        if count > 0 && complaints.is_due() {
             tracing::warn!(
                 count,
                 first,
                 "Kubernetes objects are too large and are skipped; shrink them or raise scraping.discovery_bytes_max"
             );
         }
-        match groups {
-            Ok(groups) => results.found(Refresh { groups, unanswered }),
-            Err(error) => results.failed(&error.to_string()),
-        }
+        results.found(Refresh { groups, unanswered });
     }
 }
 

@@ -131,5 +131,5 @@ async fn look_by_dns(config: &DnsSd, results: &DiscoveryResults) -> Result<Refre
         let records = resolver.look_up(&name, config.r#type).await;
         records.map(|records| dns::group(&name, &records, config.port))
     };
-    results.ask_each(&config.names, look_up).await
+    Ok(results.ask_each(&config.names, look_up).await)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::RateLimitedLog;
+use scraping::discovery::fair_groups::FairGroups;
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
 
@@ -44,11 +45,13 @@ pub struct DiscoveryResults {
     groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
     complaints: RateLimitedLog,
+    size_complaints: RateLimitedLog,
 }
 
 impl DiscoveryResults {
     pub fn new(kind: &'static str, room: DiscoveryBudget, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>) -> Self {
-        DiscoveryResults { kind, room, groups: Mutex::new(known), metrics, complaints: RateLimitedLog::default() }
+        let (complaints, size_complaints) = Default::default();
+        DiscoveryResults { kind, room, groups: Mutex::new(known), metrics, complaints, size_complaints }
     }
 
     /// `None` while nothing is known. Returns the same `Arc` until the targets change.
@@ -56,26 +59,43 @@ impl DiscoveryResults {
         self.groups.lock().clone()
     }
 
-    /// Asks for the group of each source. Fails only if they do not fit into the memory limit.
-    pub async fn ask_each<F>(&self, sources: &[String], ask: impl Fn(String) -> F) -> Result<Refresh, String>
+    /// Asks for the group of each source. If they do not fit into the memory limit, the largest count as unanswered.
+    pub async fn ask_each<F>(&self, sources: &[String], ask: impl Fn(String) -> F) -> Refresh
     where
         F: Future<Output = Result<TargetGroup, String>>,
     {
-        let (mut refresh, mut room) = (Refresh::default(), self.room);
+        let (mut groups, mut unanswered) = (FairGroups::new(self.room, self.room), BTreeSet::new());
         for sources in sources.chunks(AT_ONCE) {
             let asking: Vec<_> = sources.iter().map(|source| in_time(ask(source.clone()))).collect();
             let answers = futures::future::join_all(asking).await;
             for (source, answer) in sources.iter().zip(answers) {
                 match answer {
-                    Ok(group) => refresh.groups.push(room.admit(group).map_err(|error| error.to_string())?),
+                    Ok(group) => unanswered.extend(self.add(&mut groups, group)),
                     Err(error) => {
                         self.failed(&format!("{source}: {error}"));
-                        refresh.unanswered.insert(source.clone());
+                        unanswered.insert(source.clone());
                     }
                 }
             }
         }
-        Ok(refresh)
+        Refresh { groups: groups.finish(), unanswered }
+    }
+
+    /// Like [`FairGroups::add`], and names the groups that are left out in the log.
+    fn add(&self, groups: &mut FairGroups, group: TargetGroup) -> Vec<String> {
+        let owner = self.source_of(&group).to_owned();
+        let left_out = groups.add(&owner, group);
+        if !left_out.is_empty() {
+            self.metrics.discovery_failed(self.kind);
+            if self.size_complaints.is_due() {
+                tracing::warn!(
+                    kind = self.kind,
+                    groups = format!("{:.2048}", left_out.join(", ")),
+                    "groups of targets are too large and are skipped; shrink them or raise scraping.discovery_bytes_max"
+                );
+            }
+        }
+        left_out
     }
 
     fn source_of<'a>(&self, group: &'a TargetGroup) -> &'a str {
@@ -86,7 +106,7 @@ impl DiscoveryResults {
         }
     }
 
-    /// Groups that exceed the memory limit count as a failed refresh.
+    /// Beyond the memory limit the largest groups are left out. If none fits, those known before stay.
     pub fn found(&self, refresh: Refresh) {
         let Refresh { groups: mut new, unanswered } = refresh;
         new.retain(|group| !unanswered.contains(self.source_of(group)));
@@ -95,11 +115,14 @@ impl DiscoveryResults {
             None if new.is_empty() && !unanswered.is_empty() => return,
             None => {}
         }
-        let mut room = self.room;
-        let new = match new.into_iter().map(|group| room.admit(group)).collect::<Result<Vec<_>, _>>() {
-            Ok(new) => new,
-            Err(error) => return self.failed(&error.to_string()),
-        };
+        let (mut fitting, was_empty) = (FairGroups::new(self.room, self.room), new.is_empty());
+        for group in new {
+            self.add(&mut fitting, group);
+        }
+        let new = fitting.finish();
+        if new.is_empty() && !was_empty {
+            return;
+        }
         let mut groups = self.groups.lock();
         if groups.as_deref() != Some(&new) {
             *groups = Some(Arc::new(new));
@@ -112,5 +135,27 @@ impl DiscoveryResults {
         if self.complaints.is_due() {
             tracing::warn!(kind = self.kind, error, "targets cannot be looked for; those known before stay");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_source_that_is_too_large_fails_alone() {
+        let group = |source: &str, targets: usize| TargetGroup {
+            source: source.to_owned(),
+            targets: vec![TargetGroup::target("h:1"); targets],
+            ..TargetGroup::default()
+        };
+        let known = Arc::new(vec![group("large", 1)]);
+        let results = DiscoveryResults::new("consul", DiscoveryBudget::new(1 << 20), Some(known), Arc::default());
+        let ask = |source: String| std::future::ready(Ok(group(&source, if source == "large" { 1000 } else { 2 })));
+        results.found(results.ask_each(&["large".to_owned(), "small".to_owned()], ask).await);
+        let expected = Some(Arc::new(vec![group("small", 2), group("large", 1)]));
+        assert_eq!(results.groups(), expected);
+        results.found(vec![group("only", 1000)].into());
+        assert_eq!(results.groups(), expected);
     }
 }

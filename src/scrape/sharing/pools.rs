@@ -61,9 +61,8 @@ pub fn compute(jobs: &[Arc<Job>], found: &FoundGroups, before: &Pools) -> (Pools
 
 impl Pool {
     fn new(job: &Arc<Job>, found: Vec<(u32, Arc<Vec<TargetGroup>>)>, before: Option<&Pool>) -> Pool {
-        let mut groups = job.config.service_discovery.static_configs.clone();
-        groups.extend(found.iter().flat_map(|(_, groups)| groups.iter().cloned()));
-        let targets = targets_of(&job.config, &groups);
+        let discovered = found.iter().flat_map(|(_, groups)| groups.iter());
+        let targets = targets_of(&job.config, job.config.service_discovery.static_configs.iter().chain(discovered));
         if let Some((labels, failure)) = targets.failed.first() {
             let (job, failed, address) = (&job.config.job_name, targets.failed.len(), labels.get("__address__"));
             tracing::warn!(job, failed, address, %failure, "some targets are invalid and are not scraped; the first is shown");

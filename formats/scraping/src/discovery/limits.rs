@@ -3,7 +3,7 @@
 use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::target_group::{TARGET_BYTES, TargetGroup};
+use crate::target_group::{LIST_COPIES, TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
 
@@ -15,6 +15,9 @@ const XML_NODE_BYTES: usize = 64;
 
 /// One object of many may take this fraction of a budget.
 const OBJECT_SHARE: usize = 16;
+/// The same for the targets of one object, and of one namespace.
+const GROUP_SHARE: usize = 4;
+const NAMESPACE_SHARE: usize = 2;
 
 /// The memory that parsed JSON takes.
 pub fn value_bytes(value: &Value) -> usize {
@@ -50,6 +53,16 @@ impl DiscoveryBudget {
         DiscoveryBudget::new(self.bytes_max / OBJECT_SHARE)
     }
 
+    /// The budget for the targets of a single object.
+    pub fn for_one_group(self) -> DiscoveryBudget {
+        DiscoveryBudget::new(self.bytes_max / GROUP_SHARE)
+    }
+
+    /// The budget for the targets of a single namespace.
+    pub fn for_one_namespace(self) -> DiscoveryBudget {
+        DiscoveryBudget::new(self.bytes_max / NAMESPACE_SHARE)
+    }
+
     /// What is left when this many bytes are in use elsewhere.
     pub fn without(self, bytes: usize) -> DiscoveryBudget {
         DiscoveryBudget { taken: self.taken.saturating_add(bytes), ..self }
@@ -58,6 +71,10 @@ impl DiscoveryBudget {
     /// Fails if this many bytes would not fit. Reserves nothing.
     pub fn check_bytes(mut self, bytes: usize) -> Result<(), DiscoveryError> {
         self.take(bytes)
+    }
+
+    pub(super) fn fits(self, bytes: usize) -> bool {
+        self.taken.saturating_add(bytes) <= self.bytes_max
     }
 
     /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
@@ -90,7 +107,7 @@ impl DiscoveryBudget {
 
     /// Reserves memory for a target, and adds it to a list.
     pub fn push(&mut self, targets: &mut Vec<LabelSet>, target: LabelSet) -> Result<(), DiscoveryError> {
-        self.take(TARGET_BYTES + target.bytes())?;
+        self.take((TARGET_BYTES + target.bytes()).max(LIST_COPIES * target.bytes()))?;
         targets.push(target);
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 mod json;
 pub mod limits;
+pub mod fair_groups;
 pub mod target_list;
 pub mod dns;
 pub mod consul;

@@ -186,7 +186,7 @@ const META: &str = "__meta_kubernetes_";
 #[test]
 fn pods_have_a_target_for_each_port() {
     let attach = AttachMetadata { deployment: true, node: true, namespace: true, ..AttachMetadata::default() };
-    let group = cluster().groups(KubernetesRole::Pod, &attach, ample(), |_, _| ()).unwrap().remove(0);
+    let group = cluster().groups(KubernetesRole::Pod, &attach, ample(), |_, _| ()).remove(0);
     let of_group = [
         ("namespace", "shop"),
         ("pod_name", "cart-7f"),
@@ -209,13 +209,13 @@ fn pods_have_a_target_for_each_port() {
 #[test]
 fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
     let cluster = cluster();
-    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
+    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
     expect(&group.labels, META, &[("endpoints_name", "cart"), ("service_label_tier", "web"), ("namespace", "shop")]);
     let addresses: Vec<&str> = group.targets.iter().map(|target| target.get(ADDRESS)).collect();
     assert_eq!(addresses, ["10.2.0.7:80", "10.2.0.8:80", "10.2.0.7:81"], "the last one is a port of the pod that no endpoint covers");
     expect(&group.targets[0], META, &[("endpoint_ready", "true"), ("pod_name", "cart-7f"), ("pod_container_port_name", "http")]);
     expect(&group.targets[1], META, &[("endpoint_ready", "false"), ("pod_name", "")]);
-    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
+    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
     expect(&group.labels, META, &[("endpointslice_name", "cart-x"), ("endpointslice_address_type", "IPv4"), ("service_name", "cart")]);
     let of_first =
         [("endpointslice_port", "80"), ("endpointslice_endpoint_conditions_ready", "true"), ("endpointslice_endpoint_zone", "a")];
@@ -226,7 +226,7 @@ fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
 #[test]
 fn services_nodes_and_ingresses_are_targets_too() {
     let cluster = cluster();
-    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).unwrap().remove(0);
+    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
     let service = first(KubernetesRole::Service);
     expect(&service.targets[0], META, &[(ADDRESS, "cart.shop.svc:80"), ("service_cluster_ip", "10.9.0.1"), ("service_port_number", "80")]);
     let node = first(KubernetesRole::Node);
@@ -257,7 +257,7 @@ fn a_watch_changes_single_objects_and_says_when_to_list_again() {
 /// The sources of the groups that have targets, and the objects that are skipped.
 fn found_and_skipped(cluster: &Cluster, role: KubernetesRole, room: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
     let mut skipped = Vec::new();
-    let groups = cluster.groups(role, &AttachMetadata::default(), room, |_, key| skipped.push(key.to_owned())).unwrap();
+    let groups = cluster.groups(role, &AttachMetadata::default(), room, |_, key| skipped.push(key.to_owned()));
     (groups.into_iter().filter(|group| !group.targets.is_empty()).map(|group| group.source).collect(), skipped)
 }
 
@@ -279,6 +279,22 @@ fn an_object_with_too_large_targets_is_skipped_by_itself() {
         let expected = (vec![format!("{}/good", role.as_str())], vec!["bad".to_owned()]);
         assert_eq!(found_and_skipped(&cluster, role, DiscoveryBudget::new(4 << 20)), expected);
     }
+}
+
+#[test]
+fn pods_with_large_annotations_take_no_other_pods_along() {
+    let pod = |namespace: &str, name: &str, bytes: usize| {
+        POD.replace("shop", namespace).replace("cart-7f", name).replace(r#""9""#, &format!(r#""{}""#, "x".repeat(bytes)))
+    };
+    // Each fits by itself, and the ordinary pods come after them.
+    let mut pods: Vec<String> = (0..100).map(|number| pod("a", &number.to_string(), 40_000)).collect();
+    pods.extend([pod("a", "ordinary", 1), pod("b", "ordinary", 1)]);
+    let (mut cluster, room) = (Cluster::new(ample()), DiscoveryBudget::new(8 << 20));
+    cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
+    let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Pod, room);
+    assert_eq!(found[found.len() - 2..], ["pod/a/ordinary", "pod/b/ordinary"]);
+    assert!(found.len() + skipped.len() == pods.len() && skipped.iter().all(|key| key.starts_with("a/")), "{skipped:?}");
+    assert!((found.len() - 2) * 3 * 40_000 <= 1 << 20, "the labels of a namespace take an eighth of the budget at most: {found:?}");
 }
 
 #[test]
@@ -316,7 +332,8 @@ fn the_objects_of_a_cluster_are_charged_while_they_are_kept() {
 fn ordinary_pods_fit_in_large_numbers() {
     // A hundredth of 50,000 pods with three targets each in a hundredth of the default budget.
     let managed = format!(r#""managedFields": [{}{{}}]"#, r#"{"f:a": {}},"#.repeat(100));
-    let pods: Vec<String> = (0..500).map(|number| POD.replace("cart-7f", &number.to_string()).replace(r#""uid": "u""#, &managed)).collect();
+    let pod = |number: usize| POD.replace("cart-7f", &number.to_string()).replace("shop", &(number % 2).to_string());
+    let pods: Vec<String> = (0..500).map(|number| pod(number).replace(r#""uid": "u""#, &managed)).collect();
     let room = DiscoveryBudget::new((2 << 30) / 100);
     let mut cluster = Cluster::new(room);
     cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
@@ -326,7 +343,7 @@ fn ordinary_pods_fit_in_large_numbers() {
 #[test]
 fn labels_that_outlast_relabelling_are_charged_with_their_copies() {
     let fits = |name: &str| {
-        let body = serde_json::json!([{"targets": vec!["a:1"; 40], "labels": {name: "%".repeat(10_000)}}]).to_string();
+        let body = serde_json::json!([{"targets": vec!["a:1"; 40], "labels": {name: "%".repeat(5_500)}}]).to_string();
         target_list::read_answer("u", body.as_bytes(), DiscoveryBudget::new(1 << 20)).is_ok()
     };
     assert_eq!(["__meta_a", "a", "__metrics_path__"].map(fits), [true, false, false]);
@@ -355,7 +372,7 @@ proptest! {
         for (kind, role) in [(Kind::Pod, KubernetesRole::Pod), (Kind::Service, KubernetesRole::Service), (Kind::Ingress, KubernetesRole::Ingress)] {
             let mut cluster = Cluster::new(ample());
             if cluster.replace(kind, None, &list_of(&pod)).is_ok() {
-                cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).unwrap();
+                cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ());
             }
         }
         let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes());

@@ -85,9 +85,9 @@ impl Targets {
 }
 
 /// Makes the targets of a job. Of targets with equal labels and URL, the first is kept.
-pub fn targets_of(job: &ScrapeConfig, groups: &[TargetGroup]) -> Targets {
+pub fn targets_of<'g>(job: &ScrapeConfig, groups: impl IntoIterator<Item = &'g TargetGroup>) -> Targets {
     let (mut targets, mut seen) = (Targets::default(), HashSet::new());
-    for (group, target) in groups.iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {
+    for (group, target) in groups.into_iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {
         let discovered = discovered_labels(job, &group.labels, target);
         match populate(job, discovered.clone()) {
             Ok(Some(target)) if seen.insert(target.hash) => targets.active.push(target),

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::discovery::fair_groups::FairGroups;
 use crate::discovery::json::{DiscoveryError, MetaLabels, text};
 use crate::discovery::limits::DiscoveryBudget;
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
@@ -43,29 +44,32 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 }
 
 impl Cluster {
-    /// One group for each object of the role. An object that is too large is left out, and `skipped` gets its kind and name. Fails when
-    /// the others together do not fit into `room`.
+    /// One group for each object of the role. An object is left out if it is too large, or to make its namespace or all groups fit into
+    /// `room`; then `skipped` gets its kind and name.
     pub fn groups(
         &self,
         role: KubernetesRole,
         attach: &AttachMetadata,
-        mut room: DiscoveryBudget,
+        room: DiscoveryBudget,
         mut skipped: impl FnMut(Kind, &str),
-    ) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    ) -> Vec<TargetGroup> {
         self.skipped().for_each(|(kind, key)| skipped(*kind, key));
-        let mut groups = Vec::new();
+        let mut groups = FairGroups::new(room, room.for_one_namespace());
         for object in self.all(role.kind()) {
-            match self.group(role, attach, object, room.for_one_object()) {
-                Ok(group) => groups.push(room.admit(group)?),
-                Err(_) => skipped(role.kind(), &key(object)),
+            let Ok(group) = self.group(role, attach, object, room.for_one_group()) else {
+                skipped(role.kind(), &key(object));
+                continue;
+            };
+            for source in groups.add(&text(object, "/metadata/namespace"), group) {
+                skipped(role.kind(), source.split_once('/').map_or("", |(_, key)| key));
             }
         }
-        Ok(groups)
+        groups.finish()
     }
 
     /// The group of one object, which is `NAMESPACE/NAME`. Without targets if it is gone or too large.
     pub fn group_of(&self, role: KubernetesRole, attach: &AttachMetadata, object: &str) -> TargetGroup {
-        let group = self.get(role.kind(), object).and_then(|found| self.group(role, attach, found, self.room.for_one_object()).ok());
+        let group = self.get(role.kind(), object).and_then(|found| self.group(role, attach, found, self.room.for_one_group()).ok());
         group.unwrap_or_else(|| TargetGroup { source: source(role, object), ..TargetGroup::default() })
     }
 
