@@ -84,6 +84,9 @@ impl ManagerState {
         let documents = kv.list(STATE).map(|(key, entry)| (&key[STATE.len()..], entry.value.as_slice()));
         let documents = documents.chain(kv.list(&updates).map(|(key, entry)| (&key[ROOT.len()..], entry.value.as_slice())));
         let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
+        for dropped in manager.dropped() {
+            tracing::warn!(key = dropped.key, cause = dropped.cause, "a stored silence or update of a group can't be used and is removed");
+        }
         let history = History::load(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())));
         context.metrics.configured(&setup.config);
         Ok(ManagerState {

@@ -45,7 +45,7 @@ pub struct Manager {
     pub(super) steps: u64,
     pub(super) changed: BTreeSet<Key>,
     group_logs: BTreeMap<AlertGroupId, GroupLog>,
-    repairs: Vec<Change>,
+    dropped: Vec<DocumentError>,
     pub(super) maintenance_ms: i64,
     pub(super) increments: CounterIncrements,
 }
@@ -65,7 +65,7 @@ impl Manager {
             steps: 0,
             changed: BTreeSet::new(),
             group_logs: BTreeMap::new(),
-            repairs: Vec::new(),
+            dropped: Vec::new(),
             maintenance_ms: now_ms,
             increments: CounterIncrements::default(),
         }
@@ -80,7 +80,7 @@ impl Manager {
         let mut manager = Manager::new(setup, now_ms);
         let away_ms = loaded.clock_ms.map_or(0, |clock_ms| now_ms - clock_ms - MAINTENANCE_MS).max(0);
         loaded.silences.into_iter().for_each(|silence| Arc::make_mut(&mut manager.current.silences).put(silence));
-        (manager.groups, manager.group_logs, manager.repairs) = (loaded.groups, loaded.group_logs, loaded.repairs);
+        (manager.groups, manager.group_logs, manager.dropped) = (loaded.groups, loaded.group_logs, loaded.dropped);
         for group in manager.groups.values_mut() {
             group.due_ms = i64::MAX;
             let retry_timeout_ms = group.retry_timeout_ms();
@@ -108,6 +108,11 @@ impl Manager {
         manager.index_silences(since_ms, now_ms);
         manager.find_overdue(now_ms);
         Ok(manager)
+    }
+
+    /// The documents that [`Self::load`] has left out, for the log. The first [`Self::changes`] delete them.
+    pub fn dropped(&self) -> &[DocumentError] {
+        &self.dropped
     }
 
     /// Applies a new configuration. Alerts, silences, flush schedules and the notification log are kept.
@@ -173,7 +178,7 @@ impl Manager {
 
     /// Takes the documents that have changed since the last call, to be written to the store.
     pub fn changes(&mut self) -> Vec<Change> {
-        let mut changes = std::mem::take(&mut self.repairs);
+        let mut changes: Vec<Change> = self.dropped.drain(..).map(|dropped| Change { key: dropped.key, value: None }).collect();
         for key in std::mem::take(&mut self.changed) {
             // Invariant: maps with text as keys can always be written as JSON.
             match key {

@@ -159,11 +159,11 @@ pub(super) struct Loaded {
     pub groups: BTreeMap<AlertGroupId, Group>,
     pub group_logs: BTreeMap<AlertGroupId, GroupLog>,
     pub clock_ms: Option<i64>,
-    /// Deletions of orphaned group updates and of unusable silences. To be written before anything else.
-    pub repairs: Vec<Change>,
+    /// Orphaned group updates and unusable silences. To be deleted before anything else is written.
+    pub dropped: Vec<DocumentError>,
 }
 
-/// A document that cannot be parsed. Remove it from the store to continue without it.
+/// A document that cannot be used. Remove it from the store to continue without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("read document {key}: {cause}")]
 pub struct DocumentError {
@@ -197,7 +197,7 @@ impl Loaded {
             Some(("silence", _)) => match read(value) {
                 // Earlier versions had wider limits on patterns. The silence is dropped, because failing to load would stop all
                 // notifications.
-                Err(cause) if cause.starts_with(UNUSABLE) => self.repairs.push(Change { key: key.to_owned(), value: None }),
+                Err(cause) if cause.starts_with(UNUSABLE) => self.dropped.push(DocumentError { key: key.to_owned(), cause }),
                 silence => self.silences.push(silence?),
             },
             Some(("group", id)) => {
@@ -209,7 +209,7 @@ impl Loaded {
                 let (id, update) = (name.split('/').next().unwrap_or_default(), read(value)?);
                 let known = self.group_logs.get_mut(id).zip(self.groups.get_mut(id));
                 if !known.is_some_and(|(log, group)| log.replay(group, update, value.len())) {
-                    self.repairs.push(Change { key: key.to_owned(), value: None });
+                    self.dropped.push(DocumentError { key: key.to_owned(), cause: "it continues no stored group".to_owned() });
                 }
             }
             None if key == "clock" => self.clock_ms = Some(read(value)?),
@@ -224,11 +224,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silence_whose_pattern_no_longer_compiles_is_removed() {
+    fn a_silence_whose_pattern_no_longer_compiles_is_dropped_with_its_cause() {
         let matcher = serde_json::json!({"name": "a", "value": "(", "isRegex": true, "isEqual": true});
         let silence = serde_json::json!({"matchers": [matcher]}).to_string();
         let loaded = load([("silence/1", silence.as_bytes())]).unwrap();
-        assert_eq!((loaded.silences.len(), loaded.repairs), (0, vec![Change { key: "silence/1".to_owned(), value: None }]));
+        assert_eq!((loaded.silences.len(), loaded.dropped.len()), (0, 1));
+        assert!(loaded.dropped[0].to_string().starts_with("read document silence/1: unusable matcher"), "{:?}", loaded.dropped);
     }
 
     #[test]
