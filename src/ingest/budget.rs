@@ -59,6 +59,11 @@ impl Reservation {
         self.bytes
     }
 
+    /// Moves the reserved bytes into a new reservation.
+    pub fn take(&mut self) -> Reservation {
+        Reservation { budget: Arc::clone(&self.budget), client: self.client.clone(), bytes: std::mem::take(&mut self.bytes) }
+    }
+
     /// Grows to a total of `bytes`, if it holds fewer.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), OverBudget> {
         if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }

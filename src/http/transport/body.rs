@@ -134,7 +134,13 @@ impl Upload {
         }
     }
 
-    /// Makes a body readable again. It then counts twice against the budget.
+    /// The whole body, for work that may outlive the request. It counts against the budget until its last clone is dropped.
+    pub async fn read_counted(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
+        let bytes = self.read(bytes_max).await?;
+        Ok(Bytes::from_owner(CountedBytes { bytes, _reservation: self.reservation.take() }))
+    }
+
+    /// Makes a body readable again. Reading it makes a copy, which counts against the budget too.
     pub fn put_back(&mut self, body: Bytes) {
         self.pieces = Body::from(body).into_data_stream();
     }
@@ -153,6 +159,17 @@ impl Upload {
     /// Raises the reservation for the caller's buffers to `bytes` in total.
     pub fn hold(&mut self, bytes: usize) -> Result<(), BodyError> {
         Ok(self.reservation.grow_to(bytes)?)
+    }
+}
+
+struct CountedBytes {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
@@ -202,6 +219,8 @@ mod tests {
     use super::*;
     use crate::fairness::Client;
     use crate::http::transport::read_budget::ReadBudget;
+    use crate::ingest::budget::ByteBudget;
+    use crate::ingest::origin::Protocol;
 
     async fn read(body: Body, bytes_max: usize) -> Result<Received, Kind> {
         let held = ReadBudget::new(1 << 20).held(&Client::Node);
@@ -233,5 +252,23 @@ mod tests {
         let buffer = Bytes::from(vec![0; 80_000]);
         let _received = read(Body::from(buffer.slice(..5000)), 1 << 20).await.expect("fits");
         assert!(buffer.is_unique());
+    }
+
+    #[tokio::test]
+    async fn a_body_that_outlives_its_request_stays_counted() {
+        let budget = ByteBudget::new(1 << 20);
+        let mut upload = Upload {
+            origin: Arc::new(Origin::new(Protocol::Push, Client::Node, String::new())),
+            query: String::new(),
+            pieces: Body::from(vec![0u8; 100]).into_data_stream(),
+            reservation: budget.reservation(Client::Node),
+            timeout: Duration::from_secs(300),
+            message_bytes: None,
+        };
+        let body = upload.read_counted(100).await.expect("fits");
+        drop(upload);
+        assert_eq!((body.len(), budget.used()), (100, 100));
+        drop(body);
+        assert_eq!(budget.used(), 0);
     }
 }

@@ -46,7 +46,7 @@ pub async fn change(
         app.pushes.change(request, None).await.map_err(failure)?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    let bytes = upload.read(app.settings.ingest.body_bytes).await.map_err(Failure::from)?;
+    let bytes = upload.read_counted(app.settings.ingest.body_bytes).await.map_err(Failure::from)?;
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let format = format_of_answer(content_type, None).unwrap_or(Format::Text);
     let body =
