@@ -82,6 +82,15 @@ pub struct RawBody {
     pub reservation: Option<Reservation>,
 }
 
+/// Where a job runs: on the current thread, or on a blocking thread among the jobs of its size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Parser {
+    Inline,
+    Small,
+    Medium,
+    Large,
+}
+
 impl RawBody {
     /// For samples that are already decoded and take about `bytes` of memory. There is no body.
     pub fn staged(bytes: usize) -> RawBody {
@@ -92,6 +101,15 @@ impl RawBody {
     fn size_class(&self) -> SizeClass {
         let is_tiny = self.claimed_bytes.is_none() && self.encoding.is_some() && self.bytes.len() <= SMALL_COMPRESSED_BYTES_MAX;
         if is_tiny { SizeClass::Small } else { SizeClass::of(self.claimed_bytes) }
+    }
+
+    fn parser(&self, pause: &InlinePause) -> Parser {
+        match self.size_class() {
+            SizeClass::Small if self.claimed_bytes.is_some() && !pause.is_on(Instant::now()) => Parser::Inline,
+            SizeClass::Small => Parser::Small,
+            SizeClass::Large if self.is_at_most_medium() => Parser::Medium,
+            SizeClass::Large => Parser::Large,
+        }
     }
 
     fn is_at_most_medium(&self) -> bool {
@@ -260,13 +278,11 @@ impl Writer {
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
-        let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
-        let (is_small, begun) = (body.size_class() == SizeClass::Small, Instant::now());
+        let parser = body.parser(&self.pause);
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
-        let is_inline = is_small && claimed_bytes.is_some() && !self.pause.is_on(begun);
         let job = move || -> Result<_, WriteFailure> {
-            if !is_inline && encoding.is_none() {
+            if parser != Parser::Inline && encoding.is_none() {
                 reservation.grow_to(claimed_bytes.unwrap_or(0).min(writer.decompressed_bytes_max))?;
             }
             let start = Instant::now();
@@ -278,20 +294,14 @@ impl Writer {
             memory.check()?;
             Ok((routed?, memory))
         };
-        let (mut routed, memory) = if is_inline {
-            let routed = job();
-            self.pause.record(begun, Instant::now());
-            routed?
-        } else {
-            self.run_blocking(if is_small { &self.small_parsers } else { parsers }, client, job).await??
-        };
+        let (mut routed, memory) = self.run(parser, client, job).await??;
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         self.router.look_up_elsewhere(&mut routed).await;
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
         let encode = move || (writer.router.encode(&mut routed, conflicts), routed, memory);
-        let (batches, mut routed, _memory) = if is_large { self.run_blocking(parsers, client, encode).await? } else { encode() };
+        let (batches, mut routed, _memory) = if is_large { self.run(parser.max(Parser::Medium), client, encode).await? } else { encode() };
 
         // Commit.
         let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
@@ -314,7 +324,7 @@ impl Writer {
             let taken = decompress_prefix(&mut decompressor, &input, &mut output);
             (taken, decompressor, output)
         };
-        let (taken, decompressor, output) = self.run_blocking(&self.medium_parsers, client, job).await?;
+        let (taken, decompressor, output) = self.run(Parser::Medium, client, job).await?;
         *plain = output;
         *packed = packed.slice(taken?..);
         Ok(decompressor)
@@ -327,24 +337,27 @@ impl Writer {
         body: RawBody,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WriteFailure> {
-        let (is_small, begun) = (body.size_class() == SizeClass::Small, Instant::now());
-        if is_small && body.claimed_bytes.is_some() && !self.pause.is_on(begun) {
-            let done = job();
-            self.pause.record(begun, Instant::now());
-            return Ok(done);
-        }
-        let parsers = if body.is_at_most_medium() { &self.medium_parsers } else { &self.large_parsers };
-        self.run_blocking(if is_small { &self.small_parsers } else { parsers }, client, job).await
+        self.run(body.parser(&self.pause), client, job).await
     }
 
-    /// Runs `job` on a blocking thread with a permit from `parsers`. The job holds the permit until it ends, even if the client
+    /// Runs `job` inline, or on a blocking thread with a permit. The job holds the permit until it ends, even if the client
     /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
-    async fn run_blocking<T: Send + 'static>(
+    async fn run<T: Send + 'static>(
         &self,
-        parsers: &Arc<FairSemaphore<Client>>,
+        parser: Parser,
         client: &Client,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WriteFailure> {
+        let parsers = match parser {
+            Parser::Inline => {
+                let (begun, done) = (Instant::now(), job());
+                self.pause.record(begun, Instant::now());
+                return Ok(done);
+            }
+            Parser::Small => &self.small_parsers,
+            Parser::Medium => &self.medium_parsers,
+            Parser::Large => &self.large_parsers,
+        };
         let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         let job = self.parser_runtime.spawn_blocking(move || {
             let timer = CpuTimer::start();
@@ -443,5 +456,12 @@ mod tests {
         assert!(gzip(20 << 10).is_at_most_medium() && !gzip(600 << 10).is_at_most_medium());
         assert_eq!((gzip(300).size_class(), gzip(20 << 10).size_class()), (SizeClass::Small, SizeClass::Large));
         assert!(!RawBody::default().is_at_most_medium(), "its size does not bound its work");
+    }
+
+    #[test]
+    fn only_a_small_body_that_declares_its_size_is_parsed_inline() {
+        let tiny = RawBody { bytes: vec![0u8; 300].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
+        let bodies = [RawBody::staged(300), tiny, RawBody::staged(100 << 10), RawBody::staged(120 << 20)];
+        assert_eq!(bodies.map(|body| body.parser(&InlinePause::default())), [Parser::Inline, Parser::Small, Parser::Medium, Parser::Large]);
     }
 }
