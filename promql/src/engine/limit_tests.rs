@@ -10,7 +10,7 @@ use super::aggregate::count_values::ValueCounts;
 use super::aggregate::groups::{AggregationSite, Groups};
 use super::aggregate::selection::select;
 use super::binary::matching::{NameRemoval, match_vectors};
-use super::binary::sets;
+use super::binary::{scalars, sets};
 use super::budget::Budget;
 use super::column::Column;
 use super::error::QueryError;
@@ -168,6 +168,17 @@ fn annotations_of_invalid_quantiles() {
     let noted = |is_over| over_falling_samples("quantile_over_time(2, a[1h])", &quantiles, &budget(is_over)).1.annotations.iter().count();
     assert_eq!(noted(false), 1000);
     assert!(noted(true) < 1000);
+}
+
+#[test]
+fn annotations_of_incompatible_types_at_many_steps() {
+    let Node::VectorScalar(operation) = compiled("a </ 1") else { panic!("no operator with a scalar") };
+    let grid = Grid { steps: 20_000, ..grid() };
+    let ones = vec![1.0; grid.steps];
+    ends_early(|budget| {
+        let mut column = Column { floats: ones.clone(), ..Column::default() };
+        scalars::apply(&operation, &mut column, &ones, budget.ticker(), &mut Notes::new(&grid))
+    });
 }
 
 #[test]

@@ -153,7 +153,9 @@ impl SeriesPairs<'_> {
                 }
             }
         } else {
+            let mut ticker = self.charge.ticker();
             for step in (0..self.grid.steps).filter(|step| left.is_present(*step) && right.is_present(*step)) {
+                ticker.tick(1)?;
                 let Some((value, holds)) = outcome(element, Side::Column(left), Side::Column(right), step, notes) else { continue };
                 column.set(step, given(operation, value, holds));
             }
@@ -177,7 +179,9 @@ impl SeriesPairs<'_> {
         let swapped = operation.matching.cardinality == Cardinality::OneToMany;
         let (left, right) = if swapped { (one, many) } else { (many, one) };
         let mut result: Option<usize> = None;
+        let mut ticker = self.charge.ticker();
         for step in steps.iter().copied() {
+            ticker.tick(1)?;
             let Some((value, holds)) = outcome(element, left, right, step, notes) else { continue };
             let at = match result {
                 Some(at) => at,

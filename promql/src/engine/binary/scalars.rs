@@ -2,19 +2,28 @@
 
 use model::sample::SampleValue;
 
+use super::super::budget::Ticker;
 use super::super::column::{ABSENT, Column, is_absent};
+use super::super::error::QueryError;
 use super::super::notes::Notes;
 use super::super::plan::{ScalarSide, VectorScalar};
 use super::element::{Operation, arithmetic};
 
 /// Applies the operator to all values of a series. `scalars` has one value per step.
-pub fn apply(operation: &VectorScalar, column: &mut Column, scalars: &[f64], notes: &mut Notes) {
+pub fn apply(
+    operation: &VectorScalar,
+    column: &mut Column,
+    scalars: &[f64],
+    mut ticker: Ticker,
+    notes: &mut Notes,
+) -> Result<(), QueryError> {
     if !column.has_histograms() && !operation.return_bool && apply_arithmetic(operation, column, scalars) {
-        return;
+        return Ok(());
     }
     let element = Operation { op: operation.op, position: operation.position };
     for (step, scalar) in scalars.iter().enumerate() {
         let Some(value) = column.value(step) else { continue };
+        ticker.tick(1)?;
         let scalar = SampleValue::Float(*scalar);
         let outcome = match operation.side {
             ScalarSide::Left => element.of_values(&scalar, &value, notes),
@@ -30,6 +39,7 @@ pub fn apply(operation: &VectorScalar, column: &mut Column, scalars: &[f64], not
         });
         column.set(step, result);
     }
+    Ok(())
 }
 
 /// The fast path for float arithmetic. Returns false for other operators.

@@ -91,7 +91,7 @@ impl Evaluator<'_> {
                 let changes_name = operation.return_bool || binary::element::changes_meaning(operation.op);
                 let apply = |state: &mut S, column: &mut Column, notes: &mut Notes| {
                     self.budget.check_column(column)?;
-                    binary::scalars::apply(operation, column, &scalars, notes);
+                    binary::scalars::apply(operation, column, &scalars, self.budget.ticker(), notes)?;
                     if column.is_empty() {
                         return Ok(());
                     }
