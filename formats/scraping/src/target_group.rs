@@ -44,7 +44,7 @@ impl TargetGroup {
         let target_bytes: usize = self.targets.iter().flat_map(|target| target.iter()).map(label_bytes).sum();
         let common: usize = self.labels.iter().map(label_bytes).sum();
         let built = common + target_bytes + self.targets.len() * (TARGET_BYTES + common);
-        let discovered = self.targets.iter().map(MutableLabels::bytes).sum::<usize>() + (self.targets.len() + 1) * self.labels.bytes();
+        let discovered = self.targets.iter().map(LabelSet::bytes).sum::<usize>() + (self.targets.len() + 1) * self.labels.bytes();
         size_of::<TargetGroup>() + self.source.len() + built.max(LIST_COPIES * discovered)
     }
 
