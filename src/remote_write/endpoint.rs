@@ -1,6 +1,6 @@
 //! The client for one endpoint: sends remote write 1.0 requests.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -63,18 +63,29 @@ pub struct OutgoingSample {
     pub histogram: Option<Box<Histogram>>,
 }
 
+impl OutgoingSample {
+    /// The same for samples that share their labels in memory. Unlike a hash, it does not read them, and they can take 64 KiB.
+    pub fn labels_address(&self) -> usize {
+        self.labels.as_slice().as_ptr().addr()
+    }
+}
+
 /// How full a request is.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct RequestSize {
     samples: usize,
-    /// An upper bound: labels count for each sample.
+    /// An upper bound: equal labels count again unless they are shared.
     bytes: usize,
+    counted_labels: HashSet<usize>,
 }
 
 impl RequestSize {
     pub fn add(&mut self, sample: &OutgoingSample) {
         self.samples += 1;
-        self.bytes += sample.labels.iter().map(|label| label.name.len() + label.value.len()).sum::<usize>();
+        self.bytes += size_of::<(i64, f64)>();
+        if self.counted_labels.insert(sample.labels_address()) {
+            self.bytes += sample.labels.iter().map(|label| label.name.len() + label.value.len()).sum::<usize>();
+        }
         self.bytes += sample.histogram.as_deref().map_or(0, Histogram::memory_bytes);
     }
 
@@ -248,9 +259,13 @@ impl Endpoint {
 
 /// The body of a request: each series once.
 fn encode(samples: &[OutgoingSample]) -> Vec<u8> {
-    let mut all: HashMap<&Labels, StoredSeries> = HashMap::new();
-    for OutgoingSample { labels, time_ms, value, histogram } in samples {
-        let series = all.entry(labels).or_insert_with(|| StoredSeries { labels: labels.clone(), ..StoredSeries::default() });
+    let (mut all, mut by_address, mut by_labels) = (Vec::new(), HashMap::new(), HashMap::new());
+    for sample @ OutgoingSample { labels, time_ms, value, histogram } in samples {
+        let at = *by_address.entry(sample.labels_address()).or_insert_with(|| *by_labels.entry(labels).or_insert(all.len()));
+        if at == all.len() {
+            all.push(StoredSeries { labels: labels.clone(), ..StoredSeries::default() });
+        }
+        let series = &mut all[at];
         match histogram {
             Some(histogram) => series.histograms.push((*time_ms, Histogram::clone(histogram))),
             None => {
@@ -259,7 +274,7 @@ fn encode(samples: &[OutgoingSample]) -> Vec<u8> {
             }
         }
     }
-    write_request::encode(all.values())
+    write_request::encode(&all)
 }
 
 #[cfg(test)]

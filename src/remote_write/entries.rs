@@ -1,6 +1,6 @@
 //! Reads the stored samples from a shard's log, relabels them, and divides them into rounds of requests.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -26,8 +26,7 @@ const MISSES_PER_ENTRY: usize = 16;
 const KNOWN_ENTRY_BYTES: usize = 128;
 /// No more entries are decoded while this many samples are queued.
 const QUEUED_MAX: usize = 1 << 17;
-/// One read ends after it has queued this many bytes, even within an entry: decoded samples can be far larger than their entry. Labels
-/// count for each sample, although most are shared.
+/// One read ends after it has queued this many bytes, even within an entry: decoded samples can be far larger than their entry.
 const READ_BYTES_MAX: usize = 64 << 20;
 
 /// The transformations that are applied to series before they are sent.
@@ -51,6 +50,8 @@ pub struct EntryReader {
     misses: usize,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
+    /// The addresses of the labels that count toward [`READ_BYTES_MAX`] in the current read.
+    counted_labels: HashSet<usize>,
     /// Everything before it was read.
     read: Position,
 }
@@ -89,7 +90,8 @@ impl Relabeling {
 
 impl EntryReader {
     pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
-        EntryReader { shard, relabeling, known: HashMap::new(), known_bytes: 0, misses: 0, queue: VecDeque::new(), read: from }
+        let (known, known_bytes, misses, queue, counted_labels) = Default::default();
+        EntryReader { shard, relabeling, known, known_bytes, misses, queue, counted_labels, read: from }
     }
 
     /// Everything before this position has been read.
@@ -105,6 +107,7 @@ impl EntryReader {
     /// Reads some or all of the samples after [`Self::position`]. Fails if the record of an entry's skipped samples has been purged.
     pub fn read(&mut self, entries: &[AppliedEntry]) -> anyhow::Result<()> {
         let mut bytes = 0;
+        self.counted_labels.clear();
         for AppliedEntry { index, batches } in entries {
             assert_eq!(*index, self.read.index + 1, "invariant: remote write reads entries without a gap");
             let skipped = self.shard.skipped(*index).context("the log was purged while it was read")?;
@@ -147,8 +150,12 @@ impl EntryReader {
             let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target) };
             if let Some((labels, hash)) = outgoing {
                 let histogram: Option<Box<Histogram>> = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
-                *bytes += size_of::<OutgoingSample>() + label_bytes(&labels) + histogram.as_deref().map_or(0, Histogram::memory_bytes);
-                self.queue.push_back((position, hash, OutgoingSample { labels, time_ms, value, histogram }));
+                *bytes += size_of::<OutgoingSample>() + histogram.as_deref().map_or(0, Histogram::memory_bytes);
+                let sample = OutgoingSample { labels, time_ms, value, histogram };
+                if self.counted_labels.insert(sample.labels_address()) {
+                    *bytes += label_bytes(&sample.labels);
+                }
+                self.queue.push_back((position, hash, sample));
                 if *bytes >= READ_BYTES_MAX {
                     break;
                 }
@@ -208,6 +215,7 @@ impl EntryReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::histogram::{Counts, Span};
     use model::labels::NameValidation;
     use scraping::relabel::{Action, RuleFields};
     use storage::batch::{BatchBuilder, ConflictPolicy};
@@ -225,11 +233,11 @@ mod tests {
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
         let relabeling = Relabeling { external_labels: LabelSet::new(), rules: Vec::new(), sends_histograms: true };
         let mut reader = EntryReader::new(engine.open_shard(0).expect("a shard"), relabeling, Position::after(1));
-        let long = Labels::from_pairs([("__name__", "m".repeat(16 << 10))]);
         let wide = Box::new(Histogram { custom_values: vec![0.0; 2 << 10], ..Histogram::stale() });
-        for (labels, histogram) in [(long, None), (Labels::from_pairs([("__name__", "m")]), Some(wide))] {
-            let sample = OutgoingSample { labels, time_ms: 0, value: 1.0, histogram };
-            reader.queue = (0..2000).map(|samples| (Position { index: 0, samples }, 0, sample.clone())).collect();
+        for (name, histogram) in [("m".repeat(16 << 10), None), ("m".to_owned(), Some(wide))] {
+            let labels = || Labels::from_pairs([("__name__", &name)]);
+            let sample = || OutgoingSample { labels: labels(), time_ms: 0, value: 1.0, histogram: histogram.clone() };
+            reader.queue = (0..2000).map(|samples| (Position { index: 0, samples }, 0, sample())).collect();
             let end = reader.plan(1, 2000, i64::MAX).end;
             assert!(end.index == 0 && (480..=512).contains(&end.samples), "{end:?}");
         }
@@ -240,10 +248,12 @@ mod tests {
         let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
         engine.set_hash_key(HashKey([7; 16])).expect("a key");
         let shard = engine.open_shard(0).expect("a shard");
+        let counts = Counts::Integer { count: 1024, zero_count: 0, positive: vec![1; 1024], negative: Vec::new() };
+        let wide = Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: 1024 }], ..Histogram::stale() }.encoded();
         let batch_of = |times: std::ops::Range<i64>| {
             let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-            let series = builder.define(&canonical(&"m".repeat(8 << 10)));
-            times.for_each(|time_ms| builder.push_defined(series, time_ms, 1.0));
+            let series = builder.define(&canonical("m"));
+            times.for_each(|time_ms| builder.push_defined_histogram(series, time_ms, &wide));
             builder.encode()
         };
         let batches = batch::join(&[batch_of(1_000..11_000).into(), batch_of(11_000..21_000).into()]);
@@ -258,6 +268,21 @@ mod tests {
             sent.extend(reader.take(&round).remove(0).iter().map(|sample| sample.time_ms));
         }
         assert!(sent.into_iter().eq(1_000..21_000));
+    }
+
+    #[test]
+    fn long_labels_count_once_for_all_samples_of_their_series() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).expect("an engine");
+        engine.set_hash_key(HashKey([7; 16])).expect("a key");
+        let (shard, mut builder) = (engine.open_shard(0).expect("a shard"), BatchBuilder::new(ConflictPolicy::Reject));
+        let series = ["m", "n"].map(|name| builder.define(&canonical(&name.repeat(16 << 10))));
+        (0..10_000).for_each(|at| builder.push_defined(series[at % 2], at as i64, 1.0));
+        let batches = batch::join(&[builder.encode().into()]);
+        shard.apply(1, &batches).expect("applied");
+        let relabeling = Relabeling { external_labels: Default::default(), rules: Vec::new(), sends_histograms: false };
+        let mut reader = EntryReader::new(shard, relabeling, Position::default());
+        reader.read(&[AppliedEntry { index: 1, batches: Some(batches) }]).expect("an entry");
+        assert_eq!((reader.queued(), reader.plan(1, 2000, i64::MAX).end.samples), (10_000, 2000));
     }
 
     #[test]
