@@ -172,8 +172,8 @@ impl Matcher {
 
     /// Matchers that select the same series as `matchers` and run no pattern. `values_of` returns all values of a label name.
     ///
-    /// All patterns of one name become a single list of the values that pass them, so the result is at most as large as these values,
-    /// however many patterns there are.
+    /// All patterns of one name become a single list of the values that pass them, however many patterns there are. The list shares
+    /// their texts, which may take gigabytes.
     pub fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
         let mut plain = Vec::new();
         let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
@@ -186,7 +186,7 @@ impl Matcher {
         }
         for (name, group) in by_name {
             let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
-            let tried = values.iter().map(|value| &**value).chain([""]).take_while(|_| !group[0].is_overdue());
+            let tried = values.into_iter().chain([Arc::default()]).take_while(|_| !group[0].is_overdue());
             let tried = tried.enumerate().map(|(number, value)| {
                 if let Some(deadline) = group[0].deadline.as_ref().filter(|_| number % 16 == 0) {
                     (deadline.checkpoint)(Instant::now());
@@ -194,7 +194,7 @@ impl Matcher {
                 value
             });
             let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
-            let mut literals: Vec<String> = passing.map(str::to_owned).collect();
+            let mut literals: Vec<Arc<str>> = passing.collect();
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
             let regex = AnchoredRegex::for_matching("").ok();
@@ -208,7 +208,7 @@ impl Matcher {
     pub fn shape(&self) -> Cow<'_, Shape> {
         match &self.pattern {
             Some(pattern) => Cow::Borrowed(pattern.shape()),
-            None => Cow::Owned(Shape::Literals(vec![self.value.to_string()])),
+            None => Cow::Owned(Shape::Literals(vec![Arc::clone(&self.value)])),
         }
     }
 }
@@ -250,8 +250,8 @@ mod tests {
         Matcher::new(MatchOp::Regex, "l", text).unwrap().shape().into_owned()
     }
 
-    fn texts(list: &[&str]) -> Vec<String> {
-        list.iter().map(|text| text.to_string()).collect()
+    fn texts<T: for<'a> From<&'a str>>(list: &[&str]) -> Vec<T> {
+        list.iter().map(|&text| T::from(text)).collect()
     }
 
     #[test]
@@ -295,7 +295,9 @@ mod tests {
             for value in &values {
                 let matches = regex.is_match(value);
                 match &shape {
-                    Shape::Literals(literals) => assert_eq!(literals.contains(value), matches, "{pattern} {value}"),
+                    Shape::Literals(literals) => {
+                        assert_eq!(literals.iter().any(|literal| **literal == **value), matches, "{pattern} {value}")
+                    }
                     Shape::Prefixes(prefixes) => assert!(!matches || prefixes.iter().any(|p| value.starts_with(p)), "{pattern} {value}"),
                     _ => {}
                 }
@@ -358,7 +360,14 @@ mod tests {
     fn many_literal_patterns_become_one() {
         let many: Vec<_> = (0..40).map(|number| Matcher::new(MatchOp::NotRegex, "a", format!("x|{number}")).unwrap()).collect();
         let joined = Matcher::without_patterns(&many, |_| ["x", "39", "40"].map(Arc::from).to_vec());
-        assert_eq!((joined.len(), joined[0].shape().into_owned()), (1, Shape::Literals(vec![String::new(), "40".to_owned()])));
+        assert_eq!((joined.len(), joined[0].shape().into_owned()), (1, Shape::Literals(texts(&["", "40"]))));
+    }
+
+    #[test]
+    fn joined_matchers_share_the_values_of_the_index() {
+        let value: Arc<str> = "long value".into();
+        let joined = Matcher::without_patterns(&[matcher(MatchOp::Regex, ".*value")], |_| vec![Arc::clone(&value)]);
+        assert!(matches!(&*joined[0].shape(), Shape::Literals(literals) if Arc::ptr_eq(&literals[0], &value)));
     }
 
     #[test]

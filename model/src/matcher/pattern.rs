@@ -2,7 +2,7 @@
 //! of trying every one.
 
 use std::iter::repeat_n;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use go_regex::AnchoredRegex;
 use regex_syntax::hir::{Class, Hir, HirKind};
@@ -36,8 +36,8 @@ pub enum Shape {
     Everything,
     /// Every value but the empty one (`.+`).
     NonEmpty,
-    /// Exactly these values, sorted and unique.
-    Literals(Vec<String>),
+    /// Exactly these values, sorted and unique. They may be shared with an index.
+    Literals(Vec<Arc<str>>),
     /// Only values that begin with one of these, sorted; each must still be tried.
     Prefixes(Vec<String>),
     /// Anything; each value must be tried.
@@ -49,7 +49,7 @@ impl Pattern {
         match self.shape.get() {
             Some(Shape::Everything) => true,
             Some(Shape::NonEmpty) => !value.is_empty(),
-            Some(Shape::Literals(literals)) => literals.binary_search_by(|literal| literal.as_str().cmp(value)).is_ok(),
+            Some(Shape::Literals(literals)) => literals.binary_search_by(|literal| (**literal).cmp(value)).is_ok(),
             Some(Shape::Prefixes(_) | Shape::Opaque) | None => {
                 // Callers do not charge for a value without the prefix, so it must not reach the automaton.
                 self.cost.get().is_none_or(|cost| value.as_bytes().starts_with(&cost.prefix)) && self.regex.is_match(value)
@@ -73,7 +73,8 @@ impl Pattern {
 impl Shape {
     fn bytes(&self) -> usize {
         match self {
-            Self::Literals(texts) | Self::Prefixes(texts) => texts.iter().map(|text| bytes_of(text)).sum(),
+            Self::Literals(texts) => texts.iter().map(|text| bytes_of(text)).sum(),
+            Self::Prefixes(texts) => texts.iter().map(|text| bytes_of(text)).sum(),
             Self::Everything | Self::NonEmpty | Self::Opaque => 0,
         }
     }
@@ -88,7 +89,7 @@ impl Shape {
         if texts.len() > LITERALS_MAX {
             None
         } else if is_exact {
-            Some(Self::Literals(texts))
+            Some(Self::Literals(texts.into_iter().map(Arc::from).collect()))
         } else {
             texts.iter().all(|text| !text.is_empty()).then(|| Self::Prefixes(without_extensions(texts)))
         }
