@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::labels::Labels;
+use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query as wire;
@@ -36,11 +36,11 @@ pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
 pub type MetadataByMetric = BTreeMap<String, Vec<Arc<Metadata>>>;
 
 impl Runner {
-    /// Series with exemplars in the scope, sorted by labels.
+    /// Series with exemplars in the scope, sorted by labels. Fails if their labels take more than `query.memory_bytes`.
     pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<Vec<SeriesExemplars>>, QueryFailure> {
-        let consistency = scope.consistency;
-        let (mut answer, warnings) =
-            self.of_all_shards(consistency, admitted, move |source, shard| exemplars_of_shard(source, &scope, shard)).await?;
+        let (consistency, mut bytes_left) = (scope.consistency, self.memory_bytes_max());
+        let of_shard = move |source: &ClusterSource, shard| charged(exemplars_of_shard(source, &scope, shard)?, &mut bytes_left);
+        let (mut answer, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
         answer.sort_by(|left: &SeriesExemplars, right| left.0.cmp(&right.0));
         Ok(Found { answer, warnings })
     }
@@ -66,11 +66,11 @@ impl Runner {
         &self,
         consistency: Consistency,
         admitted: &Admitted,
-        of_shard: F,
+        mut of_shard: F,
     ) -> Result<(Vec<T>, Vec<String>), QueryFailure>
     where
         T: Send + 'static,
-        F: Fn(&ClusterSource, u32) -> Result<Vec<T>, SourceError> + Send + 'static,
+        F: FnMut(&ClusterSource, u32) -> Result<Vec<T>, SourceError> + Send + 'static,
     {
         let deadline = admitted.deadline();
         let admitted = admitted.clone();
@@ -89,6 +89,19 @@ impl Runner {
         let items = job.await.map_err(|error| QueryFailure::Internal(format!("ask the shards: {error}")))??;
         Ok((items, warnings))
     }
+}
+
+/// The memory of the series' labels. Texts count for every series that has them, as they do when they are sent to a peer.
+pub fn label_bytes(series: &[SeriesExemplars]) -> usize {
+    let labels = series.iter().flat_map(|(labels, _)| labels.iter());
+    labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum()
+}
+
+/// Subtracts the labels of one shard's series from `bytes_left`.
+fn charged(series: Vec<SeriesExemplars>, bytes_left: &mut usize) -> Result<Vec<SeriesExemplars>, SourceError> {
+    let text = "the labels of the series with exemplars take more than query.memory_bytes; select fewer series";
+    *bytes_left = bytes_left.checked_sub(label_bytes(&series)).ok_or_else(|| SourceError::TooLarge(text.to_owned()))?;
+    Ok(series)
 }
 
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
@@ -170,5 +183,13 @@ mod tests {
         assert_eq!(series, (Labels::from_pairs([("__name__", "up")]), vec![exemplar.into()]));
         let entry = Metadata { metric: "up".into(), metric_type: MetricType::StateSet, help: "h".into(), unit: "u".into() };
         assert_eq!(metadata_from_wire(metadata_to_wire(entry.clone().into())), entry);
+    }
+
+    #[test]
+    fn shared_labels_count_for_every_series_of_every_shard() {
+        let of_shard = vec![(Labels::from_pairs([("long", "x".repeat(1000))]), Vec::new()); 10];
+        let mut bytes_left = 15_000;
+        assert!(charged(of_shard.clone(), &mut bytes_left).is_ok());
+        assert!(matches!(charged(of_shard, &mut bytes_left), Err(SourceError::TooLarge(_))));
     }
 }

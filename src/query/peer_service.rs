@@ -27,7 +27,7 @@ use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::LargeCalls;
 use crate::peers::{answer_peer, check_label_bytes};
 use crate::query::admission::QueryDeadline;
-use crate::query::exemplars::{metadata_to_wire, series_to_wire};
+use crate::query::exemplars::{label_bytes, metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::peer_read::{FrameStream, Frames, PeerRead};
 use crate::query::pushdown::{ShardSource, send_evaluated};
@@ -212,8 +212,9 @@ impl Query for PeerService {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
             let found =
                 select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
-            let found = found.map_err(status)?.into_iter();
-            let series = found.map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect();
+            let found = found.map_err(status)?;
+            check_label_bytes(label_bytes(&found))?;
+            let series = found.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect();
             Ok(wire::ExemplarsAnswer { series })
         });
         job.await.map(Response::new)
