@@ -39,12 +39,8 @@ const DECIMAL_BYTES_FINE: usize = 4;
 pub struct Hint(u8);
 
 impl Hint {
-    /// The hint as a byte, to be kept in compact per-series state.
-    pub fn to_byte(self) -> u8 {
-        self.0
-    }
-
-    /// A hint from [`Self::to_byte`]; any byte is a valid hint, a wrong one costs time only.
+    /// Any byte is a valid hint; a wrong one costs time only.
+    #[cfg(test)]
     pub fn from_byte(byte: u8) -> Self {
         Self(byte)
     }

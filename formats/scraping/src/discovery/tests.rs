@@ -250,8 +250,7 @@ fn a_watch_changes_single_objects_and_says_when_to_list_again() {
     assert_eq!(change("BOOKMARK", r#"{"metadata": {"resourceVersion": "9"}}"#).unwrap(), (Change::Bookmark, "9".into()));
     assert_eq!(change("ERROR", r#"{"code": 410}"#).unwrap().0, Change::Expired);
     assert!(change("ERROR", r#"{"code": 500, "message": "m"}"#).unwrap_err().to_string().ends_with("m"));
-    let gone = cluster.group_of(KubernetesRole::Pod, &AttachMetadata::default(), "shop/cart-7f");
-    assert_eq!((gone.source.as_str(), gone.targets.len()), ("pod/shop/cart-7f", 0));
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, ample()), (vec![], vec![]), "the pod is gone");
 }
 
 /// The sources of the groups that have targets, and the objects that are skipped.

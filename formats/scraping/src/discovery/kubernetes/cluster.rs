@@ -83,7 +83,7 @@ pub struct Cluster {
     objects: BTreeMap<(Kind, String), Object>,
     /// The memory that the objects take, and its limit.
     bytes: usize,
-    pub(super) room: DiscoveryBudget,
+    room: DiscoveryBudget,
 }
 
 #[derive(Clone, Debug)]

@@ -67,12 +67,6 @@ impl Cluster {
         groups.finish()
     }
 
-    /// The group of one object, which is `NAMESPACE/NAME`. Without targets if it is gone or too large.
-    pub fn group_of(&self, role: KubernetesRole, attach: &AttachMetadata, object: &str) -> TargetGroup {
-        let group = self.get(role.kind(), object).and_then(|found| self.group(role, attach, found, self.room.for_one_group()).ok());
-        group.unwrap_or_else(|| TargetGroup { source: source(role, object), ..TargetGroup::default() })
-    }
-
     fn group(
         &self,
         role: KubernetesRole,
