@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use alerting::manager::config::url::query_escape;
+use alerting::template::url_query;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue};
 use scraping::prometheus_config::http_config::{HttpConfig, OAuth2};
@@ -132,9 +132,9 @@ impl Tokens {
             form.insert("client_id".to_owned(), client_id.clone());
             form.extend((!secret.is_empty()).then(|| ("client_secret".to_owned(), secret.to_owned())));
         } else {
-            request.headers.insert(AUTHORIZATION, header_value(&auth::basic(&query_escape(client_id), &query_escape(secret)))?);
+            request.headers.insert(AUTHORIZATION, header_value(&auth::basic(&url_query(client_id), &url_query(secret)))?);
         }
-        let pairs: Vec<String> = form.iter().map(|(name, value)| format!("{}={}", query_escape(name), query_escape(value))).collect();
+        let pairs: Vec<String> = form.iter().map(|(name, value)| format!("{}={}", url_query(name), url_query(value))).collect();
         Ok(request.with_body(pairs.join("&")))
     }
 }

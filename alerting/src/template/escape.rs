@@ -2,6 +2,11 @@
 
 use std::fmt::Write;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// The characters that Go's `url.QueryEscape` escapes.
+const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
 /// For the text of an element, as the function `html` does it.
 pub fn html(text: &str) -> String {
     replace(text, |character| match character {
@@ -48,9 +53,14 @@ pub fn js(text: &str) -> String {
     out
 }
 
+/// For one element of a path.
+pub fn path_escape(text: &str) -> String {
+    utf8_percent_encode(text, QUERY).to_string()
+}
+
 /// For a part of a query string, as Go's `url.QueryEscape`: a space becomes a plus.
 pub fn url_query(text: &str) -> String {
-    percent(text, |byte| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte)).replace("%20", "+")
+    path_escape(text).replace("%20", "+")
 }
 
 /// For a part of a query string in a page, where Go writes spaces as `%20` and digits in lower case.
@@ -60,7 +70,7 @@ pub fn url_component(text: &str) -> String {
         if character.is_ascii_alphanumeric() || "-_.~".contains(character) {
             out.push(character);
         } else {
-            out.push_str(&percent(character.encode_utf8(&mut [0; 4]), |_| false).to_lowercase());
+            push_percent_encoded(&mut out, character);
         }
     }
     out
@@ -73,7 +83,7 @@ pub fn url_parts(text: &str) -> String {
     for (at, character) in text.char_indices() {
         let is_escape = character == '%' && bytes.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
         let stays = character.is_ascii_alphanumeric() || "!#$&*+,/:;=?@[]-._~".contains(character) || is_escape;
-        if stays { out.push(character) } else { out.push_str(&percent(character.encode_utf8(&mut [0; 4]), |_| false).to_lowercase()) }
+        if stays { out.push(character) } else { push_percent_encoded(&mut out, character) }
     }
     out
 }
@@ -86,17 +96,11 @@ pub fn is_harmless_url(url: &str) -> bool {
     }
 }
 
-fn percent(text: &str, stays: impl Fn(u8) -> bool) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if stays(byte) {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
+fn push_percent_encoded(out: &mut String, character: char) {
+    for byte in character.encode_utf8(&mut [0; 4]).bytes() {
+        // Writing to a String cannot fail.
+        let _ = write!(out, "%{byte:02x}");
     }
-    out
 }
 
 fn replace(text: &str, replacement: impl Fn(char) -> Option<&'static str>) -> String {

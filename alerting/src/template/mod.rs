@@ -23,6 +23,7 @@ mod render;
 
 pub use context::{Context, Escaping, Limits, Query, RouteLabels, SharedBudget, is_too_large};
 pub use error::TemplateError;
+pub use escape::{path_escape, url_query};
 pub use functions::{Call, Function, FunctionTable, table_link};
 pub use templates::{Template, Templates};
 pub use time::{Named, Time};

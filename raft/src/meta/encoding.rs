@@ -83,28 +83,17 @@ impl MetaState {
     }
 }
 
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.is_ascii() {
-        return None;
-    }
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
-}
-
 /// Sixteen bytes as 32 hexadecimal digits.
 pub(super) mod key_bytes {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
     pub fn serialize<S: Serializer>(bytes: &[u8; 16], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&super::to_hex(bytes))
+        serializer.serialize_str(&model::hex::encode(bytes))
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 16], D::Error> {
         let text = String::deserialize(deserializer)?;
-        let bytes = super::from_hex(&text).and_then(|bytes| bytes.try_into().ok());
+        let bytes = model::hex::decode(&text).and_then(|bytes| bytes.try_into().ok());
         bytes.ok_or_else(|| D::Error::custom("a key must be 32 hexadecimal digits"))
     }
 }
@@ -118,7 +107,7 @@ pub(super) mod octets {
         let has_controls = bytes.iter().fold(false, |has, byte| has | (*byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')));
         match std::str::from_utf8(bytes) {
             Ok(text) if !has_controls => serializer.collect_str(&format_args!("={text}")),
-            _ => serializer.collect_str(&format_args!("#{}", super::to_hex(bytes))),
+            _ => serializer.collect_str(&format_args!("#{}", model::hex::encode(bytes))),
         }
     }
 
@@ -128,7 +117,7 @@ pub(super) mod octets {
             text.remove(0);
             return Ok(text.into_bytes());
         }
-        let bytes = text.strip_prefix('#').and_then(super::from_hex);
+        let bytes = text.strip_prefix('#').and_then(model::hex::decode);
         bytes.ok_or_else(|| D::Error::custom("a value must begin with = or #"))
     }
 }

@@ -9,7 +9,6 @@ use formats::number::{push_json_value, push_timestamp, push_value};
 use model::histogram::FloatHistogram;
 use model::sample::SampleValue;
 use promql::value::{Sample, Series, Value};
-use promql::value_type::ValueType;
 
 use crate::http::prometheus::json_writer::JsonWriter;
 
@@ -33,7 +32,7 @@ pub fn values(value: &Value) -> usize {
 pub fn write_result(out: &mut dyn Write, value: &Value, column_step_ms: Option<i64>) -> io::Result<()> {
     let mut json = JsonWriter::new(out);
     json.raw(b"\"resultType\":\"");
-    json.raw(type_name(value.value_type()).as_bytes());
+    json.raw(value.value_type().as_str().as_bytes());
     json.raw(b"\",\"result\":");
     match value {
         Value::Scalar { time_ms, value } => push_point(&mut json.buffer, *time_ms, *value),
@@ -48,15 +47,6 @@ pub fn write_result(out: &mut dyn Write, value: &Value, column_step_ms: Option<i
         Value::Matrix(series) => json.list(series, |json, series| write_series(json, series, column_step_ms))?,
     }
     json.finish()
-}
-
-fn type_name(value_type: ValueType) -> &'static str {
-    match value_type {
-        ValueType::Scalar => "scalar",
-        ValueType::String => "string",
-        ValueType::Vector => "vector",
-        _ => "matrix",
-    }
 }
 
 fn write_sample(json: &mut JsonWriter<'_>, sample: &Sample) -> io::Result<()> {

@@ -2,18 +2,17 @@
 
 use std::fmt;
 
-use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_yaml_ng::Value;
 use yaml::setting::Context;
 use yaml::{Node, YamlError};
 
 use super::setting::{HIDDEN, Setting};
+use crate::template::url_query;
 
 /// Characters that must be escaped in a URL.
 const NOT_IN_URL: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
-/// The characters that Go's `url.QueryEscape` escapes.
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A URL with scheme `http` or `https` and a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,9 +40,8 @@ impl Url {
 
     /// Scheme and host, without a user.
     pub fn origin(&self) -> String {
-        let (scheme, rest) = self.0.split_once("://").unwrap_or_default();
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default())
+        let (scheme, _) = self.0.split_once("://").unwrap_or_default();
+        format!("{scheme}://{}", self.host())
     }
 
     /// The part between host and query, with its leading slash.
@@ -67,21 +65,10 @@ impl Url {
 
     /// The URL with these parameters added, escaped.
     pub fn with_query<'a>(&self, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) -> Url {
-        let pairs: Vec<String> =
-            parameters.into_iter().map(|(name, value)| format!("{}={}", query_escape(name), query_escape(value))).collect();
+        let pairs: Vec<String> = parameters.into_iter().map(|(name, value)| format!("{}={}", url_query(name), url_query(value))).collect();
         let separator = if self.0.contains('?') { '&' } else { '?' };
         if pairs.is_empty() { self.clone() } else { Url(format!("{}{separator}{}", self.0, pairs.join("&"))) }
     }
-}
-
-/// As Go's `url.QueryEscape`: a space becomes a plus.
-pub fn query_escape(text: &str) -> String {
-    text.split(' ').map(|word| utf8_percent_encode(word, QUERY).to_string()).collect::<Vec<_>>().join("+")
-}
-
-/// One element of a path, escaped.
-pub fn path_escape(text: &str) -> String {
-    utf8_percent_encode(text, QUERY).to_string()
 }
 
 impl fmt::Display for Url {

@@ -3,8 +3,9 @@
 use serde_json::{Map, Value, json};
 
 use crate::manager::config::services::Jira;
-use crate::manager::config::url::{Url, path_escape};
+use crate::manager::config::url::Url;
 use crate::manager::flush::Outcome;
+use crate::template::path_escape;
 
 use super::exchange::{HttpResponse, ReceiverResponse, Request, Step, cut_characters, done, refused};
 use super::texts::Texts;

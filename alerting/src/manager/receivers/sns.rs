@@ -1,8 +1,8 @@
 //! Amazon's Simple Notification Service.
 
 use crate::manager::config::services::Sns;
-use crate::manager::config::url::query_escape;
 use crate::manager::flush::Outcome;
+use crate::template::url_query;
 
 use super::exchange::{ReceiverResponse, Request, Step, done, refused};
 use super::sigv4::{Credentials, sign};
@@ -57,7 +57,7 @@ fn region(sns: &Sns, texts: &Texts) -> Result<String, Outcome> {
 }
 
 fn post<'a>(url: &str, form: impl IntoIterator<Item = (&'a str, &'a str)>) -> Request {
-    let pairs: Vec<String> = form.into_iter().map(|(name, value)| format!("{}={}", query_escape(name), query_escape(value))).collect();
+    let pairs: Vec<String> = form.into_iter().map(|(name, value)| format!("{}={}", url_query(name), url_query(value))).collect();
     let request = Request { body: pairs.join("&").into_bytes(), ..Request::new("POST", url) };
     request.with_header("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")
 }

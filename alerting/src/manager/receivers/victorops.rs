@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use crate::manager::config::services::VictorOps;
-use crate::manager::config::url::path_escape;
 use crate::manager::flush::Outcome;
+use crate::template::path_escape;
 
 use super::exchange::{ReceiverResponse, Request, Step, cut_characters, done, refused};
 use super::texts::Texts;
