@@ -3,6 +3,7 @@
 pub mod simd;
 pub mod heap;
 pub mod hex;
+pub mod json;
 pub mod quote;
 pub mod number;
 pub mod kahan;

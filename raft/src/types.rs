@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use storage::PartOutcome;
 
-pub use crate::meta::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of_group as shard_of};
+pub use crate::meta::{GroupId, META_GROUP, NodeId, ShardId, group_name, group_of, shard_of_group as shard_of};
 
 /// What a normal entry carries.
 #[derive(Clone, Default, PartialEq, Eq)]

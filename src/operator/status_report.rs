@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::time_text::rfc3339;
+use raft::meta::group_name;
 use raft::meta::observed::CATCH_UP_ENTRIES_MAX;
 use serde_json::Value;
 
@@ -405,13 +406,6 @@ fn node(json: &Value) -> NodeView<'_> {
     });
     let id = json["id"].as_u64().unwrap_or(0);
     NodeView { id, json, replicas: replicas.filter(|replica| replica.voters.contains(&id)).collect() }
-}
-
-fn group_name(group: u64) -> String {
-    match group.checked_sub(1) {
-        Some(shard) => format!("shard {shard}"),
-        None => "the meta group".to_owned(),
-    }
 }
 
 fn size(bytes: f64) -> String {

@@ -103,27 +103,22 @@ impl Tombstones {
             let series = tombstone.series.to_bytes();
             varint::put_bytes(&mut out, &series);
         }
-        let checksum = crc32c::crc32c(&out);
-        out.extend_from_slice(&checksum.to_le_bytes());
+        varint::put_checksum(&mut out);
         out
     }
 
     /// Reads what `encode` wrote, and renumbers the tombstones.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let damaged = |detail| Cursor::new(bytes, FORMAT).corrupt(detail);
-        let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| damaged("too short"))?;
-        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
-            return Err(damaged("checksum differs"));
-        }
-        let mut cursor = Cursor::new(content, FORMAT);
+        let mut cursor = Cursor::checked(bytes, FORMAT)?;
+        let length_max = cursor.rest().len();
         let mut found = Self::default();
-        for _ in 0..cursor.count(content.len())? {
+        for _ in 0..cursor.count(length_max)? {
             let (start_ms, end_ms, bound) = (cursor.signed()?, cursor.signed()?, cursor.varint()?);
-            let length = cursor.count(content.len())?;
-            let series = SeriesSet::from_bytes(cursor.take(length)?).ok_or_else(|| damaged("not a set of series"))?;
+            let length = cursor.count(length_max)?;
+            let series = SeriesSet::from_bytes(cursor.take(length)?).ok_or_else(|| cursor.corrupt("not a set of series"))?;
             found.add(series, start_ms, end_ms, bound);
         }
-        if cursor.is_empty() { Ok(found) } else { Err(damaged("bytes left over")) }
+        if cursor.is_empty() { Ok(found) } else { Err(cursor.corrupt("bytes left over")) }
     }
 }
 

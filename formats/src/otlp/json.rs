@@ -60,21 +60,7 @@ fn as_unicode(body: &[u8]) -> Vec<u8> {
     for chunk in body.utf8_chunks() {
         text.extend(chunk.valid().bytes().chain(chunk.invalid().first().map(|_| b'?')));
     }
-    let unit = |text: &[u8], at: usize| {
-        let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
-    };
-    let mut at = 0;
-    while at < text.len() {
-        at += match (unit(&text, at), unit(&text, at + 6)) {
-            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 12,
-            (Some(0xd800..0xe000), _) => {
-                text[at + 2..at + 6].copy_from_slice(b"fffd");
-                6
-            }
-            _ => 1 + usize::from(text[at] == b'\\'),
-        };
-    }
+    model::json::replace_lone_surrogates(&mut text);
     text
 }
 

@@ -30,6 +30,23 @@ impl<'a> Parser<'a> {
         Ok(NumberLiteral { value, notation, position })
     }
 
+    /// Takes a sign, if there is one. Without one, a plus.
+    pub(super) fn optional_sign(&mut self) -> Parsed<UnaryOp> {
+        let Some(op) = sign(self.peek()?.kind) else { return Ok(UnaryOp::Plus) };
+        self.take()?;
+        Ok(op)
+    }
+
+    /// A [`Self::number`] that may follow a sign. The position is that of the number alone.
+    pub(super) fn signed_number(&mut self) -> Parsed<NumberLiteral> {
+        let op = self.optional_sign()?;
+        if !matches!(self.peek()?.kind, TokenKind::Number | TokenKind::Duration) {
+            return Err(Failure::Unexpected);
+        }
+        let number = self.number()?;
+        Ok(NumberLiteral { value: op.apply(number.value), ..number })
+    }
+
     #[inline(never)]
     pub(super) fn string(&mut self) -> Parsed<StringLiteral> {
         let token = self.take()?;

@@ -6,9 +6,8 @@ use model::quote::quote;
 
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
-use super::literals::{begins_expression, sign};
+use super::literals::begins_expression;
 use crate::ast::{Cardinality, MatchingMode, VectorMatching};
-use crate::operator::UnaryOp;
 use crate::token::{Keyword, TokenKind};
 
 /// `bool`, `on`, `group_left`, `fill` and the other modifiers.
@@ -84,14 +83,7 @@ impl<'a> Parser<'a> {
 
     fn fill_value(&mut self) -> Parsed<f64> {
         self.expect(TokenKind::LeftParen)?;
-        let op = sign(self.peek()?.kind);
-        if op.is_some() {
-            self.take()?;
-        }
-        if !matches!(self.peek()?.kind, TokenKind::Number | TokenKind::Duration) {
-            return Err(Failure::Unexpected);
-        }
-        let value = op.unwrap_or(UnaryOp::Plus).apply(self.number()?.value);
+        let value = self.signed_number()?.value;
         self.expect(TokenKind::RightParen)?;
         Ok(value)
     }

@@ -1,12 +1,10 @@
 //! The modifiers after an operand: ranges, subqueries, `offset`, `@`, `anchored`, `smoothed`.
 
-use super::cursor::{Failure, Parsed, Parser};
+use super::cursor::{Parsed, Parser};
 use super::durations::Duration;
 use super::error::ParseError;
-use super::literals::sign;
 use super::tree::Tree;
 use crate::ast::{AtModifier, Expr, Extension, MatrixSelector, SubqueryExpr, TimeSpan};
-use crate::operator::UnaryOp;
 use crate::position::PositionRange;
 use crate::token::{Keyword, Preprocessor, Token, TokenKind};
 
@@ -138,15 +136,8 @@ impl<'a> Parser<'a> {
     }
 
     fn timestamp(&mut self, selector: PositionRange) -> Parsed<(AtModifier, usize)> {
-        let op = sign(self.peek()?.kind);
-        if op.is_some() {
-            self.take()?;
-        }
-        if !matches!(self.peek()?.kind, TokenKind::Number | TokenKind::Duration) {
-            return Err(Failure::Unexpected);
-        }
-        let number = self.number()?;
-        let seconds = op.unwrap_or(UnaryOp::Plus).apply(number.value);
+        let number = self.signed_number()?;
+        let seconds = number.value;
         // The greatest and least 64-bit integers, as floats.
         const BOUND: f64 = 9_223_372_036_854_775_808.0;
         if !(seconds > -BOUND && seconds < BOUND) {

@@ -13,7 +13,7 @@ use model::sample::STALE_MARKER;
 use super::cursor::{Failure, Parsed, Parser};
 use super::error::ParseError;
 use super::literals::sign;
-use crate::operator::{BinaryOp, UnaryOp};
+use crate::operator::BinaryOp;
 use crate::position::PositionRange;
 use crate::token::{CounterResetHintWord, HistogramKey, Token, TokenKind};
 
@@ -199,11 +199,7 @@ impl<'a> Parser<'a> {
     }
 
     fn signed_series_number(&mut self) -> Parsed<f64> {
-        let op = sign(self.peek()?.kind);
-        if op.is_some() {
-            self.take()?;
-        }
-        Ok(op.unwrap_or(UnaryOp::Plus).apply(self.series_number()?))
+        Ok(self.optional_sign()?.apply(self.series_number()?))
     }
 
     fn series_number(&mut self) -> Parsed<f64> {

@@ -19,3 +19,8 @@ pub fn group_of(shard: ShardId) -> GroupId {
 pub fn shard_of_group(group: GroupId) -> Option<ShardId> {
     group.checked_sub(1).and_then(|shard| ShardId::try_from(shard).ok())
 }
+
+/// A group as messages name it.
+pub fn group_name(group: GroupId) -> String {
+    shard_of_group(group).map_or_else(|| "the meta group".to_owned(), |shard| format!("shard {shard}"))
+}

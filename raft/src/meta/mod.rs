@@ -39,7 +39,7 @@ mod simulation;
 
 pub use command::{MetaAnswer, MetaCommand, NewMember};
 pub use encoding::EncodingError;
-pub use ids::{GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of_group};
+pub use ids::{GroupId, META_GROUP, NodeId, ShardId, group_name, group_of, shard_of_group};
 pub use member::{Member, MemberState};
 pub use placement::{Move, MoveStage, Placement};
 pub use shard_map::ShardMap;

@@ -24,7 +24,7 @@ use crate::rate_limited_log::RateLimitedLog;
 use crate::requests::forward::Forwarder;
 use crate::requests::leaders::Leaders;
 use crate::space::Space;
-use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, ShardId, group_of, shard_of};
+use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, ShardId, group_name, group_of, shard_of};
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
@@ -131,7 +131,7 @@ impl Proposals {
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
                     self.raise_session_id(forgotten).await;
-                    return Err(WriteError::Forgotten { what: name_of(group) });
+                    return Err(WriteError::Forgotten { what: group_name(group) });
                 }
                 Ok(Err(Rejected::NotLeader(Some(leader)))) if Some(leader) != target => {
                     hint = Some(leader);
@@ -145,7 +145,7 @@ impl Proposals {
             }
             self.leaders.wait_for_change(group, deadline).await;
             if Instant::now() >= deadline {
-                return Err(if disk_full { WriteError::DiskFull { what: name_of(group) } } else { self.too_late(group) });
+                return Err(if disk_full { WriteError::DiskFull { what: group_name(group) } } else { self.too_late(group) });
             }
         }
     }
@@ -191,15 +191,15 @@ impl Proposals {
         let timeout = self.common.settings.leader_timeout();
         match self.open_groups.get(group).map(|local| local.leader_within(timeout)) {
             Some(None) => self.no_quorum(group),
-            _ if !self.is_known(group) => WriteError::Unknown { what: name_of(group) },
-            Some(Some(_)) | None => WriteError::Timeout { what: name_of(group) },
+            _ if !self.is_known(group) => WriteError::Unknown { what: group_name(group) },
+            Some(Some(_)) | None => WriteError::Timeout { what: group_name(group) },
         }
     }
 
     fn no_quorum(&self, group: GroupId) -> WriteError {
         match self.is_known(group) {
-            true => WriteError::NoQuorum { what: name_of(group) },
-            false => WriteError::Unknown { what: name_of(group) },
+            true => WriteError::NoQuorum { what: group_name(group) },
+            false => WriteError::Unknown { what: group_name(group) },
         }
     }
 
@@ -226,12 +226,5 @@ impl BatchIds {
         let sequence = sequences.entry(group).or_default();
         *sequence += 1;
         BatchId { node, session: self.session.load(Ordering::Acquire), sequence: *sequence }
-    }
-}
-
-fn name_of(group: GroupId) -> String {
-    match (group, shard_of(group)) {
-        (META_GROUP, _) | (_, None) => "the meta group".to_owned(),
-        (_, Some(shard)) => format!("shard {shard}"),
     }
 }

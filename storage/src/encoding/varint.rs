@@ -45,6 +45,12 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Appends the CRC-32C of all of `out`, which [`Cursor::checked`] verifies.
+pub(crate) fn put_checksum(out: &mut Vec<u8>) {
+    let checksum = crc32c::crc32c(out);
+    out.extend_from_slice(&checksum.to_le_bytes());
+}
+
 /// Bytes that [`put`] would take.
 #[inline]
 pub const fn len(value: u64) -> usize {
@@ -62,6 +68,15 @@ impl<'a> Cursor<'a> {
     /// Reads `bytes` as the format `what`.
     pub fn new(bytes: &'a [u8], what: &'static str) -> Self {
         Self { rest: bytes, what }
+    }
+
+    /// Verifies the checksum that [`put_checksum`] appended, and reads what precedes it.
+    pub(crate) fn checked(bytes: &'a [u8], what: &'static str) -> Result<Self> {
+        let (content, checksum) = bytes.split_last_chunk().ok_or(Error::Corrupt { what, detail: "too short" })?;
+        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
+            return Err(Error::Corrupt { what, detail: "checksum differs" });
+        }
+        Ok(Self::new(content, what))
     }
 
     /// The bytes not read yet.

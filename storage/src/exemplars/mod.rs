@@ -112,8 +112,7 @@ impl ExemplarsAndMetadata {
         varint::put(&mut out, self.upto);
         self.exemplars.encode(&mut out);
         self.metadata.encode(&mut out);
-        let checksum = crc32c::crc32c(&out);
-        out.extend_from_slice(&checksum.to_le_bytes());
+        varint::put_checksum(&mut out);
         out
     }
 
@@ -124,12 +123,7 @@ impl ExemplarsAndMetadata {
 
     /// Reads a durable form.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let mut cursor = Cursor::new(bytes, FORMAT);
-        let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| cursor.corrupt("too short"))?;
-        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
-            return Err(cursor.corrupt("checksum differs"));
-        }
-        cursor = Cursor::new(content, FORMAT);
+        let mut cursor = Cursor::checked(bytes, FORMAT)?;
         let upto = cursor.varint()?;
         let exemplars = ExemplarRing::decode(&mut cursor)?;
         let metadata = MetricMetadata::decode(&mut cursor)?;

@@ -27,7 +27,6 @@ use crate::error::{Error, Result};
 
 const FORMAT: &str = "histogram chunk";
 const VERSION: u8 = 0;
-const CHECKSUM_BYTES: usize = 4;
 const HAS_LAYOUT: u8 = 1 << 2;
 /// The most cells (columns × samples) in a chunk of several samples. This bounds a reader's memory.
 const CELLS_MAX: usize = 1 << 20;
@@ -162,8 +161,7 @@ fn encode_one(encoder: &mut Encoder, base_ms: i64, samples: &[HistogramSample], 
             encoder.put_counts(column, &mut out);
         }
     }
-    let checksum = crc32c::crc32c(&out);
-    out.extend_from_slice(&checksum.to_le_bytes());
+    varint::put_checksum(&mut out);
     out
 }
 
@@ -349,11 +347,7 @@ struct Opened<'a> {
 
 fn open(bytes: &[u8], base_ms: i64) -> Result<(Frame, Opened<'_>)> {
     let corrupt = |detail| Error::Corrupt { what: FORMAT, detail };
-    let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(corrupt("too short"))?;
-    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
-        return Err(corrupt("checksum differs"));
-    }
-    let mut cursor = Cursor::new(body, FORMAT);
+    let mut cursor = Cursor::checked(bytes, FORMAT)?;
     match cursor.byte()? {
         VERSION => {}
         version => return Err(Error::Unsupported { what: "histogram chunk version", found: u64::from(version) }),
@@ -566,7 +560,7 @@ mod tests {
         #[test]
         fn damaged_chunks_end_well(place: prop::sample::Index, byte: u8, cut: prop::sample::Index) {
             let mut chunk = chunks_of(&growing(120)).remove(0);
-            let body = chunk.len() - CHECKSUM_BYTES;
+            let body = chunk.len() - size_of::<u32>();
             chunk.truncate(body);
             let place = place.index(body);
             chunk[place] = byte;

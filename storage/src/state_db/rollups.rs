@@ -201,26 +201,20 @@ impl RolledDays {
             varint::put(&mut out, u64::from(rolled.sealed));
             varint::put(&mut out, u64::from(rolled.cleaned));
         }
-        let checksum = crc32c::crc32c(&out);
-        out.extend_from_slice(&checksum.to_le_bytes());
+        varint::put_checksum(&mut out);
         out
     }
 
     /// Reads what `encode` wrote.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let damaged = |detail: &str| StorageError::corrupt(FORMAT, detail);
-        let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| damaged("too short"))?;
-        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
-            return Err(damaged("checksum differs"));
-        }
-        let mut cursor = Cursor::new(content, FORMAT);
+        let mut cursor = Cursor::checked(bytes, FORMAT)?;
         let mut days = BTreeMap::new();
-        for _ in 0..cursor.count(content.len())? {
+        for _ in 0..cursor.count(cursor.rest().len())? {
             let (day, kept) = (cursor.signed()?, cursor.byte()?);
             let (sealed, cleaned) = (cursor.count(u32::MAX as usize)? as u32, cursor.count(u32::MAX as usize)? as u32);
             days.insert(day, RolledDay { kept: [kept & 1 != 0, kept & 2 != 0], sealed, cleaned });
         }
-        if cursor.is_empty() { Ok(Self(days)) } else { Err(damaged("bytes left over")) }
+        if cursor.is_empty() { Ok(Self(days)) } else { Err(cursor.corrupt("bytes left over").into()) }
     }
 }
 

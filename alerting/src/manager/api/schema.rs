@@ -86,18 +86,8 @@ impl Elements {
 /// becomes `\ufffd`. The length stays the same.
 fn with_whole_characters(body: &[u8]) -> Vec<u8> {
     let chunks = body.utf8_chunks().flat_map(|chunk| chunk.valid().bytes().chain(chunk.invalid().iter().map(|_| b'?')));
-    let (mut body, mut at) = (chunks.collect::<Vec<u8>>(), 0);
-    let unit = |body: &[u8], at: usize| u16::from_str_radix(str::from_utf8(body.get(at..at + 6)?.strip_prefix(b"\\u")?).ok()?, 16).ok();
-    while at < body.len() {
-        at += match unit(&body, at) {
-            Some(0xd800..0xdc00) if matches!(unit(&body, at + 6), Some(0xdc00..0xe000)) => 12,
-            Some(0xd800..0xe000) => {
-                body[at..at + 6].copy_from_slice(b"\\ufffd");
-                6
-            }
-            _ => 1 + usize::from(body[at] == b'\\'),
-        };
-    }
+    let mut body: Vec<u8> = chunks.collect();
+    model::json::replace_lone_surrogates(&mut body);
     body
 }
 
