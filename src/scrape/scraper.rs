@@ -74,8 +74,8 @@ impl Scraper {
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
         let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
         let caches = FairBudget::new((series_bytes_max / 2).max(settings.bytes_in_flight_max), "half of ingest.series_bytes_max");
-        let context =
-            Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: Default::default(), caches });
+        let (inline_pause, parsers) = Default::default();
+        let context = Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause, parsers, caches });
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,

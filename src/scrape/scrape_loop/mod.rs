@@ -7,4 +7,5 @@ pub mod outbox;
 pub mod request;
 pub mod reachability;
 pub mod failure_log;
+mod parsers;
 pub mod target_loop;

@@ -15,6 +15,7 @@ use super::failure_log;
 use super::keys::SeriesKeys;
 use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
+use super::parsers::Parsers;
 use super::reachability::{Reachability, is_unreachable};
 use super::request::{Job, RawResponse, ScrapeError};
 use super::staging;
@@ -24,7 +25,6 @@ use crate::fairness::{BudgetExceeded, Client, FairBudget, Lease, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
-use crate::system::blocking::spawn_blocking;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
 use crate::system::supervision::restart_after_panics;
@@ -54,6 +54,7 @@ pub struct LoopContext {
     pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
     pub inline_pause: InlinePause,
+    pub parsers: Parsers,
     /// The memory of all scrape caches.
     pub caches: Arc<FairBudget>,
 }
@@ -336,8 +337,7 @@ impl TargetLoop {
         }
     }
 
-    /// Parses inline what is quick, and anything else on a blocking thread, where it delays no other target. An error is
-    /// internal to this node.
+    /// Parses inline what is quick, and anything else on a blocking thread. An error is internal to this node.
     async fn parse_off_thread_if_large(
         self: &Arc<Self>,
         assignment: &Arc<Assignment>,
@@ -359,9 +359,9 @@ impl TargetLoop {
                 }
             }
         }
-        let (target_loop, assignment) = (Arc::clone(self), Arc::clone(assignment));
-        let reading = spawn_blocking(move || target_loop.parse(&assignment, (time_ms, began), answer, &mut held, Duration::MAX));
-        reading.await.map_err(|error| error.to_string())??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
+        let (target_loop, hash, assignment) = (Arc::clone(self), assignment.target.hash, Arc::clone(assignment));
+        let parse = move || target_loop.parse(&assignment, (time_ms, began), answer, &mut held, Duration::MAX);
+        self.context.parsers.run(hash, parse).await??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
     }
 
     /// Parses the response, stages its samples and moves `held` into the result. `None` if that takes longer than `time_max`.
@@ -399,6 +399,7 @@ impl TargetLoop {
             report.failure = report.failure.map(Failure::without_quotes);
         }
         left_out::record(self.context.outbox.refusals(), &self.origin, &report, &batch, keys);
+        report.failure = report.failure.map(Failure::shortened);
         if report.failure.is_some() {
             // The failure is shown instead, until a scrape succeeds.
             self.origin.forget_refusal();

@@ -5,6 +5,9 @@ use model::histogram::Histogram;
 use crate::exposition::protocol::UnknownFormat;
 use crate::exposition::{ExposedExemplar, ReadError};
 
+/// How much of each end of a long failure is kept.
+const KEPT_END_BYTES: usize = 1 << 10;
+
 /// The data to write. `S` is the store's reference to a series. It is reused between scrapes to keep its allocations.
 #[derive(Clone, Debug)]
 pub struct Batch<S> {
@@ -99,6 +102,16 @@ impl Failure {
             other => other,
         }
     }
+
+    /// The failure as it may be kept. One that quotes a long name loses the middle of its text.
+    pub fn shortened(self) -> Failure {
+        let text = self.to_string();
+        if text.len() <= 2 * KEPT_END_BYTES {
+            return self;
+        }
+        let (head, tail) = (text.floor_char_boundary(KEPT_END_BYTES), text.floor_char_boundary(text.len() - KEPT_END_BYTES));
+        Failure::Refused(format!("{}…{}", &text[..head], &text[tail..]))
+    }
 }
 
 /// The numbers of a scrape, for the API and the server's own metrics.
@@ -122,4 +135,16 @@ pub struct Report {
     pub out_of_bounds: usize,
     /// Exemplars dropped because they have more than 128 characters or lack a required timestamp.
     pub exemplars_refused: usize,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_failure_keeps_its_ends() {
+        let text = Failure::Refused(format!("the label {} is given twice", "€".repeat(100_000))).shortened().to_string();
+        assert!(text.len() < 3 * KEPT_END_BYTES && text.starts_with("the label €") && text.ends_with("€ is given twice"), "{text}");
+        assert_eq!(Failure::Status(500).shortened(), Failure::Status(500));
+    }
 }
