@@ -158,9 +158,9 @@ storage:
   # this long after each scrub ends. Damaged data is fetched from other nodes. 0s: never.
   scrub_interval: 1d
   scrub_bytes_per_second: 16MiB
-  # With less room than this on the disk the node answers writes 503 with Retry-After and hands its leaderships over; with less
+  # With less free disk space than this the node answers writes 503 with Retry-After and hands its leaderships over; with less
   # than half of it, it also follows its leaders only in small things. Queries, deletions, expiry and elections go on, and all
-  # the rest when there is room again. 0: a twentieth of the disk, from 1GiB to 10GiB, and at most a quarter of a small one.
+  # the rest when there is space again. 0: a twentieth of the disk, from 1GiB to 10GiB, and at most a quarter of a small one.
   free_bytes_min: 0
   # Size of a file that reserves disk space. It is deleted when free space drops below a quarter of free_bytes_min. 0: none.
   reserve_bytes: 64MiB

@@ -37,7 +37,7 @@ groups:
         expr: tern_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.instance }} takes no writes for want of room on its disk."
+          summary: "Node {{ $labels.instance }} takes no writes for lack of disk space."
       - alert: TernDiskFillsUp
         expr: tern_disk_free_bytes / tern_disk_bytes < 0.3 and predict_linear(tern_disk_free_bytes[6h], 2 * 86400) < 0
         for: 30m

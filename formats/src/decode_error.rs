@@ -53,7 +53,7 @@ pub enum DecodeError {
     #[error("content encoding {0:?} is not supported; send identity, snappy, gzip, deflate or zstd")]
     UnknownEncoding(String),
 
-    /// The budget that the columns count against has no room. Its owner reports that, and the sender may try again.
+    /// The budget that the columns count against is exhausted. Its owner reports that, and the sender may try again.
     #[error("no memory is free to decode the request")]
     NoMemory,
 }

@@ -86,7 +86,7 @@ impl Sink for Import<'_> {
         }
         // The exemplars of a single-line histogram are repeated with each of its buckets.
         for (taken, exemplar) in sample.exemplars.iter().enumerate() {
-            if !self.columns.has_room_for_exemplar(self.body.len()) {
+            if !self.columns.can_add_exemplar(self.body.len()) {
                 self.columns.exemplars_refused += sample.exemplars.len() - taken;
                 break;
             }

@@ -271,7 +271,7 @@ pub fn outcome_to_proto(outcome: PartOutcome) -> wire::WriteOutcome {
         first_out_of_order: outcome.first_out_of_order,
         replaced: outcome.replaced,
         first_replacing: outcome.first_replacing.map(Into::into),
-        metadata_without_room: outcome.metadata_without_room.map(Into::into),
+        metadata_without_room: outcome.metadata_over_limit.map(Into::into),
     }
 }
 
@@ -310,6 +310,6 @@ pub fn outcome_from_proto(outcome: wire::WriteOutcome) -> PartOutcome {
         first_out_of_order: outcome.first_out_of_order,
         replaced: outcome.replaced,
         first_replacing: outcome.first_replacing.map(Into::into),
-        metadata_without_room: outcome.metadata_without_room.map(Into::into),
+        metadata_over_limit: outcome.metadata_without_room.map(Into::into),
     }
 }

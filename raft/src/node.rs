@@ -41,7 +41,7 @@ use crate::node_config::{Bootstrap, NodeConfig};
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::settings::HAND_OVER_TIMEOUT;
-use crate::space::{Room, Space};
+use crate::space::{DiskSpace, Space};
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
@@ -367,8 +367,8 @@ impl Node {
     }
 
     /// Sets the free disk space. Until the first call it counts as ample.
-    pub fn set_space(&self, space: Space, room: Room) {
-        self.context.common.space.set(space, room);
+    pub fn set_space(&self, space: Space, disk: DiskSpace) {
+        self.context.common.space.set(space, disk);
     }
 
     /// The level of free disk space.

@@ -45,7 +45,7 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on the groups in one read barrier request. A node holds far fewer.
 const GROUPS_ASKED_MAX: usize = 10_000;
 
-/// The largest append request that a follower accepts without room on its disk or in its head: enough for deletions and membership changes.
+/// The largest append request that a follower accepts while its disk or its head is full: enough for deletions and membership changes.
 const SMALL_APPEND_BYTES_MAX: usize = 16 << 10;
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -320,7 +320,7 @@ fn checked(
         let mut requests = Box::pin(futures::stream::iter([Ok(first)]).chain(rest));
         while let Some(Ok(request)) = requests.next().await {
             group.hear();
-            let request = match check_room(&context.common, &group, &request) {
+            let request = match check_capacity(&context.common, &group, &request) {
                 Ok(()) if request.group == group.id => check_append(&group, request),
                 Ok(()) => Err(invalid("another group on the same stream".to_owned())),
                 Err(status) => Err(status),
@@ -346,7 +346,7 @@ fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendReq
 
 /// A follower takes only small requests while its disk is nearly full or its seals are far behind; the leader continues with the other
 /// replicas. Entries that it has already do not count: a new leader sends some of them to find where the logs agree.
-fn check_room(common: &Common, group: &Group, request: &wire::AppendRequest) -> Result<(), Status> {
+fn check_capacity(common: &Common, group: &Group, request: &wire::AppendRequest) -> Result<(), Status> {
     if request.entries.is_empty() {
         return Ok(());
     }
@@ -364,7 +364,7 @@ fn check_room(common: &Common, group: &Group, request: &wire::AppendRequest) -> 
     let was_behind = group.set_behind(reason.is_some());
     let Some(reason) = reason else { return Ok(()) };
     if !was_behind {
-        tracing::warn!(group = group.id, reason, "this replica stops following its leader until it has room");
+        tracing::warn!(group = group.id, reason, "this replica stops following its leader until it has capacity again");
     }
     Err(Status::resource_exhausted(reason))
 }

@@ -19,7 +19,7 @@ pub enum Space {
 
 /// The space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     pub free: u64,
     pub total: u64,
 }
@@ -28,7 +28,7 @@ pub struct Room {
 #[derive(Debug, Default)]
 pub struct SpaceGauge {
     level: AtomicU8,
-    room: Mutex<Option<Room>>,
+    disk: Mutex<Option<DiskSpace>>,
 }
 
 impl SpaceGauge {
@@ -41,12 +41,12 @@ impl SpaceGauge {
     }
 
     /// `None` until it is first set.
-    pub fn room(&self) -> Option<Room> {
-        *self.room.lock()
+    pub fn disk(&self) -> Option<DiskSpace> {
+        *self.disk.lock()
     }
 
-    pub fn set(&self, space: Space, room: Room) {
+    pub fn set(&self, space: Space, disk: DiskSpace) {
         self.level.store(space as u8, Ordering::Relaxed);
-        *self.room.lock() = Some(room);
+        *self.disk.lock() = Some(disk);
     }
 }

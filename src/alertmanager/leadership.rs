@@ -238,7 +238,7 @@ impl Leadership {
         let [deletions, changes] = commit.into_writes();
         if !deletions.is_empty() {
             self.epoch.write(&self.node, deletions).await?;
-            // A write is answered before the local copy of the store shows it. The next commit must see the room, or it evicts again.
+            // A write is answered before the local copy of the store shows it. The next commit must see the freed space, or it evicts again.
             store::read(&self.node, store::deadline()).await?;
         }
         self.epoch.write(&self.node, changes).await

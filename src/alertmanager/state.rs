@@ -183,7 +183,7 @@ impl ManagerState {
         if increments.partly_routed > 0 {
             tracing::error!(
                 alerts = increments.partly_routed,
-                "no room for all groups and inhibition rules of some alerts; use fewer routes with continue, integrations or inhibit_rules"
+                "quota too small for all groups and inhibition rules of some alerts; use fewer routes with continue, integrations or inhibit_rules"
             );
         }
         self.context.metrics.add(increments);
@@ -217,7 +217,7 @@ impl ManagerState {
     /// The changes since the last call, made to fit into `kv`, because a commit that the store refuses stops all notifications.
     ///
     /// This measures the store, and trusts no estimate. If it is full, the history goes first, and then the alerts of the largest senders.
-    /// Until the next commit, alerts may take only the room that is left.
+    /// Until the next commit, alerts may take only the free space of the store.
     pub fn commit(&mut self, kv: &Kv, now_ms: i64) -> Commit {
         let (mut commit, mut is_full) = (Commit::new(self.changes()), false);
         let mut bytes = commit.store_bytes(kv);
@@ -446,7 +446,7 @@ mod tests {
 
         write(&mut meta, (0..248).map(|number| KvChange::Delete { key: format!("{ROOT}uncharged/{number}") }).collect());
         commit(&mut state, &mut meta, 35_000);
-        assert_eq!(flood(&mut state, 35_000), Vec::<String>::new(), "the quota grows with the room");
+        assert_eq!(flood(&mut state, 35_000), Vec::<String>::new(), "the quota grows with the free space");
     }
 
     #[test]

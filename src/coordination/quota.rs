@@ -62,7 +62,7 @@ mod tests {
         let changes = vec![put("tern/alertmanager/state/a", 5000), put("tern/saved/a", 900)];
         state.apply(MetaCommand::Write { conditions: Vec::new(), changes });
         let fits = |change: KvChange| check_within(&state.kv, &[change], 1400).is_ok();
-        assert!(check_within(&state.kv, &[put("a", 0), put("b", 0)], 1400).is_err(), "tiny keys take room too");
+        assert!(check_within(&state.kv, &[put("a", 0), put("b", 0)], 1400).is_err(), "tiny keys take space too");
         assert!(fits(put("tern/saved/b", 50)) && fits(put("tern/saved/a", 950)));
         assert!(!fits(put("tern/saved/b", 100)) && !fits(put("mine", 100)));
         assert!(fits(put("tern/alertmanager/state/b", 5000)) && fits(put("tern/members", 5000)));

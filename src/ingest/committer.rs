@@ -32,7 +32,7 @@ pub struct Commit<'a> {
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
     /// Whether there was memory for new series when the request began.
-    pub had_room: bool,
+    pub had_series_memory: bool,
 }
 
 /// One per node.
@@ -52,7 +52,7 @@ impl Committer {
     }
 
     /// Whether there is memory for new series (`ingest.series_bytes_max`).
-    pub fn has_room(&self) -> bool {
+    pub fn has_series_memory(&self) -> bool {
         self.limits.excess_bytes(&self.node).is_none()
     }
 
@@ -162,7 +162,7 @@ impl Committer {
             )));
         };
         // On retry, new series are rejected and reported, and existing ones are stored.
-        if is_large && commit.had_room && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+        if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
             return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
         }
         Ok(turn)

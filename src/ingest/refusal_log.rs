@@ -148,7 +148,7 @@ impl RefusalLog {
         }
         let (samples, requests) = (entry.samples, entry.requests);
         if is_new {
-            state.make_room();
+            state.evict_if_full();
         }
         drop(state);
         if is_due {
@@ -212,7 +212,7 @@ impl RefusalLog {
 }
 
 impl State {
-    fn make_room(&mut self) {
+    fn evict_if_full(&mut self) {
         if self.entries.values().map(HashMap::len).sum::<usize>() <= ENTRIES_MAX {
             return;
         }

@@ -109,7 +109,7 @@ impl Router {
         self.metrics.ingest.route.observe_since(start);
         let misses = routed.cache_misses() as u64;
         if misses > 0 && self.cache.is_crowded() {
-            self.cache.make_room(self.live_series(topology));
+            self.cache.grow_to_fit(self.live_series(topology));
         }
         self.metrics.ingest.series_cache_misses.add(misses);
         self.metrics.ingest.series_cache_hits.add(routed.columns().series_count() as u64 - misses);
@@ -137,8 +137,8 @@ impl Router {
     /// Applies the selector limits and time bounds, and returns batches of the remaining samples, ordered by shard.
     pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
-            let mut rooms = self.limits.rooms(|shard| self.node.replica(shard), routed.topology.shards);
-            routed.limit_new_series(|shard, hash, canonical| rooms.enter(shard, hash, canonical).map_err(str::to_owned));
+            let mut quotas = self.limits.selector_quotas(|shard| self.node.replica(shard), routed.topology.shards);
+            routed.limit_new_series(|shard, hash, canonical| quotas.enter(shard, hash, canonical).map_err(str::to_owned));
         }
         let start = Instant::now();
         routed.refuse_out_of_bounds();

@@ -13,7 +13,7 @@ use crate::config::{BySelector, SeriesLimitSettings};
 use crate::system::process_stats::memory_limit_bytes;
 
 /// The id that marks a new series beyond the limits. No shard has this many series.
-pub const NO_ROOM: SeriesId = UNKNOWN_SERIES - 1;
+pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
@@ -32,7 +32,7 @@ impl SeriesLimits {
         SeriesLimits { settings }
     }
 
-    /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`NO_ROOM`] for one
+    /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
     /// beyond the cluster-wide limits.
     pub fn look_up(&self, node: &Node, replica: &Shard, shards: u32, hashes: &[SeriesHash], ids: &mut Vec<SeriesId>) {
         replica.lookup(hashes, ids);
@@ -42,25 +42,25 @@ impl SeriesLimits {
         }
         let share = |limit| share_of(limit, shards);
         let now_ms = clock::now_ms();
-        let mut room = if self.excess_bytes(node).is_none() { usize::MAX } else { 0 };
+        let mut remaining = if self.excess_bytes(node).is_none() { usize::MAX } else { 0 };
         if series_max > 0 {
-            room = room.min(share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize));
+            remaining = remaining.min(share(series_max).saturating_sub(replica.count(&[], now_ms - ACTIVE_WINDOW_MS, now_ms) as usize));
         }
         if new_series_max > 0
             && let Some(new_series) = replica.new_series_count(now_ms)
         {
-            room = room.min(share(new_series_max).saturating_sub(new_series as usize));
+            remaining = remaining.min(share(new_series_max).saturating_sub(new_series as usize));
         }
-        if room >= ids.len() {
+        if remaining >= ids.len() {
             return;
         }
         // A series may occur in a request many times.
         let mut entered = HashSet::new();
         for (id, hash) in ids.iter_mut().zip(hashes).filter(|(id, _)| **id == UNKNOWN_SERIES) {
-            if entered.len() < room {
+            if entered.len() < remaining {
                 entered.insert(*hash);
             } else if !entered.contains(hash) {
-                *id = NO_ROOM;
+                *id = OVER_LIMIT;
             }
         }
     }
@@ -70,7 +70,7 @@ impl SeriesLimits {
         self.settings.series_bytes_max
     }
 
-    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while there is room.
+    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it.
     pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
         let replicas = (0..node.shard_map().shard_count()).filter_map(|shard| node.replica_for_lookups(shard));
         replicas.map(|local| local.series_bytes()).sum::<usize>().checked_sub(self.settings.series_bytes_max)
@@ -87,14 +87,14 @@ impl SeriesLimits {
         !self.settings.by_selector.is_empty()
     }
 
-    /// The room left under each selector's limit, for one request. A shard without a local replica is assumed to be as full as a local one.
-    pub fn rooms<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> SelectorQuotas<'a> {
+    /// How many new series each selector's limit allows, for one request. A shard without a local replica is assumed to be as full as a local one.
+    pub fn selector_quotas<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> SelectorQuotas<'a> {
         let any = move |shard| replica_of(shard).or_else(|| (0..shards).find_map(&replica_of));
         SelectorQuotas {
             limits: &self.settings.by_selector,
             replica_of: Box::new(any),
             shards,
-            rooms: HashMap::new(),
+            remaining: HashMap::new(),
             entered: HashSet::new(),
         }
     }
@@ -105,13 +105,13 @@ fn share_of(limit: usize, shards: u32) -> usize {
     (limit / shards.max(1) as usize).max(1)
 }
 
-/// The room left for new series under each selector's limit, during one request.
+/// How many more series each selector's limit allows, during one request.
 pub struct SelectorQuotas<'a> {
     limits: &'a [BySelector<usize>],
     replica_of: Box<dyn Fn(ShardId) -> Option<Arc<Shard>> + 'a>,
     shards: u32,
     /// By limit and shard.
-    rooms: HashMap<(usize, ShardId), usize>,
+    remaining: HashMap<(usize, ShardId), usize>,
     entered: HashSet<SeriesHash>,
 }
 
@@ -123,13 +123,13 @@ impl SelectorQuotas<'_> {
         }
         for (at, limit) in self.limits.iter().enumerate().filter(|(_, limit)| limit.covers(canonical)) {
             let (replica_of, shards) = (&self.replica_of, self.shards);
-            let room = self.rooms.entry((at, shard)).or_insert_with(|| {
+            let remaining = self.remaining.entry((at, shard)).or_insert_with(|| {
                 let now_ms = clock::now_ms();
                 let living = replica_of(shard).map_or(0, |replica| replica.count(&limit.matchers, now_ms - ACTIVE_WINDOW_MS, now_ms));
                 share_of(limit.value, shards).saturating_sub(living as usize)
             });
-            match room.checked_sub(1) {
-                Some(left) => *room = left,
+            match remaining.checked_sub(1) {
+                Some(left) => *remaining = left,
                 None => return Err(&limit.selector),
             }
         }

@@ -108,7 +108,7 @@ pub fn merge(into: &mut PartOutcome, outcome: PartOutcome) {
     into.replaced += outcome.replaced;
     into.first_out_of_order = into.first_out_of_order.or(outcome.first_out_of_order);
     into.first_replacing = into.first_replacing.take().or(outcome.first_replacing);
-    into.metadata_without_room = into.metadata_without_room.take().or(outcome.metadata_without_room);
+    into.metadata_over_limit = into.metadata_over_limit.take().or(outcome.metadata_over_limit);
     into.first_problem = into.first_problem.take().or(outcome.first_problem);
 }
 

@@ -273,7 +273,7 @@ impl Writer {
     where
         P: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
     {
-        let had_room = self.committer.has_room();
+        let had_series_memory = self.committer.has_series_memory();
 
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
@@ -304,7 +304,7 @@ impl Writer {
         let (batches, mut routed, _memory) = if is_large { self.run(parser.max(Parser::Medium), client, encode).await? } else { encode() };
 
         // Commit.
-        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_room };
+        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_series_memory };
         let report = self.committer.commit(&mut routed, batches, &commit).await;
         self.keep(routed.into_columns());
         report

@@ -90,9 +90,9 @@ impl Alertmanager {
     fn next_batch(&self) -> Vec<Queued<Bytes>> {
         let (mut count, mut bytes) = (0, 0);
         self.queue.lock().take_while(|json| {
-            let has_room = count < BATCH_MAX && bytes < BATCH_BYTES;
+            let fits = count < BATCH_MAX && bytes < BATCH_BYTES;
             (count, bytes) = (count + 1, bytes + json.len());
-            has_room
+            fits
         })
     }
 

@@ -105,7 +105,7 @@ impl Backup {
             let name = date(day) + SAMPLES;
             let matters = day >= first_with_series || run.files.contains_key(&name) || run.manifest.files.contains_key(&name);
             if matters && let Err(error) = run.back_up(day).await {
-                // On a full disk, the next days need its room.
+                // On a full disk, the next days need its space.
                 let _ = run.place.unfinished(&name).map(std::fs::remove_file);
                 failures.add(&date(day), &error);
                 failures.stop_if_down(cluster, consistency).await?;

@@ -279,7 +279,7 @@ impl<'a> Cluster<'a> {
         let replicas = self.nodes.iter().flat_map(|node| &node.replicas);
         let short = replicas.filter(|replica| replica.group != META_GROUP && replica.voters.len() < wanted);
         let names: Vec<String> = short.map(|replica| replica.group).collect::<BTreeSet<_>>().into_iter().map(group_name).collect();
-        let remedy = "They are being copied to nodes that answer and have room. Stop no node until then.";
+        let remedy = "They are being copied to nodes that answer and have free disk space. Stop no node until then.";
         (!names.is_empty()).then(|| (format!("Fewer than {wanted} replicas: {}.", names.join(", ")), remedy.to_owned()))
     }
 
@@ -334,7 +334,9 @@ impl<'a> Cluster<'a> {
             remedies.push(format!("Or shorten storage.retention_5m and storage.retention_1h: aggregates take {}.", size(aggregates)));
         }
         let now = if least > 0.0 { format!(" (now {}; {} are free)", size(least), size(free)) } else { String::new() };
-        remedies.push(format!("Or lower storage.free_bytes_min{now} and restart it. It takes writes again by itself when there is room."));
+        remedies.push(format!(
+            "Or lower storage.free_bytes_min{now} and restart it. It takes writes again by itself when there is free space."
+        ));
         remedies.join("\n  ")
     }
 
@@ -485,7 +487,7 @@ mod tests {
             status_report(&json!({"nodes": [full, node(2, &[group(0, Some(2), 1000)])]}), 0).text
         };
         let named = |text: String| ["shorten storage.retention on", "retention_5m", "replaced"].map(|remedy| text.contains(remedy));
-        assert_eq!(named(text(1e6, 0.0, 1000)), [false, false, false], "the room is taken by others");
+        assert_eq!(named(text(1e6, 0.0, 1000)), [false, false, false], "the space is taken by others");
         assert_eq!(named(text(9e9, 1e9, 1000)), [true, false, false]);
         assert_eq!(named(text(0.0, 9e9, 1000)), [false, true, false]);
         assert_eq!(named(text(9e9, 0.0, 5)), [false, false, true]);

@@ -242,7 +242,7 @@ impl Change {
     fn prepare_as_it_is(&self, pushed: &Pushed) -> Result<Prepared, PushFailure> {
         let (mut group, earlier_push_time) = self.changed(pushed)?;
         let value = group.encode()?;
-        keys::check_room(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
+        keys::check_size_limit(&self.kv, &self.key, &Head::of(&value), self.settings.bytes_max)?;
         let mut columns = SampleColumns::new();
         for (key, series) in &group.series {
             series.stage(key, self.at_ms, &mut columns)?;

@@ -50,7 +50,7 @@ pub fn owner_of(client: &Client) -> u64 {
 
 /// Fails if the group under `key` would grow beyond its owner's share of `bytes_max`. A group that does not grow always fits. Concurrent
 /// pushes are serialized by [`GROWTH`].
-pub fn check_room(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
+pub fn check_size_limit(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
     if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
         return Ok(());
     }

@@ -76,7 +76,7 @@ impl Catalog {
     }
 
     /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.
-    pub fn has_room(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
+    pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
         let (definition, _) = self.parse(id, text)?;
         let bytes = memory_bytes(&definition, &Group::new(&id.namespace, &definition, &self.defaults)?);
         let groups = self.groups(meta);

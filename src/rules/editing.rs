@@ -155,8 +155,8 @@ impl RuleDriver {
         let _turn = tokio::time::timeout(TIMEOUT, self.edits.acquire()).await.map_err(busy)?;
         let (catalog, meta) = (Arc::clone(self.catalog()), self.node().meta());
         let put = KvChange::Put { key: id.rules_key(), value: text.clone().into_bytes() };
-        let has_room = spawn_blocking(move || catalog.has_room(&meta, &id, &text)).await.unwrap_or_else(|error| Err(error.to_string()));
-        if !has_room.map_err(EditError::invalid)? {
+        let fits = spawn_blocking(move || catalog.fits(&meta, &id, &text)).await.unwrap_or_else(|error| Err(error.to_string()));
+        if !fits.map_err(EditError::invalid)? {
             return Err(EditError::invalid("the parsed rules would take more than rules.memory_bytes; delete some, or raise it"));
         }
         self.change(vec![put], conditions).await

@@ -34,7 +34,7 @@ pub struct GroupMemory {
 
 /// A stored state does not fit.
 #[derive(Debug, thiserror::Error)]
-#[error("has no room for the stored alerts of this group, and does not evaluate it until there is: {refusal}")]
+#[error("lacks memory for the stored alerts of this group, and does not evaluate it until they fit: {refusal}")]
 pub struct StateTooLarge {
     refusal: BudgetExceeded,
     sizes: Vec<(usize, usize)>,
@@ -174,7 +174,7 @@ mod tests {
         let rule = format!("{{alert: A, expr: up, annotations: {{a: {}}}}}", "x".repeat(1000));
         let (mut state, charged) = evaluated(&rule, SampleValue::Float(1.0));
         let budget = FairBudget::new(3000, "setting");
-        let memory = GroupMemory::of_state(&budget, &mut state).expect("room");
+        let memory = GroupMemory::of_state(&budget, &mut state).expect("fits");
         assert!((1000..=charged).contains(&budget.used()));
         let refused = GroupMemory::of_state(&budget, &mut state).err().expect("no room for two");
         assert!(refused.persists(&budget));

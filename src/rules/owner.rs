@@ -98,7 +98,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
 }
 
 impl Owner {
-    /// Loads the committed state, once there is room for it. Until then its alerts stay in the store as they are.
+    /// Loads the committed state, once there is memory for it. Until then its alerts stay in the store as they are.
     async fn take_over(&mut self, committed: Committed) -> Result<(), NotOwner> {
         let (evaluator, group) = (Arc::clone(&self.evaluator), Arc::clone(&self.group));
         if let Some(error) = &group.error {

@@ -235,11 +235,11 @@ mod tests {
     fn samples_are_staged_with_their_labels_and_markers() {
         let sample = |value| Sample { labels: Labels::from_pairs([("__name__", "a"), ("__notify__", "x"), ("b", "c")]), time_ms: 7, value };
         let mut columns = SampleColumns::new();
-        stage(&sample(SampleValue::Float(STALE_MARKER)), &mut columns).expect("room");
+        stage(&sample(SampleValue::Float(STALE_MARKER)), &mut columns).expect("fits");
         let whole = FloatHistogram { count: 1.0, zero_count: 1.0, ..FloatHistogram::default() };
         let negative = FloatHistogram { zero_count: -1.0, ..whole.clone() };
         for histogram in [whole, negative] {
-            stage(&sample(SampleValue::Histogram(Arc::new(histogram))), &mut columns).expect("room");
+            stage(&sample(SampleValue::Histogram(Arc::new(histogram))), &mut columns).expect("fits");
         }
         let mut labels = Vec::new();
         columns.labels(b"", 0, &mut labels).expect("valid");

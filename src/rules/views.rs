@@ -20,7 +20,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 pub struct GroupView {
     pub group: Arc<RuleGroup>,
     pub stored: Arc<StoredState>,
-    /// Whether there was no room for its alerts. Then each rule has an error that says so.
+    /// Whether there was no memory for its alerts. Then each rule has an error that says so.
     pub lacks_alerts: bool,
     /// A response can outlive the cache's entry.
     _memory: Arc<Lease>,
@@ -38,7 +38,7 @@ struct Decoded {
     versions: (u64, Option<u64>),
     stored: Arc<StoredState>,
     memory: Arc<Lease>,
-    /// The size of the whole state, if there was no room for it.
+    /// The size of the whole state, if there was no memory for it.
     refused_bytes: Option<usize>,
     used: Instant,
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::{Node, Room, Space};
+use raft::{DiskSpace, Node, Space};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SpaceSettings;
@@ -30,7 +30,7 @@ const FREE_PART_OF_SMALL: u64 = 4;
 const LOG_PART: u64 = 64;
 
 /// The free and total bytes of the file system that `path` is on.
-pub fn room(path: &Path) -> io::Result<Room> {
+pub fn measure(path: &Path) -> io::Result<DiskSpace> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut answer = std::mem::MaybeUninit::<libc::statvfs>::uninit();
     // Safety: the path ends with a zero, and the structure is written whole when the call succeeds.
@@ -40,31 +40,31 @@ pub fn room(path: &Path) -> io::Result<Room> {
         }
         answer.assume_init()
     };
-    Ok(Room { free: answer.f_bavail * answer.f_frsize, total: answer.f_blocks * answer.f_frsize })
+    Ok(DiskSpace { free: answer.f_bavail * answer.f_frsize, total: answer.f_blocks * answer.f_frsize })
 }
 
 /// The size limit for a memtable of the Raft log, and for the log that one shard retains. The usual sizes alone would fill a small disk.
 pub fn log_part_bytes(folder: &Path) -> u64 {
-    room(folder).ok().filter(|room| room.total > 0).map_or(u64::MAX, |room| room.total / LOG_PART)
+    measure(folder).ok().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| disk.total / LOG_PART)
 }
 
 /// Before the databases are opened: the disk may have run full while the node was stopped.
 pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
-    if let Ok(room) = room(folder) {
-        keep_reserve(folder, settings, Space::Critical, room);
+    if let Ok(disk) = measure(folder) {
+        keep_reserve(folder, settings, Space::Critical, disk);
     }
 }
 
 /// Reports the free space to the node until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
     loop {
-        match room(&folder) {
-            Ok(room) => {
-                let space = next_level(settings, node.space(), room);
-                keep_reserve(&folder, settings, space, room);
-                node.set_space(space, room);
+        match measure(&folder) {
+            Ok(disk) => {
+                let space = next_level(settings, node.space(), disk);
+                keep_reserve(&folder, settings, space, disk);
+                node.set_space(space, disk);
             }
-            Err(error) => tracing::error!(%error, "ask for the room on the disk"),
+            Err(error) => tracing::error!(%error, "read the free space of the disk"),
         }
         if stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
             return;
@@ -73,28 +73,28 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
 }
 
 /// The level for this much free space. Logs a change of level.
-fn next_level(settings: SpaceSettings, before: Space, room: Room) -> Space {
-    let least = free_bytes_min(settings.free_bytes_min, room.total);
-    let now = level(before, room.free, least);
-    let free = room.free;
+fn next_level(settings: SpaceSettings, before: Space, disk: DiskSpace) -> Space {
+    let least = free_bytes_min(settings.free_bytes_min, disk.total);
+    let now = level(before, disk.free, least);
+    let free = disk.free;
     match (before, now) {
         (Space::Ample, Space::Ample) | (Space::Low, Space::Low) | (Space::Critical, Space::Critical) => {}
-        (_, Space::Ample) => tracing::info!(free, "there is room on the disk again; writes are taken"),
+        (_, Space::Ample) => tracing::info!(free, "the disk has enough free space again; writes are taken"),
         (Space::Ample, _) => tracing::error!(free, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)"),
-        (_, now) => tracing::error!(free, least, ?now, "room on the disk"),
+        (_, now) => tracing::error!(free, least, ?now, "free disk space changed"),
     }
     now
 }
 
-/// Creates the reserve file while there is ample room, and deletes it when almost none is left.
-fn keep_reserve(folder: &Path, settings: SpaceSettings, space: Space, room: Room) {
+/// Creates the reserve file while there is ample free space, and deletes it when almost none is left.
+fn keep_reserve(folder: &Path, settings: SpaceSettings, space: Space, disk: DiskSpace) {
     let (reserve, bytes) = (folder.join(RESERVE_FILE), settings.reserve_bytes);
-    let (free, least) = (room.free, free_bytes_min(settings.free_bytes_min, room.total));
+    let (free, least) = (disk.free, free_bytes_min(settings.free_bytes_min, disk.total));
     let exists = reserve.exists();
     let result = match space {
         Space::Ample if !exists && bytes > 0 && free > least.saturating_add(2 * bytes) => allocate(&reserve, bytes),
         Space::Critical if exists && free < least / 4 => {
-            tracing::error!(free, "the reserve is used up: give the disk more room");
+            tracing::error!(free, "the reserve is used up: free some disk space or enlarge the disk");
             std::fs::remove_file(&reserve)
         }
         _ => Ok(()),
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_real_file_system_has_room() {
         let folder = tempfile::tempdir().expect("folder");
-        let before = room(folder.path()).expect("known");
+        let before = measure(folder.path()).expect("known");
         assert!(before.free > 0 && before.free <= before.total);
         let file = folder.path().join("reserve");
         allocate(&file, 1 << 20).expect("allocated");

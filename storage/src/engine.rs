@@ -223,7 +223,7 @@ impl Engine {
         self.db.expired_ms()[0]
     }
 
-    /// Stops or resumes RocksDB's merging of the files of aggregates, which needs room for a second copy of them.
+    /// Stops or resumes RocksDB's merging of the files of aggregates, which needs disk space for a second copy of them.
     pub fn set_merges_rollups(&self, merges: bool) -> Result<()> {
         self.db.rocks.set_auto_compaction(FAMILY_ROLLUPS, merges)
     }
@@ -234,10 +234,10 @@ impl Engine {
         self.roll_up_within(shard, &|| None, should_continue)
     }
 
-    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `room` returns (`None`: there is enough).
-    pub fn roll_up_within(&self, shard: ShardId, room: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<usize> {
+    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `bytes_max` returns (`None`: there is enough).
+    pub fn roll_up_within(&self, shard: ShardId, bytes_max: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
-        let days = shard.roll_up(room, should_continue)?;
+        let days = shard.roll_up(bytes_max, should_continue)?;
         if let Some(last) = days.last() {
             self.drop_empty_families(last.saturating_add(1))?;
         }

@@ -46,7 +46,7 @@ impl SmallDisk {
         Ok(disk)
     }
 
-    /// Leaves this much room.
+    /// Leaves this much free space.
     fn fill(&self, free_bytes: u64) -> TestResult {
         let output = Command::new("df").args(["--output=avail", "-B1"]).arg(&self.mounted).output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -191,7 +191,7 @@ async fn one_client_cannot_fill_the_store() -> TestResult {
     assert!(refused.status == 400 && refused.text().contains("push.bytes_max"), "{}", refused.text());
     expect_status(&client.send("PUT", "/metrics/job/other", &[("x-forwarded-for", "10.0.0.1")], "other 1\n").await?, 200);
 
-    // What is there can be pushed again, and what expires gives its room back, long before the next round.
+    // What is there can be pushed again, and what expires gives its bytes back, long before the next round.
     for number in 0..2 {
         expect_status(&push(&client, "PUT", &format!("/many/n/{number}?expire=1ms"), "many 2\n").await?, 200);
     }

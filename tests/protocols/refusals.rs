@@ -162,7 +162,7 @@ fn expected<'a>(causes: impl IntoIterator<Item = &'a &'a str>, times: u64) -> Co
     counts
 }
 
-/// Nodes on which the kind `limited` has no room, and `expired` is kept for a day.
+/// Nodes on which the kind `limited` is at its limit, and `expired` is kept for a day.
 async fn limited_cluster(size: u64, at: i64, more: &[&str]) -> anyhow::Result<Cluster> {
     let limits = ["--ingest-series-max-by-selector", "{kind=\"limited\"} 1", "--storage-retention-by-selector", "{kind=\"expired\"} 1d"];
     let cluster = Cluster::start_with(TERN, size, &[&limits[..], more].concat()).await?;

@@ -230,7 +230,7 @@ async fn streams_are_reset_when_thousands_of_responses_are_unread() -> TestResul
         resets.push(count(&heard, RESET));
         open.push(stream);
     }
-    assert_eq!((resets[20], resets[44]), (0, 96), "four responses of each connection need no room");
+    assert_eq!((resets[20], resets[44]), (0, 96), "four responses of each connection need no budget");
     let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into())).http2_prior_knowledge().no_proxy().build()?;
     assert_eq!(other.get(format!("http://{}/-/healthy", cluster.node(1)?.http.address())).send().await?.status(), 200);
     cluster.finish()?;

@@ -191,8 +191,8 @@ fn nothing_panics_on_what_comes_from_outside() {
     let for_tests = |file: &SourceFile| {
         test_only.iter().any(|module| file.path == format!("{module}.rs") || file.path.starts_with(&format!("{module}/")))
     };
-    let in_rooms = files.iter().filter(|file| guarded.iter().any(|room| file.path.starts_with(room)) && !for_tests(file));
-    expect_none(in_rooms.flat_map(text::panic_breaches).collect());
+    let guarded_files = files.iter().filter(|file| guarded.iter().any(|folder| file.path.starts_with(folder)) && !for_tests(file));
+    expect_none(guarded_files.flat_map(text::panic_breaches).collect());
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Alert {
     /// Validates an alert and fills in missing times. Annotations are truncated so that the alert has at most 64 KiB of text. Fails with
     /// the errors of Alertmanager's API, or if the labels alone are too long.
     pub fn receive(mut posted: PostedAlert, resolve_timeout_ms: i64, now_ms: i64) -> Result<Self, String> {
-        // Not `retain`, which would keep the room of the empty labels, and nobody is charged for that.
+        // Not `retain`, which would keep the capacity of the empty labels, and nobody is charged for that.
         posted.labels = posted.labels.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         let starts_ms = posted.starts_ms.or(posted.ends_ms).unwrap_or(now_ms);
         let ends_ms = posted.ends_ms.unwrap_or(now_ms.saturating_add(resolve_timeout_ms));
@@ -140,8 +140,8 @@ fn shorten(alert: &mut PostedAlert) -> Result<(), String> {
     }
     let Some(length_max) = left.checked_div(lengths.len()) else { return Ok(()) };
     for text in alert.annotations.values_mut().filter(|text| text.len() > length_max) {
-        let kept = |room: usize| (0..=room).rev().find_map(|end| text.get(..end)).unwrap_or_default();
-        *text = length_max.checked_sub(SHORTENED.len()).map(|room| [kept(room), SHORTENED].concat()).unwrap_or_default();
+        let kept = |bytes_max: usize| (0..=bytes_max).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+        *text = length_max.checked_sub(SHORTENED.len()).map(|bytes_max| [kept(bytes_max), SHORTENED].concat()).unwrap_or_default();
     }
     Ok(())
 }

@@ -194,7 +194,7 @@ impl Manager {
             // An alert that resolved after the last flush has not been handled yet.
             let is_seen = record.is_none_or(|record| record.alert.is_resolved(flushed_ms) && record.changed_ms <= flushed_ms);
             let is_awaited = || group.log.iter().any(|(name, entry)| wants_ends.contains(name) && entry.awaits_end(fingerprint));
-            // No resolution can be sent for an alert that was evicted for lack of room.
+            // No resolution can be sent for an alert that was evicted from a full quota.
             if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
             }

@@ -27,7 +27,7 @@ const KEPT_BYTES_MAX: usize = ALERTS_BYTES_MAX * 3 / 2;
 /// send its resolution. It is above [`KEPT_BYTES_MAX`], so that the alerts routed first leave memory for those routed last.
 const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 
-const NO_ROOM: &str = "too many alerts; the alert manager has no room for more of this sender with this name; send fewer or smaller ones";
+const QUOTA_EXCEEDED: &str = "too many alerts; this sender's quota for alerts with this name is used up; send fewer or smaller ones";
 const TOO_MUCH_WORK: &str =
     "the labels of the alert are too long to be matched against the regular expressions of all silences; move long texts to annotations";
 
@@ -86,7 +86,7 @@ impl Manager {
         }
     }
 
-    /// Limits the quota to what is in use and `free_bytes` more: the room that the driver's store has left.
+    /// Limits the quota to what is in use and `free_bytes` more: the free space of the driver's store.
     pub fn limit_growth(&mut self, free_bytes: usize) {
         self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(ALERTS_BYTES_MAX));
     }
@@ -152,7 +152,7 @@ impl Manager {
         record.silences = Some(positions);
         let routes = self.current.tree.route_indices(&record.alert.labels, &mut self.steps);
         if !self.add_roles_and_routes(&mut record, &routes, 0) {
-            return Err(NO_ROOM.to_owned());
+            return Err(QUOTA_EXCEEDED.to_owned());
         }
         let opening_bytes = self.opening_bytes(&record);
         self.admit(fingerprint, record, opening_bytes, now_ms)?;
@@ -176,7 +176,7 @@ impl Manager {
 
     /// Stores an alert if it fits into the quota together with the groups that it will create. Those are charged when it joins them.
     fn admit(&mut self, fingerprint: u64, record: AlertRecord, opening_bytes: usize, now_ms: i64) -> Result<(), String> {
-        let victims = self.alert_quota.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| NO_ROOM)?;
+        let victims = self.alert_quota.admit(fingerprint, record.claim().plus(opening_bytes), now_ms).map_err(|_| QUOTA_EXCEEDED)?;
         // Stored first, because the group of an evicted alert may be charged to it.
         self.put_alert(fingerprint, record);
         for victim in victims {
@@ -276,7 +276,7 @@ impl Manager {
     }
 
     /// Keeps alerts that a reload has routed elsewhere until their resolution is sent to every integration that may see them firing, and
-    /// removes empty groups. Adds the alerts that have no room for this to `lacking`.
+    /// removes empty groups. Adds the alerts whose quota is too small for this to `lacking`.
     fn retire_groups(&mut self, lacking: &mut BTreeSet<u64>) {
         let (config, mut removed) = (Arc::clone(&self.current.setup.config), Vec::new());
         for (id, group) in &mut self.groups {

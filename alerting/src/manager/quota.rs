@@ -78,14 +78,14 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
     /// item that does not grow.
-    pub fn leaves_room(&self, id: &Id, claim: Claim) -> bool {
+    pub fn fits_fair_share(&self, id: &Id, claim: Claim) -> bool {
         let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
         let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
     }
 
-    /// Changes the limit. Nothing is evicted until an item needs room.
+    /// Changes the limit. Nothing is evicted until an item does not fit.
     pub fn set_limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
@@ -203,35 +203,35 @@ mod tests {
     use super::*;
 
     /// Offers items of 10 bytes and returns how many were admitted.
-    fn offer(room: &mut Quota<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
-        ids.filter(|id| room.admit(*id, Claim::new(sender(*id), "a", 10, 0, 1000), 0).is_ok()).count()
+    fn offer(quota: &mut Quota<u32>, ids: std::ops::Range<u32>, sender: impl Fn(u32) -> Sender) -> usize {
+        ids.filter(|id| quota.admit(*id, Claim::new(sender(*id), "a", 10, 0, 1000), 0).is_ok()).count()
     }
 
     #[test]
     fn two_floods_end_with_half_each_and_a_small_sender_loses_nothing() {
-        let mut room = Quota::new(1020);
-        assert_eq!(offer(&mut room, 0..2, |_| Sender::client("small")), 2);
-        assert_eq!(offer(&mut room, 1000..2000, |_| Sender::client("first")), 100);
-        assert_eq!(offer(&mut room, 2000..3000, |_| Sender::client("second")), 50);
-        assert_eq!(offer(&mut room, 1500..2000, |_| Sender::client("first")), 0);
-        assert_eq!((room.claims.range(..2).count(), room.claims.len()), (2, 102));
+        let mut quota = Quota::new(1020);
+        assert_eq!(offer(&mut quota, 0..2, |_| Sender::client("small")), 2);
+        assert_eq!(offer(&mut quota, 1000..2000, |_| Sender::client("first")), 100);
+        assert_eq!(offer(&mut quota, 2000..3000, |_| Sender::client("second")), 50);
+        assert_eq!(offer(&mut quota, 1500..2000, |_| Sender::client("first")), 0);
+        assert_eq!((quota.claims.range(..2).count(), quota.claims.len()), (2, 102));
     }
 
     #[test]
     fn the_rules_keep_half_against_any_number_of_clients() {
-        let mut room = Quota::new(1000);
-        assert_eq!(offer(&mut room, 0..100, |id| Sender::client(&id.to_string())), 100);
-        assert_eq!(offer(&mut room, 1000..2000, |_| Sender::RULES), 50);
-        offer(&mut room, 2000..3000, |id| Sender::client(&id.to_string()));
-        assert_eq!(room.claims.range(1000..2000).count(), 50);
+        let mut quota = Quota::new(1000);
+        assert_eq!(offer(&mut quota, 0..100, |id| Sender::client(&id.to_string())), 100);
+        assert_eq!(offer(&mut quota, 1000..2000, |_| Sender::RULES), 50);
+        offer(&mut quota, 2000..3000, |id| Sender::client(&id.to_string()));
+        assert_eq!(quota.claims.range(1000..2000).count(), 50);
     }
 
     #[test]
     fn a_refusal_drops_nothing_and_an_empty_room_keeps_nothing() {
-        let mut room = Quota::new(100);
-        offer(&mut room, 0..10, |_| Sender::client("a"));
-        assert_eq!(room.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(QuotaExceeded));
-        assert_eq!((0..10).filter_map(|id| room.remove(&id)).count(), 10);
-        assert!(room.bytes.is_empty() && room.by_size.is_empty() && room.by_end.is_empty());
+        let mut quota = Quota::new(100);
+        offer(&mut quota, 0..10, |_| Sender::client("a"));
+        assert_eq!(quota.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(QuotaExceeded));
+        assert_eq!((0..10).filter_map(|id| quota.remove(&id)).count(), 10);
+        assert!(quota.bytes.is_empty() && quota.by_size.is_empty() && quota.by_end.is_empty());
     }
 }

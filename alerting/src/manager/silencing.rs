@@ -28,7 +28,7 @@ impl Manager {
     /// Creates a silence, or updates the one with the given id. Returns the id under which it is stored.
     ///
     /// `random` provides the id of a new silence. An update that would change the past expires the old silence and creates a new one. Fails
-    /// if the silence is invalid, if matching it would take too long, or if its sender has used up its share of the room.
+    /// if the silence is invalid, if matching it would take too long, or if its sender has used up its share of the quota.
     pub fn silence(&mut self, mut silence: Silence, random: [u8; 16], now_ms: i64) -> Result<String, SilenceError> {
         silence.check(now_ms)?;
         silence.updated_ms = now_ms;
@@ -81,15 +81,15 @@ impl Manager {
     /// Makes room for a silence by evicting expired silences, oldest first.
     fn admit_silence(&mut self, silence: &Silence, now_ms: i64) -> Result<(), SilenceError> {
         let claim = silence.claim(now_ms);
-        if !self.silence_quota.leaves_room(&silence.id, claim) {
+        if !self.silence_quota.fits_fair_share(&silence.id, claim) {
             let expired = self.current.silences.all().filter(|other| other.ends_ms <= now_ms);
             let mut expired: Vec<_> = expired.map(|other| Reverse((other.ends_ms, other.id.clone()))).collect();
             expired.sort_unstable();
-            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_quota.leaves_room(&silence.id, claim)) {
+            while let Some(Reverse((_, id))) = expired.pop().filter(|_| !self.silence_quota.fits_fair_share(&silence.id, claim)) {
                 self.remove_silence(id);
             }
         }
-        if !self.silence_quota.leaves_room(&silence.id, claim) {
+        if !self.silence_quota.fits_fair_share(&silence.id, claim) {
             return Err(SilenceError::QuotaExceeded);
         }
         self.silence_quota.set(silence.id.clone(), claim);

@@ -429,7 +429,7 @@ pub struct CounterIncrements {
     pub muted: u64,
     /// Alerts evicted from the largest share to make room for a smaller one.
     pub alerts_dropped: u64,
-    /// Stored alerts that were routed again, and lacked room for some of their groups or inhibition rules.
+    /// Stored alerts that were routed again, and lacked quota for some of their groups or inhibition rules.
     pub partly_routed: u64,
 }
 

@@ -126,12 +126,12 @@ pub(super) fn step(
         }
     }
     let active = alerts.iter().filter(|alert| alert.is_active()).count() + kept.len();
-    let (total, room) = (active + findings.len(), iteration.limit.saturating_sub(active));
+    let (total, remaining) = (active + findings.len(), iteration.limit.saturating_sub(active));
     // Prometheus drops all alerts of the rule here without a notification. Tern keeps the existing ones and adds no new ones beyond the
     // limit.
     let is_over = iteration.limit > 0 && total > iteration.limit;
     let error = is_over.then(|| format!("exceeded limit of {} with {total} alerts", iteration.limit));
-    let taken = if is_over { room } else { findings.len() };
+    let taken = if is_over { remaining } else { findings.len() };
     let refused: Vec<Labels> = findings.keys().skip(taken).cloned().collect();
     let over = |alert: &&Alert| !alert.is_active() && refused.binary_search(&alert.labels).is_ok();
     for old in state.alerts.iter().filter(over) {

@@ -136,7 +136,7 @@ impl SharedBudget {
 
     /// Charges memory that is held until the message is made.
     pub fn hold(&self, bytes: usize) -> Result<(), String> {
-        self.check_room(bytes)?;
+        self.check_fits(bytes)?;
         self.bytes_left.set(self.bytes_left.get() - bytes);
         Ok(())
     }
@@ -146,12 +146,12 @@ impl SharedBudget {
         self.hold(TEXT_BYTES + TEXT_COPIES * text.len())
     }
 
-    /// Fails if there is no room to parse a template. Nothing is charged, because the tree is dropped after the rendering.
+    /// Fails if there is not enough memory to parse a template. Nothing is charged, because the tree is dropped after the rendering.
     pub(super) fn check_template(&self, text: &str) -> Result<(), String> {
-        self.check_room(PARSED_BYTES_PER_BYTE * text.len())
+        self.check_fits(PARSED_BYTES_PER_BYTE * text.len())
     }
 
-    fn check_room(&self, bytes: usize) -> Result<(), String> {
+    fn check_fits(&self, bytes: usize) -> Result<(), String> {
         if bytes <= self.bytes_left.get() && !self.is_exceeded() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Limits on what one sender can use: room, matching work, and the size of responses and notifications. Other senders must not be affected.
+//! Limits on what one sender can use: memory, matching work, and the size of responses and notifications. Other senders must not be affected.
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{Parameters, Server, Write, read};
@@ -52,7 +52,7 @@ pub fn flood(world: &mut World, sender: Sender, name: impl Fn(usize) -> String, 
         let annotations = LabelSet::from([("text".to_owned(), "x".repeat(bytes))]);
         let of = |number: usize| alert(&[("alertname", &name(number)), ("i", &number.to_string())], lasts_ms);
         let refusals = post(world, sender, numbers.map(|number| PostedAlert { annotations: annotations.clone(), ..of(number) }));
-        assert!(bytes == 0 || refusals[0].contains("no room"), "{refusals:?}");
+        assert!(bytes == 0 || refusals[0].contains("quota for"), "{refusals:?}");
     }
 }
 
@@ -93,7 +93,7 @@ fn a_flood_of_groups_stays_within_the_store() {
     let webhooks = vec!["{url: '${sink}/hook'}"; 50].join(", ");
     let mut world = World::new(&format!("route: {{receiver: r, group_by: [i]}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));
     let refusals = post(&mut world, Sender::client("a"), (0..7000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
-    assert!(refusals[0].contains("no room"), "{refusals:?}");
+    assert!(refusals[0].contains("quota for"), "{refusals:?}");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn an_alert_is_charged_for_each_integration_that_records_it() {
     let webhooks = vec!["{url: '${sink}/hook'}"; 100].join(", ");
     let mut world = World::new(&format!("route: {{receiver: r}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));
     let refusals = post(&mut world, Sender::client("a"), (0..24_000).map(|number| alert(&[("i", &number.to_string())], FAR_MS)));
-    assert!(refusals[0].contains("no room"), "{refusals:?}");
+    assert!(refusals[0].contains("quota for"), "{refusals:?}");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_flood_of_silences_keeps_out_only_its_like() {
         let early = silence(&mut world, "b", "alertname=Early", "2099-01-01T00:00:00Z", "").1;
         let answers = (0..1000).map(|_| silence(&mut world, "a", matcher, "2099-01-01T00:00:00Z", comment));
         let refusal = answers.into_iter().find(|(status, _)| *status != 200).expect("a bound").1;
-        assert!(refusal.as_str().unwrap().contains("no room"), "{refusal}");
+        assert!(refusal.as_str().unwrap().contains("quota for"), "{refusal}");
         world.fail_over();
         let kept = world.get("/silences").1.as_array().unwrap().len();
         for (sender, ends) in [("a", "2027-01-15T10:00:00Z"), ("b", "2099-01-01T00:00:00Z")] {
@@ -386,7 +386,7 @@ fn inhibition_roles_take_room_and_steps() {
     let config = format!("receivers: [{{name: a}}]\nroute: {{receiver: a}}\ninhibit_rules: [{}]", "{source_matchers: [a=b]},".repeat(2000));
     let mut world = World::new(&config);
     let refusals = post(&mut world, Sender::client("a"), numbered(1000));
-    assert!(refusals[0].contains("no room") && world.manager.steps() > 1000 * 2000 * 8, "{refusals:?}");
+    assert!(refusals[0].contains("quota for") && world.manager.steps() > 1000 * 2000 * 8, "{refusals:?}");
 
     let mut world = World::new(CONFIG);
     post(&mut world, Sender::client("a"), numbered(1500));

@@ -1,4 +1,4 @@
-//! Every group takes room exactly once for as long as it exists, so a new leader counts what the old one counted.
+//! Every group is charged exactly once for as long as it exists, so a new leader counts what the old one counted.
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::notification_log::Fingerprints;

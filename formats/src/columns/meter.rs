@@ -64,7 +64,7 @@ impl Meter {
 }
 
 impl SampleColumns {
-    /// From now on and until they are cleared, decoding into these columns fails when `budget` has no room.
+    /// From now on and until they are cleared, decoding into these columns fails when `budget` is exhausted.
     pub fn count_against(&mut self, budget: Arc<dyn MemoryBudget>) {
         self.meter = Meter { budget: Some(budget), next_bytes: STEP_BYTES, ..Meter::default() };
     }

@@ -158,7 +158,7 @@ impl SampleColumns {
 
     /// Whether a request of `body_bytes` may stage another exemplar. A decoder whose format shares one string among many series checks this
     /// before copying the string, and drops what does not fit.
-    pub fn has_room_for_exemplar(&self, body_bytes: usize) -> bool {
+    pub fn can_add_exemplar(&self, body_bytes: usize) -> bool {
         self.side_bytes < side_bytes_max(body_bytes)
     }
 

@@ -298,7 +298,7 @@ impl<'a> Translation<'_, 'a> {
                     self.points += 1;
                     let held_before = std::mem::replace(&mut self.held_bytes, self.staged.bytes());
                     self.writer.columns.hold(self.held_bytes - held_before)?;
-                    // Points that are rejected or added take no room in the columns, but cost time.
+                    // Points that are rejected or added take no memory in the columns, but cost time.
                     self.writer.check_spelled(self.labeller.expanded_label_bytes)?;
                     if self.points > SERIES_MAX {
                         return Err(DecodeError::TooManySeries(SERIES_MAX));

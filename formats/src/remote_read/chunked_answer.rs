@@ -36,14 +36,14 @@ impl FrameWriter {
     pub fn write_piece(&mut self, series: &StoredSeries, external: &Labels, out: &mut Vec<u8>) {
         self.labels.clear();
         put_labels(&mut self.labels, 1, &with_external(&series.labels, external));
-        let room = self.frame_bytes.saturating_sub(self.labels.len());
+        let chunk_bytes_max = self.frame_bytes.saturating_sub(self.labels.len());
         for run in chunks_of(series) {
             self.chunk.clear();
             run.encode(&mut self.chunk);
             let Some((first, last)) = run.ends() else { continue };
             let before = self.chunks.len();
             put_chunk(&mut self.chunks, first, last, run.encoding(), &self.chunk);
-            if self.chunks.len() > room && before > 0 {
+            if self.chunks.len() > chunk_bytes_max && before > 0 {
                 // It does not fit, so it starts the next frame.
                 let rest = self.chunks.split_off(before);
                 self.put_frame(out);

@@ -210,7 +210,7 @@ fn parse_exemplar(body: &[u8], mut message: Cursor, columns: &SampleColumns) -> 
             other => message.skip(other)?,
         }
     }
-    if !references.len().is_multiple_of(2) || !columns.has_room_for_exemplar(body.len()) {
+    if !references.len().is_multiple_of(2) || !columns.can_add_exemplar(body.len()) {
         return Ok(None);
     }
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! Every decoder asks its budget while it works, and stops when that has no room.
+//! Every decoder asks its budget while it works, and stops when that is exhausted.
 
 use std::sync::Arc;
 use std::time::Duration;

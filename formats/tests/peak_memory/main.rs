@@ -122,18 +122,18 @@ fn pages_of_targets() {
 
 #[test]
 fn answers_of_service_discovery() {
-    let (room, job) = (DiscoveryBudget::new(4 * MIB), job(""));
+    let (budget, job) = (DiscoveryBudget::new(4 * MIB), job(""));
     let bytes_max = |_| 16 * MIB;
     let list = br#"[{"labels":{"a":"b"},"targets":["a:1","b:1","c:1"]},{},{"targets":["d:1"]}]"#;
     check("http_sd", grow::texts(list, 300), bytes_max, |body| {
-        drop(target_list::read_answer("http://list/", body, room).map(|groups| targets_of(&job, &groups)));
+        drop(target_list::read_answer("http://list/", body, budget).map(|groups| targets_of(&job, &groups)));
     });
     let object = br#"[{"Names":["n"],"Labels":{"a":"b"},"Spec":{"Labels":{"a":"b"}},"NetworkSettings":{"Networks":{"n":{}}},
         "Ports":[{"Type":"tcp"},{"Type":"tcp"},{}],"Endpoint":{"VirtualIPs":[{},{},{}],"Ports":[{"Protocol":"tcp"},{"Protocol":"tcp"},{}]}}]"#;
     check("Docker and Consul", grow::texts(object, 600), bytes_max, |body| {
-        if room.check_json(body).is_ok() {
-            drop(docker::group(&Default::default(), body, b"[]", room));
-            drop(docker_swarm::services(80, body, b"[]", room));
+        if budget.check_json(body).is_ok() {
+            drop(docker::group(&Default::default(), body, b"[]", budget));
+            drop(docker_swarm::services(80, body, b"[]", budget));
             drop(consul::group("service", "dc", ",", body));
         }
     });

@@ -212,7 +212,7 @@ impl Budget {
     }
 
     /// Fails if a series of `samples` samples would not fit in addition to what is held now.
-    pub fn check_room(&self, samples: usize) -> Result<(), QueryError> {
+    pub fn check_fits(&self, samples: usize) -> Result<(), QueryError> {
         if self.samples.load(Ordering::Relaxed) + samples > self.samples_max {
             return Err(QueryError::TooManySamples(EXECUTION));
         }

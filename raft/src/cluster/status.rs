@@ -35,7 +35,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         http_address: member.http.clone(),
         state: format!("{:?}", member.state).to_lowercase(),
     });
-    let room = context.common.space.room();
+    let disk = context.common.space.disk();
     let results = context.check_results.lock();
     wire::NodeStatus {
         node_id: context.local(),
@@ -48,8 +48,8 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         clock_ms: Some(runtime::clock_ms()),
         cluster_time_ms: context.time.leader_time_ms(),
         damaged_groups: damaged_groups(context),
-        disk_free_bytes: room.map(|room| room.free),
-        disk_bytes: room.map(|room| room.total),
+        disk_free_bytes: disk.map(|disk| disk.free),
+        disk_bytes: disk.map(|disk| disk.total),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: Some(context.started_ms),
         roll_up_after_ms: context.common.engine.roll_up_after_ms(),

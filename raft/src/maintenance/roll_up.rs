@@ -55,8 +55,8 @@ pub async fn run(context: Arc<NodeContext>) {
     let mut seen_by_shard: BTreeMap<u32, SeenReplicas> = BTreeMap::new();
     while context.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         pause = INTERVAL;
-        let is_full = room(&context).is_some();
-        if merges != room(&context).is_none() {
+        let is_full = rollup_bytes_max(&context).is_some();
+        if merges != rollup_bytes_max(&context).is_none() {
             merges = !merges;
             let engine = Arc::clone(&context.common.engine);
             if let Err(error) = blocking(move || engine.set_merges_rollups(merges)).await {
@@ -71,7 +71,7 @@ pub async fn run(context: Arc<NodeContext>) {
                 continue;
             }
             let (node, shard) = (Arc::clone(&context), shard.id());
-            let roll_up = move || node.common.engine.roll_up_within(shard, &|| room(&node), &|| !node.closing.is_cancelled());
+            let roll_up = move || node.common.engine.roll_up_within(shard, &|| rollup_bytes_max(&node), &|| !node.closing.is_cancelled());
             if let Err(error) = blocking(roll_up).await
                 && !context.closing.is_cancelled()
             {
@@ -83,9 +83,9 @@ pub async fn run(context: Arc<NodeContext>) {
 }
 
 /// Bytes that the aggregates of one day may take on this node; `None` while its disk is not full.
-fn room(context: &NodeContext) -> Option<u64> {
+fn rollup_bytes_max(context: &NodeContext) -> Option<u64> {
     let space = &context.common.space;
-    space.room().filter(|_| space.get() != Space::Ample).map(|room| room.free / 2)
+    space.disk().filter(|_| space.get() != Space::Ample).map(|disk| disk.free / 2)
 }
 
 /// On the shard's leader: proposes the days that are past the retention of this node and of a majority of the replicas, so that a wrong
@@ -118,7 +118,7 @@ async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, seen: 
         days.truncate(1);
         let (measured, day, closing) = (Arc::clone(shard), days[0], context.closing.clone());
         let bytes = blocking(move || measured.day_bytes(day, now_ms, &|| !closing.is_cancelled())).await.ok()?;
-        finest = finest_that_frees_room(bytes, free);
+        finest = finest_that_frees_space(bytes, free);
         if finest != Some(Resolution::FiveMinutes) {
             let kept = if finest.is_some() { "hourly aggregates only" } else { "no aggregates" };
             tracing::warn!(shard = shard.id(), day, free, ?bytes, "the retention was shortened on a full disk: a day keeps {kept}");
@@ -148,8 +148,8 @@ fn follows(group: &Group, status: &wire::NodeStatus) -> bool {
 }
 
 /// Five-minute aggregates may take half the size of the day's raw samples, hourly ones all of it. Either may take a third of the `free`
-/// bytes, which is less than a replica allows ([`room`]), so that it does not postpone the day.
-fn finest_that_frees_room(bytes: DayBytes, free: u64) -> Option<Resolution> {
+/// bytes, which is less than a replica allows ([`rollup_bytes_max`]), so that it does not postpone the day.
+fn finest_that_frees_space(bytes: DayBytes, free: u64) -> Option<Resolution> {
     let limits = [(Resolution::FiveMinutes, bytes.raw / 2), (Resolution::Hour, bytes.raw)];
     limits.into_iter().find(|(finest, limit)| bytes.rollups_from(Some(*finest)) <= (free / 3).min(*limit)).map(|(finest, _)| finest)
 }
@@ -160,9 +160,9 @@ mod tests {
 
     #[test]
     fn a_day_keeps_the_finest_aggregates_that_fit_and_free_room() {
-        let finest = |rollups, free| finest_that_frees_room(DayBytes { raw: 1000, rollups }, free);
+        let finest = |rollups, free| finest_that_frees_space(DayBytes { raw: 1000, rollups }, free);
         assert_eq!(finest([300, 30], 990), Some(Resolution::FiveMinutes));
-        assert_eq!(finest([300, 30], 900), Some(Resolution::Hour), "too little room");
+        assert_eq!(finest([300, 30], 900), Some(Resolution::Hour), "too little free space");
         assert_eq!(finest([1200, 100], u64::MAX), Some(Resolution::Hour), "larger than the samples");
         assert_eq!(finest([300, 30], 80), None);
         assert_eq!(finest([3000, 1001], u64::MAX), None);

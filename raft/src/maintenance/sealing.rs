@@ -245,7 +245,7 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History, appl
 /// Frees the disk space of purged entries. Raft purges some time after it was asked to, so this runs periodically.
 async fn reclaim(context: Arc<NodeContext>) {
     let (db, space) = (Arc::clone(context.common.writer.db()), &context.common.space);
-    let free_bytes = space.room().map_or(u64::MAX, |room| room.free);
+    let free_bytes = space.disk().map_or(u64::MAX, |disk| disk.free);
     let is_scarce = space.get() != Space::Ample;
     match runtime::blocking(move || db.reclaim(free_bytes, is_scarce)).await {
         Ok(Ok(())) => {}

@@ -155,7 +155,7 @@ impl Network {
     {
         let mut client = self.connect(Lane::Replication)?;
         let (requests, outgoing) = mpsc::channel(REQUESTS_AHEAD);
-        // There is room: nothing was sent yet, and the receiver is held here.
+        // The channel has capacity: nothing was sent yet, and the receiver is held here.
         let _ = requests.try_send(convert::append_to_proto(self.group, first));
         let answers = self.within(STREAM_IDLE_TIMEOUT, RPCTypes::AppendEntries, client.append(ReceiverStream::new(outgoing))).await?;
         Ok(AppendStream {
@@ -232,15 +232,15 @@ where
     }
 }
 
-/// Sends the next request once there is room; `None` when the input or the stream has ended. Cancelling it loses no request.
+/// Sends the next request once the channel has capacity; `None` when the input or the stream has ended. Cancelling it loses no request.
 async fn send_next(
     group: GroupId,
     input: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),
     requests: Option<&mpsc::Sender<wire::AppendRequest>>,
 ) -> Option<()> {
-    let room = requests?.reserve().await.ok()?;
+    let permit = requests?.reserve().await.ok()?;
     let request = input.next().await?;
-    room.send(convert::append_to_proto(group, request));
+    permit.send(convert::append_to_proto(group, request));
     Some(())
 }
 

@@ -58,12 +58,16 @@ async fn collect(app: &App) -> Page {
         "Bytes of requests and of unsent answers that are held for clients now.",
         app.read_budget.used() as f64,
     );
-    if let Ok(room) = disk_space::room(&app.settings.data_dir) {
-        page.gauge("tern_disk_free_bytes", "Room on the disk that holds this node's data.", room.free as f64);
-        page.gauge("tern_disk_bytes", "Size of that disk.", room.total as f64);
+    if let Ok(disk) = disk_space::measure(&app.settings.data_dir) {
+        page.gauge("tern_disk_free_bytes", "Free space on the disk that holds this node's data.", disk.free as f64);
+        page.gauge("tern_disk_bytes", "Size of that disk.", disk.total as f64);
     }
     let refuses = app.node.space() != raft::Space::Ample;
-    page.gauge("tern_disk_full", "1 while writes are refused for want of room (storage.free_bytes_min).", f64::from(u8::from(refuses)));
+    page.gauge(
+        "tern_disk_full",
+        "1 while writes are refused for lack of disk space (storage.free_bytes_min).",
+        f64::from(u8::from(refuses)),
+    );
     let certificates = app.trust.certificates().into_iter();
     let series = certificates.map(|certificate| (format!("setting=\"{}\"", certificate.setting), (certificate.expires_ms / 1000) as f64));
     let help = "When the certificate in use expires, by the setting that names its file.";

@@ -329,7 +329,7 @@ mod tests {
     async fn a_serializer_cannot_hide_why_a_piece_was_not_sent() {
         let delivery = Delivery { deadline: Instant::now(), ..to(Encoding::Identity) };
         let mut all = delivery.budget.held(&Client::Node);
-        all.grow(64 << 20).expect("room");
+        all.grow(64 << 20).expect("fits");
         let hiding = respond(delivery, ().into_response(), |out| {
             fill(out, PIECE_BYTES).map_err(|failure| QueryFailure::Internal(failure.to_string()))
         });

@@ -75,7 +75,7 @@ impl Connections {
     pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<ConnectionSlot> {
         let permit = loop {
             if self.slots.available_permits() == 0 {
-                self.make_room();
+                self.evict_one();
             }
             if let Ok(permit) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.slots).acquire_owned()).await {
                 break permit.map_err(io::Error::other)?;
@@ -89,7 +89,7 @@ impl Connections {
         Ok(ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
     }
 
-    fn make_room(&self) {
+    fn evict_one(&self) {
         let (open, now, quarter) = (self.open.lock(), Instant::now(), self.count / 4);
         if open.by_id.values().any(|connection| connection.evicted.is_cancelled()) {
             return;
@@ -144,9 +144,9 @@ mod tests {
         (connections, slots)
     }
 
-    /// Makes room, closes the one evicted connection, and returns its id.
+    /// Evicts one connection, closes it, and returns its id.
     fn evict(connections: &Connections, slots: &mut Vec<ConnectionSlot>) -> u64 {
-        connections.make_room();
+        connections.evict_one();
         let evicted: Vec<_> = slots.extract_if(.., |slot| slot.evicted.is_cancelled()).collect();
         assert_eq!(evicted.len(), 1);
         evicted[0].id

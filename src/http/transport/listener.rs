@@ -158,7 +158,7 @@ where
     let may_have_streams = PREFACE.starts_with(first_bytes?);
     let stream = EscapedTargets::new(stream, long_targets.clone());
     let turn = Arc::new(Turn::default());
-    let own_room = Arc::new(Semaphore::new(OWN_RESPONSES));
+    let own_responses = Arc::new(Semaphore::new(OWN_RESPONSES));
     let unread = Arc::new(Mutex::new(UnreadBodies::new(peer.ip())));
     let (answering, current_turn, bodies) = (Arc::clone(web), Arc::clone(&turn), Arc::clone(&unread));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
@@ -166,7 +166,7 @@ where
         let running = activity.request(has_streams);
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for =
-            has_streams.then(|| (Arc::clone(&own_room), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
+            has_streams.then(|| (Arc::clone(&own_responses), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
         let request = request.map(|body| match &counted_for {
             Some((_, address)) => bodies.lock().add(Body::new(body), *address),
             None => Body::new(body),
@@ -177,8 +177,8 @@ where
         Box::pin(async move {
             drop(turn);
             let mut response = answer(&web, peer, activity, request, rest).await;
-            let room = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
-            room.map(|room| response.map(|body| RunningBody::new(body, (running, room))))
+            let counted = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
+            counted.map(|counted| response.map(|body| RunningBody::new(body, (running, counted))))
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());

@@ -29,7 +29,7 @@ const PATHS: &str = "/api/v1/query /api/v1/query_range /api/v1/query_exemplars /
 /// An extension of a request whose body is its query string.
 #[derive(Clone)]
 pub struct QueryInBody {
-    _room: Arc<Reservation>,
+    _reservation: Arc<Reservation>,
 }
 
 /// The bytes of one target that hyper has not seen.
@@ -38,15 +38,15 @@ pub struct Rest {
     /// How many bytes were pushed, dropped ones included.
     pushed: usize,
     /// An error once a byte had to be dropped.
-    room: Result<Reservation, (StatusCode, &'static str)>,
+    reservation: Result<Reservation, (StatusCode, &'static str)>,
 }
 
 impl Rest {
     pub fn push(&mut self, byte: u8) {
         self.pushed += 1;
-        match self.make_room() {
+        match self.reserve_byte() {
             Ok(()) => self.bytes.push(byte),
-            Err(refusal) => (self.bytes, self.room) = (Vec::new(), Err(refusal)),
+            Err(refusal) => (self.bytes, self.reservation) = (Vec::new(), Err(refusal)),
         }
     }
 
@@ -55,14 +55,14 @@ impl Rest {
         self.pushed > 3 * REST_BYTES_MAX
     }
 
-    fn make_room(&mut self) -> Result<(), (StatusCode, &'static str)> {
-        let room = self.room.as_mut().map_err(|refusal| *refusal)?;
+    fn reserve_byte(&mut self) -> Result<(), (StatusCode, &'static str)> {
+        let reservation = self.reservation.as_mut().map_err(|refusal| *refusal)?;
         if self.bytes.len() == REST_BYTES_MAX {
             return Err((StatusCode::URI_TOO_LONG, "the URL is longer than 1 MiB; send the parameters as a form with POST"));
         }
         if self.bytes.len().is_multiple_of(BLOCK_BYTES) {
             let busy = (StatusCode::SERVICE_UNAVAILABLE, "too many URLs over 64 KiB at once; try again, or send a form with POST");
-            room.grow(BLOCK_BYTES).map_err(|_| busy)?;
+            reservation.grow(BLOCK_BYTES).map_err(|_| busy)?;
             self.bytes.reserve_exact(BLOCK_BYTES);
         }
         Ok(())
@@ -91,7 +91,7 @@ impl LongTargets {
 
     /// An empty rest.
     pub fn begin(&self) -> Rest {
-        Rest { bytes: Vec::new(), pushed: 0, room: Ok(BUDGET.reservation(Client::Remote { address: self.address, account: None })) }
+        Rest { bytes: Vec::new(), pushed: 0, reservation: Ok(BUDGET.reservation(Client::Remote { address: self.address, account: None })) }
     }
 
     pub fn add(&self, request: u64, rest: Rest) {
@@ -108,8 +108,8 @@ impl LongTargets {
 }
 
 /// Makes the whole query string the body of `request`.
-pub fn complete(request: &mut Request, Rest { mut bytes, room, .. }: Rest) -> Result<(), PlainFailure> {
-    let room = room.map_err(|(status, text)| PlainFailure::new(status, text))?;
+pub fn complete(request: &mut Request, Rest { mut bytes, reservation, .. }: Rest) -> Result<(), PlainFailure> {
+    let reservation = reservation.map_err(|(status, text)| PlainFailure::new(status, text))?;
     let (uri, is_get) = (request.uri(), request.method() == Method::GET);
     let is_listed = PATHS.split(' ').any(|path| uri.path() == path || (path.ends_with('/') && uri.path().starts_with(path)));
     let (true, Some(shown), Ok(path)) = (is_get && is_listed, uri.query(), uri.path().parse::<Uri>()) else {
@@ -119,7 +119,7 @@ pub fn complete(request: &mut Request, Rest { mut bytes, room, .. }: Rest) -> Re
     bytes.splice(..0, shown.bytes());
     *request.uri_mut() = path;
     *request.body_mut() = bytes.into();
-    request.extensions_mut().insert(QueryInBody { _room: Arc::new(room) });
+    request.extensions_mut().insert(QueryInBody { _reservation: Arc::new(reservation) });
     Ok(())
 }
 
@@ -135,7 +135,7 @@ mod tests {
             rest
         };
         let held: Vec<Rest> = (0..1000).map(|_| rest(3, 1)).collect();
-        assert!(held[0].room.is_ok() && held[999].room.is_err());
-        assert!(rest(2, REST_BYTES_MAX).room.is_ok());
+        assert!(held[0].reservation.is_ok() && held[999].reservation.is_err());
+        assert!(rest(2, REST_BYTES_MAX).reservation.is_ok());
     }
 }

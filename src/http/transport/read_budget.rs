@@ -1,7 +1,7 @@
 //! A limit on the memory that a node uses for incoming requests and unsent responses. Each client has a share of it (see [`Shares`]). Write
 //! bodies have a separate budget.
 //!
-//! The queues of unsent responses are kept here so that one can be dropped when a client needs room: the response that has stalled longest,
+//! The queues of unsent responses are kept here so that one can be dropped when a client needs memory: the response that has stalled longest,
 //! among those of that client and of clients that use more. So clients that do not read their responses cannot block others.
 
 use std::collections::{HashMap, VecDeque};
@@ -21,17 +21,17 @@ pub const REQUEST_BYTES: usize = 8 << 10;
 /// How much of one response may be queued before its writer blocks. Typical responses fit, so their writer finishes before the client has
 /// read them.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// A response whose client reads nothing for this long is dropped when others need the room. The kernel accepts 64 KiB at a time
+/// A response whose client reads nothing for this long is dropped when others need the memory. The kernel accepts 64 KiB at a time
 /// (`listener::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// How often a writer that waits for room looks for stalled clients.
+/// How often a writer that waits for memory looks for stalled clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The budget; one per node.
 pub struct ReadBudget {
     state: Mutex<State>,
     /// Signalled when bytes were sent or a response was dropped.
-    room: Condvar,
+    released: Condvar,
 }
 
 struct State {
@@ -77,7 +77,7 @@ pub struct HeldBytes {
 impl ReadBudget {
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
         let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
-        Arc::new(ReadBudget { state: Mutex::new(state), room: Condvar::new() })
+        Arc::new(ReadBudget { state: Mutex::new(state), released: Condvar::new() })
     }
 
     /// Bytes held now.
@@ -125,7 +125,7 @@ impl ReadBudget {
     /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one.
     pub fn give_up_stalled_writer(&self, slot_pool: &'static str) {
         if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.slot_pool == slot_pool) {
-            self.room.notify_all();
+            self.released.notify_all();
         }
     }
 
@@ -137,13 +137,13 @@ impl ReadBudget {
             answer.taken = Instant::now();
         }
         drop(state);
-        self.room.notify_all();
+        self.released.notify_all();
     }
 }
 
 impl State {
     /// Drops a stalled response of this client, or of a client that uses more.
-    fn make_room_for(&mut self, client: &Client) -> bool {
+    fn evict_stalled_for(&mut self, client: &Client) -> bool {
         let own = self.shares.of(client);
         self.give_up_stalled(|answer, shares| shares.of(&answer.client) >= own)
     }
@@ -206,11 +206,11 @@ impl AnswerSender {
                 return Err(OverReadBudget(shares.capacity()).into());
             }
             let client = answer.client.clone();
-            if is_full && state.make_room_for(&client) {
-                budget.room.notify_all();
+            if is_full && state.evict_stalled_for(&client) {
+                budget.released.notify_all();
                 continue;
             }
-            budget.room.wait_until(&mut state, deadline.min(Instant::now() + POLL_INTERVAL));
+            budget.released.wait_until(&mut state, deadline.min(Instant::now() + POLL_INTERVAL));
         }
     }
 
@@ -283,19 +283,19 @@ impl AnswerReceiver {
 impl Drop for AnswerReceiver {
     fn drop(&mut self) {
         self.budget.state.lock().remove(self.id);
-        self.budget.room.notify_all();
+        self.budget.released.notify_all();
     }
 }
 
 impl HeldBytes {
-    /// Fails if there is no room. A request that is the budget's only user always succeeds, so that it is not rejected forever.
+    /// Fails if the budget is exhausted. A request that is the budget's only user always succeeds, so that it is not rejected forever.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
         let mut state = self.budget.state.lock();
         while !state.shares.fits(&self.client, self.bytes, bytes) && state.shares.used() > self.bytes {
-            if !state.make_room_for(&self.client) {
+            if !state.evict_stalled_for(&self.client) {
                 return Err(OverReadBudget(state.shares.capacity()));
             }
-            self.budget.room.notify_all();
+            self.budget.released.notify_all();
         }
         state.shares.add(&self.client, bytes);
         self.bytes += bytes;
@@ -332,7 +332,7 @@ mod tests {
     async fn a_piece_counts_until_it_is_sent() {
         let budget = ReadBudget::new(100);
         let (sender, mut receiver) = budget.answer(&Client::Node, "queries");
-        sender.send(vec![1; 60], soon()).expect("room");
+        sender.send(vec![1; 60], soon()).expect("fits");
         let piece = next(&mut receiver).await.expect("a piece").expect("good");
         assert_eq!((piece.len(), budget.used()), (60, 60));
         drop(piece);
@@ -353,13 +353,13 @@ mod tests {
     fn who_does_not_read_makes_room_for_others() {
         let budget = ReadBudget::new(100);
         let (stalled, _receiver) = budget.answer(&Client::Node, "queries");
-        stalled.send(vec![1; 90], soon()).expect("room");
+        stalled.send(vec![1; 90], soon()).expect("fits");
         let mut request = budget.held(&Client::Node);
         assert_eq!(request.grow(50), Err(OverReadBudget(100)), "it may be reading");
         let (other, _other_receiver) = budget.answer(&Client::Node, "queries");
         other.send(vec![1; 5], soon()).expect("the first piece");
         // Waits until the first client counts as stalled.
-        other.send(vec![1; 50], soon()).expect("room");
+        other.send(vec![1; 50], soon()).expect("fits");
         assert_eq!(stalled.send(vec![1], soon()), Err(gone()));
         assert_eq!(budget.used(), 55);
     }
@@ -368,7 +368,7 @@ mod tests {
     fn at_the_deadline_a_writer_gives_up() {
         let budget = ReadBudget::new(100);
         let (sender, _receiver) = budget.answer(&Client::Node, "queries");
-        sender.send(vec![1; 90], soon()).expect("room");
+        sender.send(vec![1; 90], soon()).expect("fits");
         let late = sender.send(vec![1; 90], Instant::now() + Duration::from_millis(10));
         assert!(matches!(late, Err(QueryFailure::Timeout(_))));
     }
@@ -380,7 +380,7 @@ mod tests {
         // Requests that were admitted together end together.
         unread.extend((0..100).filter_map(|_| budget.count(&deaf, vec![1; 100_000].into()).ok()));
         while budget.held(&deaf).grow(REQUEST_BYTES).is_ok() {
-            unread.push(budget.count(&deaf, vec![1; 1000].into()).expect("in the room of its request"));
+            unread.push(budget.count(&deaf, vec![1; 1000].into()).expect("within the budget of its request"));
         }
         assert!(budget.used() <= 1 << 20, "{}", budget.used());
         budget.held(&Client::numbered(2)).grow(REQUEST_BYTES).expect("room for others");
@@ -392,10 +392,10 @@ mod tests {
     fn a_slow_client_loses_its_answer_only_when_that_helps_a_smaller_one() {
         let budget = ReadBudget::new(1 << 20);
         let (slow, _receiver) = budget.answer(&Client::numbered(1), "exports");
-        slow.send(vec![1; 100_000], soon()).expect("room");
+        slow.send(vec![1; 100_000], soon()).expect("fits");
         budget.state.lock().answers.values_mut().for_each(|answer| answer.taken -= STALLED_AFTER);
         let mut greedy = budget.held(&Client::numbered(2));
-        greedy.grow(600_000).expect("room");
+        greedy.grow(600_000).expect("fits");
         assert!(greedy.grow(300_000).is_err());
         budget.give_up_stalled_writer("queries");
         assert_eq!(budget.used(), 700_000);
@@ -407,9 +407,9 @@ mod tests {
     fn everything_is_given_back() {
         let budget = ReadBudget::new(100);
         let (sender, receiver) = budget.answer(&Client::Node, "queries");
-        sender.send(vec![1; 90], soon()).expect("room");
+        sender.send(vec![1; 90], soon()).expect("fits");
         let mut request = budget.held(&Client::Node);
-        request.grow(10).expect("room");
+        request.grow(10).expect("fits");
         drop((receiver, request));
         assert_eq!(budget.used(), 0);
         assert_eq!(sender.send(vec![1], soon()), Err(gone()));

@@ -96,13 +96,13 @@ pub fn count(
     headers: &mut HeaderMap,
 ) -> Result<Either<OwnedSemaphorePermit, Reservation>, OverBudget> {
     let reserve = |bytes| {
-        let mut room = BUDGET.reservation(Client::Remote { address, account: None });
-        room.grow(bytes).map(|()| room)
+        let mut reservation = BUDGET.reservation(Client::Remote { address, account: None });
+        reservation.grow(bytes).map(|()| reservation)
     };
     // Headers can outlive an empty body in the connection's queue.
     for value in headers.values_mut().filter(|value| value.len() > SHORT_BYTES_MAX) {
-        let room = reserve(value.len())?;
-        if let Ok(counted) = HeaderValue::from_maybe_shared(on_release(value.clone(), move || drop(room))) {
+        let reservation = reserve(value.len())?;
+        if let Ok(counted) = HeaderValue::from_maybe_shared(on_release(value.clone(), move || drop(reservation))) {
             *value = counted;
             // Otherwise HPACK's table would keep it after it is sent.
             value.set_sensitive(true);

@@ -108,9 +108,9 @@ impl Unread {
             }
         }
         if !frames.is_empty() {
-            let mut room = COPIES.reservation(self.client.clone());
-            if room.grow(COPY_BYTES + frames.iter().map(Bytes::len).sum::<usize>()).is_ok() {
-                self.copied.push_back(Ok(on_release(frames.concat(), move || drop(room))));
+            let mut reservation = COPIES.reservation(self.client.clone());
+            if reservation.grow(COPY_BYTES + frames.iter().map(Bytes::len).sum::<usize>()).is_ok() {
+                self.copied.push_back(Ok(on_release(frames.concat(), move || drop(reservation))));
             } else {
                 self.copied.clear();
                 self.source = None;

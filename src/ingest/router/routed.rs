@@ -24,7 +24,7 @@ use crate::config::BySelector;
 use crate::ingest::bounds::Bounds;
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::router::series_cache::{SeriesCache, SeriesLocation};
-use crate::ingest::series_limit::NO_ROOM;
+use crate::ingest::series_limit::OVER_LIMIT;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
@@ -270,8 +270,8 @@ impl Routed {
             let series = self.resolved.series[at] as usize;
             match series_id {
                 UNKNOWN_SERIES => {}
-                NO_ROOM if !self.is_reserve_used_up && self.columns.is_exempt_from_limits(series) => {}
-                NO_ROOM => {
+                OVER_LIMIT if !self.is_reserve_used_up && self.columns.is_exempt_from_limits(series) => {}
+                OVER_LIMIT => {
                     let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max";
                     let reason = || format!("new, and the cluster takes no more series now ({limits})");
                     self.refuse(RefusalCause::SeriesLimit, series, reason);

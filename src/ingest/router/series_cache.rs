@@ -7,7 +7,7 @@
 //! The table takes no locks. A slot is two words: the location with 16 bits of the key, and 64 more bits XORed with a mix of the first
 //! word. A reader that sees a slot half-written finds a key that does not match, which is a miss. Slots sit four to a cache line, and a key
 //! may be in one of two lines, so a lookup costs one memory access or two, and in a loop over a request's series those accesses overlap.
-//! The table grows with the number of active series ([`SeriesCache::make_room`]); when it is full, a new entry evicts another.
+//! The table grows with the number of active series ([`SeriesCache::grow_to_fit`]); when it is full, a new entry evicts another.
 //!
 //! Scraped series are not in the table. Each has a *reference* in its scrape cache: its location, and the generation of this cache.
 
@@ -87,14 +87,14 @@ impl SeriesCache {
         }
     }
 
-    /// Whether [`Self::make_room`] may help.
+    /// Whether [`Self::grow_to_fit`] may help.
     pub fn is_crowded(&self) -> bool {
         let table = self.table.load();
         table.is_crowded() && table.slots() < self.slots_max
     }
 
     /// Grows the table to fit `living` active series. The other entries are inactive series, and get evicted.
-    pub fn make_room(&self, living: usize) {
+    pub fn grow_to_fit(&self, living: usize) {
         let enough = (living * CROWDED.1 / CROWDED.0 + 1).next_power_of_two();
         // Another thread is already growing the table.
         let Some(_growing) = self.growing.try_lock() else { return };
@@ -189,8 +189,8 @@ impl Table {
         let same = lines.iter().flat_map(|line| &line.slots).find(|slot| slot.get(key).is_some());
         let slot = same.unwrap_or_else(|| {
             let [first, second] = lines.map(|line| line.slots.iter().filter(is_empty).count());
-            let roomy = lines[usize::from(second > first)];
-            let empty = roomy.slots.iter().find(is_empty);
+            let emptier = lines[usize::from(second > first)];
+            let empty = emptier.slots.iter().find(is_empty);
             self.used.fetch_add(usize::from(empty.is_some()), Ordering::Relaxed);
             // The victim is chosen by key bits that are independent of the line.
             empty.unwrap_or(&lines[usize::from(key.low & 1)].slots[usize::from(key.low >> 1) % SLOTS_A_LINE])
@@ -254,7 +254,7 @@ mod tests {
         for _ in 0..2 {
             for chunk in 0..100u64 {
                 cache.insert((chunk * 1000..(chunk + 1) * 1000).map(|number| (key(number), location(number))));
-                cache.make_room(100_000);
+                cache.grow_to_fit(100_000);
             }
         }
         let view = cache.view();
@@ -273,7 +273,7 @@ mod tests {
         for number in 0..100_000 {
             cache.insert([(key(number), location(number))]);
             if cache.is_crowded() {
-                cache.make_room(10_000);
+                cache.grow_to_fit(10_000);
             }
         }
         assert_eq!(cache.view().0.slots(), SLOTS_AT_FIRST);
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn a_full_cache_keeps_its_bound_and_takes_new_series() {
         let cache = SeriesCache::new(64);
-        cache.make_room(10_000);
+        cache.grow_to_fit(10_000);
         for number in 0..10_000 {
             cache.insert([(key(number), location(number))]);
             assert_eq!(cache.view().get(key(number)), Some(location(number)), "the newest is always there");

@@ -23,15 +23,15 @@ pub fn client(config: &ConsulSd) -> WebClient {
 }
 
 pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
-    let room = results.room;
+    let budget = results.budget;
     let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {
-        true => own_datacenter(config, client, room, &base).await?,
+        true => own_datacenter(config, client, budget, &base).await?,
         false => config.datacenter.clone(),
     };
     let conditions = conditions(config);
     let filter = parameter("filter", &config.filter);
-    let catalogue = get(config, client, room, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
+    let catalogue = get(config, client, budget, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
     let names = services(&catalogue, &config.services, &config.tags).map_err(|error| error.to_string())?;
     let datacenter = &datacenter;
     let instances = |name: String| {
@@ -39,27 +39,27 @@ pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResu
         let tags: String = config.tags.iter().map(|tag| parameter("tag", tag)).collect();
         let url = format!("{base}/v1/health/service/{path}?{conditions}{tags}{}", parameter("filter", &config.health_filter));
         async move {
-            let body = get(config, client, room, &url).await?;
+            let body = get(config, client, budget, &url).await?;
             group(&name, datacenter, &config.tag_separator, &body).map_err(|error| error.to_string())
         }
     };
     Ok(results.ask_each(&names, instances).await)
 }
 
-async fn own_datacenter(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, base: &str) -> Result<String, String> {
-    let body = get(config, client, room, &format!("{base}/v1/agent/self")).await?;
+async fn own_datacenter(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, base: &str) -> Result<String, String> {
+    let body = get(config, client, budget, &format!("{base}/v1/agent/self")).await?;
     let agent: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
     let name = agent.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())
 }
 
-async fn get(config: &ConsulSd, client: &WebClient, room: DiscoveryBudget, url: &str) -> Result<Vec<u8>, String> {
+async fn get(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, url: &str) -> Result<Vec<u8>, String> {
     let mut headers = HeaderMap::new();
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);
     }
-    let body = in_time(client.get_list(url, None, headers, room.answer_bytes_max())).await?;
-    room.check_json(&body).map_err(|error| error.to_string())?;
+    let body = in_time(client.get_list(url, None, headers, budget.answer_bytes_max())).await?;
+    budget.check_json(&body).map_err(|error| error.to_string())?;
     Ok(body)
 }
 

@@ -33,8 +33,8 @@ impl Discoverer {
     /// The `known` targets are kept until their sources respond. `bytes_max` is the setting `scraping.discovery_bytes_max`.
     pub fn begin(provider: Provider, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>, bytes_max: usize) -> Discoverer {
         let factor = if matches!(provider, Provider::Kubernetes(_)) { KUBERNETES_FACTOR } else { 1 };
-        let room = DiscoveryBudget::new(bytes_max.saturating_mul(factor));
-        let results = Arc::new(DiscoveryResults::new(provider.kind(), room, known, metrics));
+        let budget = DiscoveryBudget::new(bytes_max.saturating_mul(factor));
+        let results = Arc::new(DiscoveryResults::new(provider.kind(), budget, known, metrics));
         let runtime = RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone());
         let task = AbortOnDropHandle::new(runtime.spawn(provider.clone().run(Arc::clone(&results))));
         Discoverer { provider, results, _task: task }

@@ -15,26 +15,26 @@ use crate::web_client::WebClient;
 /// Where the engine listens.
 struct Engine<'a> {
     client: &'a WebClient,
-    room: DiscoveryBudget,
+    budget: DiscoveryBudget,
     base: String,
     unix_socket: Option<&'a str>,
 }
 
 impl<'a> Engine<'a> {
-    fn new(host: &'a WebUrl, client: &'a WebClient, room: DiscoveryBudget) -> Engine<'a> {
+    fn new(host: &'a WebUrl, client: &'a WebClient, budget: DiscoveryBudget) -> Engine<'a> {
         let address = host.0.trim_end_matches('/');
         match address.split_once("://") {
-            Some(("unix", path)) => Engine { client, room, base: "http://localhost".to_owned(), unix_socket: Some(path) },
-            Some(("tcp", address)) => Engine { client, room, base: format!("http://{address}"), unix_socket: None },
-            _ => Engine { client, room, base: address.to_owned(), unix_socket: None },
+            Some(("unix", path)) => Engine { client, budget, base: "http://localhost".to_owned(), unix_socket: Some(path) },
+            Some(("tcp", address)) => Engine { client, budget, base: format!("http://{address}"), unix_socket: None },
+            _ => Engine { client, budget, base: address.to_owned(), unix_socket: None },
         }
     }
 
     async fn list(&self, path: &str) -> Result<Vec<u8>, String> {
         let answer =
-            self.client.get_list(&format!("{}{path}", self.base), self.unix_socket, HeaderMap::new(), self.room.answer_bytes_max()).await;
+            self.client.get_list(&format!("{}{path}", self.base), self.unix_socket, HeaderMap::new(), self.budget.answer_bytes_max()).await;
         let body = answer.map_err(|error| format!("{path}: {error}"))?;
-        self.room.check_json(&body).map_err(|error| format!("{path}: {error}"))?;
+        self.budget.check_json(&body).map_err(|error| format!("{path}: {error}"))?;
         Ok(body)
     }
 }
@@ -49,27 +49,27 @@ fn filters(filters: &[Filter]) -> String {
     format!("?filters={}", utf8_percent_encode(&serde_json::json!(by_name).to_string(), NON_ALPHANUMERIC))
 }
 
-pub async fn containers(config: &DockerSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
-    let engine = Engine::new(&config.host, client, room);
+pub async fn containers(config: &DockerSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+    let engine = Engine::new(&config.host, client, budget);
     let containers = engine.list(&format!("/containers/json{}", filters(&config.filters))).await?;
     let networks = engine.list("/networks").await?;
-    docker::group(config, &containers, &networks, room).map(|group| vec![group]).map_err(|error| error.to_string())
+    docker::group(config, &containers, &networks, budget).map(|group| vec![group]).map_err(|error| error.to_string())
 }
 
-pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
-    let engine = Engine::new(&config.host, client, room);
+pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+    let engine = Engine::new(&config.host, client, budget);
     // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
     let group = match config.role.unwrap_or_default() {
         SwarmRole::Nodes => docker_swarm::nodes(config.port, &engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?),
         SwarmRole::Services => {
             let services = engine.list(&format!("/services{}", of_role(SwarmRole::Services))).await?;
-            docker_swarm::services(config.port, &services, &engine.list("/networks").await?, room)
+            docker_swarm::services(config.port, &services, &engine.list("/networks").await?, budget)
         }
         SwarmRole::Tasks => {
             let tasks = engine.list(&format!("/tasks{}", of_role(SwarmRole::Tasks))).await?;
             let (services, nodes) = (engine.list("/services").await?, engine.list("/nodes").await?);
-            docker_swarm::tasks(config.port, &tasks, &services, &nodes, &engine.list("/networks").await?, room)
+            docker_swarm::tasks(config.port, &tasks, &services, &nodes, &engine.list("/networks").await?, budget)
         }
     };
     group.map(|group| vec![group]).map_err(|error| error.to_string())

@@ -32,15 +32,15 @@ type Parameters = BTreeMap<String, String>;
 
 pub async fn look(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
-    let keys = keys(config, client, &region, results.room).await?;
-    let service = Service { client, region: &region, keys, endpoint: &config.endpoint, room: results.room };
+    let keys = keys(config, client, &region, results.budget).await?;
+    let service = Service { client, region: &region, keys, endpoint: &config.endpoint, budget: results.budget };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
     // Zones only add a label, and some accounts may not list them.
     let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_else(|_| known_zones(results));
-    let (mut parameters, mut targets, mut room) = (filters(config), Vec::new(), results.room);
+    let (mut parameters, mut targets, mut budget) = (filters(config), Vec::new(), results.budget);
     for _ in 0..PAGES_MAX {
         let body = service.ask("ec2", "2016-11-15", "DescribeInstances", parameters.clone()).await?;
-        let page = ec2::page(&region, config.port, &zones, &body, &mut room).map_err(|error| error.to_string())?;
+        let page = ec2::page(&region, config.port, &zones, &body, &mut budget).map_err(|error| error.to_string())?;
         targets.extend(page.targets);
         match page.next_token {
             Some(token) => drop(parameters.insert("NextToken".to_owned(), token)),
@@ -76,7 +76,7 @@ struct Service<'a> {
     keys: sigv4::Credentials,
     /// Empty: the default endpoint.
     endpoint: &'a str,
-    room: DiscoveryBudget,
+    budget: DiscoveryBudget,
 }
 
 impl Service<'_> {
@@ -98,7 +98,7 @@ impl Service<'_> {
         let response = self.client.get(&signed.url, None, header_map(proof)?).await?;
         let status = response.status().as_u16();
         let body = String::from_utf8_lossy(&read_whole(response, 64 * ANSWER_BYTES_MAX).await?).into_owned();
-        self.room.check_xml(&body).map_err(|error| format!("{action}: {error}"))?;
+        self.budget.check_xml(&body).map_err(|error| format!("{action}: {error}"))?;
         match status {
             200 => Ok(body),
             _ => Err(format!("{action}: status {status}, {}", ec2::error_message(&body).unwrap_or_default())),
@@ -116,7 +116,7 @@ async fn region(config: &Ec2Sd) -> Result<String, String> {
     }
 }
 
-async fn keys(config: &Ec2Sd, client: &WebClient, region: &str, room: DiscoveryBudget) -> Result<sigv4::Credentials, String> {
+async fn keys(config: &Ec2Sd, client: &WebClient, region: &str, budget: DiscoveryBudget) -> Result<sigv4::Credentials, String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let keys = if !config.access_key.is_empty() {
         sigv4::Credentials { access_key: config.access_key.clone(), secret_key: config.secret_key.0.clone(), session_token: None }
@@ -131,7 +131,7 @@ async fn keys(config: &Ec2Sd, client: &WebClient, region: &str, room: DiscoveryB
     } else {
         return Err(format!("the profile {:?} has no keys", config.profile));
     };
-    if config.role_arn.is_zero() { Ok(keys) } else { assume_role(config, client, region, keys, room).await }
+    if config.role_arn.is_zero() { Ok(keys) } else { assume_role(config, client, region, keys, budget).await }
 }
 
 /// Reads credentials from the shared credentials file.
@@ -185,14 +185,14 @@ async fn assume_role(
     client: &WebClient,
     region: &str,
     keys: sigv4::Credentials,
-    room: DiscoveryBudget,
+    budget: DiscoveryBudget,
 ) -> Result<sigv4::Credentials, String> {
     let mut parameters =
         Parameters::from([("RoleArn".to_owned(), config.role_arn.clone()), ("RoleSessionName".to_owned(), "tern".to_owned())]);
     if !config.external_id.is_empty() {
         parameters.insert("ExternalId".to_owned(), config.external_id.clone());
     }
-    let answer = Service { client, region, keys, endpoint: "", room }.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
+    let answer = Service { client, region, keys, endpoint: "", budget }.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
     let field = |name: &str| {
         let (_, rest) = answer.split_once(&format!("<{name}>"))?;
         Some(rest.split_once("</")?.0.trim().to_owned())

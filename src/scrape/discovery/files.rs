@@ -32,9 +32,9 @@ struct KnownFile {
 pub async fn follow(config: FileSd, results: &DiscoveryResults) {
     let mut known = BTreeMap::new();
     loop {
-        let (config, room, before) = (config.clone(), results.room, results.groups().unwrap_or_default());
+        let (config, budget, before) = (config.clone(), results.budget, results.groups().unwrap_or_default());
         let looking = spawn_blocking(move || {
-            let looked = look(&config, room, &before, &mut known);
+            let looked = look(&config, budget, &before, &mut known);
             (known, looked)
         });
         let Ok((files, (refresh, errors))) = looking.await else { return };
@@ -46,7 +46,7 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
 }
 
 /// Reads the files that have changed, and returns the errors too. `before` has the current groups of the section.
-fn look(config: &FileSd, room: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
+fn look(config: &FileSd, budget: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
     let (mut refresh, mut errors, mut there) = (Refresh::default(), Vec::new(), BTreeSet::new());
     for pattern in &config.files {
         match Disk.matching(&pattern.0) {
@@ -64,7 +64,7 @@ fn look(config: &FileSd, room: DiscoveryBudget, before: &[TargetGroup], known: &
     let mut used: usize = known.values().map(|file| file.bytes).sum();
     for path in there {
         let of_others = used - known.get(&path).map_or(0, |file| file.bytes);
-        if let Err(error) = refresh_file(&path, config.refresh_interval, room.without(of_others), known) {
+        if let Err(error) = refresh_file(&path, config.refresh_interval, budget.without(of_others), known) {
             errors.push(error);
             refresh.unanswered.insert(path.to_string_lossy().into_owned());
         }
@@ -74,18 +74,18 @@ fn look(config: &FileSd, room: DiscoveryBudget, before: &[TargetGroup], known: &
     (refresh, errors)
 }
 
-fn refresh_file(path: &Path, refresh_interval: Duration, room: DiscoveryBudget, known: &mut KnownFiles) -> Result<(), String> {
+fn refresh_file(path: &Path, refresh_interval: Duration, budget: DiscoveryBudget, known: &mut KnownFiles) -> Result<(), String> {
     let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
     if known.get(path).is_some_and(|file| file.stamp == stamp && file.read_at.elapsed() < refresh_interval) {
         return Ok(());
     }
-    if found.size() > room.answer_bytes_max() as u64 {
+    if found.size() > budget.answer_bytes_max() as u64 {
         return Err(format!("{}: a list of targets may have a quarter of scraping.discovery_bytes_max; split it", path.display()));
     }
     let text = std::fs::read(path).and_then(yaml::decode).map_err(wrong)?;
-    let groups = target_list::read_file(&path.to_string_lossy(), &text, room).map_err(|error| error.to_string())?;
+    let groups = target_list::read_file(&path.to_string_lossy(), &text, budget).map_err(|error| error.to_string())?;
     let bytes = groups.iter().map(TargetGroup::expanded_bytes).sum();
     known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups, bytes });
     Ok(())
@@ -103,7 +103,7 @@ mod tests {
     /// One refresh: the number of targets in each group, and the errors.
     fn refreshed(pattern: PathBuf, (results, known): &mut (DiscoveryResults, KnownFiles)) -> (Vec<usize>, Vec<String>) {
         let config = FileSd { files: vec![FilePath(pattern)], ..FileSd::default() };
-        let (refresh, errors) = look(&config, results.room, &results.groups().unwrap_or_default(), known);
+        let (refresh, errors) = look(&config, results.budget, &results.groups().unwrap_or_default(), known);
         results.found(refresh);
         (results.groups().expect("groups").iter().map(|group| group.targets.len()).collect(), errors)
     }

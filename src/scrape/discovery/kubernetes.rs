@@ -70,8 +70,8 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        cluster: AsyncMutex::new(Cluster::new(results.room)),
-        list_bytes_max: results.room.answer_bytes_max(),
+        cluster: AsyncMutex::new(Cluster::new(results.budget)),
+        list_bytes_max: results.budget.answer_bytes_max(),
         changed: Notify::new(),
         missing: Mutex::default(),
     });
@@ -100,10 +100,10 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         // A list of the whole cluster is needed by every namespace.
         let unanswered: Option<BTreeSet<String>> = shared.missing.lock().iter().map(|(_, namespace)| namespace.clone()).collect();
         let Some(unanswered) = unanswered else { continue };
-        let (shared, attach, room) = (Arc::clone(&shared), config.attach_metadata.clone(), results.room);
+        let (shared, attach, budget) = (Arc::clone(&shared), config.attach_metadata.clone(), results.budget);
         let building = spawn_blocking(move || {
             let (mut count, mut first) = (0_usize, Vec::new());
-            let groups = shared.cluster.blocking_lock().groups(role, &attach, room, |kind, key| {
+            let groups = shared.cluster.blocking_lock().groups(role, &attach, budget, |kind, key| {
                 count += 1;
                 if first.len() < NAMED_MAX {
                     first.push(format!("{kind:?} {key:.512}"));

@@ -64,7 +64,7 @@ impl Provider {
 
     /// Discovers targets until it is aborted.
     pub async fn run(self, results: Arc<DiscoveryResults>) {
-        let (results, room) = (&*results, results.room);
+        let (results, budget) = (&*results, results.budget);
         match self {
             Provider::File(config) => files::follow(config, results).await,
             Provider::Kubernetes(config) => kubernetes::follow(*config, results).await,
@@ -75,15 +75,15 @@ impl Provider {
             }
             Provider::Http(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(look_by_http(&config, &client, room))).await;
+                poll(config.refresh_interval, results, || in_time(look_by_http(&config, &client, budget))).await;
             }
             Provider::Docker(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(docker::containers(&config, &client, room))).await;
+                poll(config.refresh_interval, results, || in_time(docker::containers(&config, &client, budget))).await;
             }
             Provider::DockerSwarm(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(docker::swarm(&config, &client, room))).await;
+                poll(config.refresh_interval, results, || in_time(docker::swarm(&config, &client, budget))).await;
             }
             Provider::Ec2(config) => {
                 let client = WebClient::new(&config.http_config);
@@ -110,7 +110,7 @@ where
     }
 }
 
-async fn look_by_http(config: &HttpSd, client: &WebClient, room: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+async fn look_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("x-prometheus-refresh-interval-seconds", HeaderValue::from(config.refresh_interval.as_secs()));
     let response = client.get(&config.url.0, None, headers).await?;
@@ -119,9 +119,9 @@ async fn look_by_http(config: &HttpSd, client: &WebClient, room: DiscoveryBudget
     }
     let content_type = response.headers().get("content-type").and_then(|value| value.to_str().ok()).unwrap_or_default();
     target_list::check_content_type(content_type).map_err(|error| error.to_string())?;
-    let body = read_whole(response, room.answer_bytes_max()).await?;
+    let body = read_whole(response, budget.answer_bytes_max()).await?;
     let url = config.url.redacted();
-    let reading = spawn_blocking(move || target_list::read_answer(&url, &body, room));
+    let reading = spawn_blocking(move || target_list::read_answer(&url, &body, budget));
     reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 

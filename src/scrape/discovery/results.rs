@@ -41,7 +41,7 @@ pub async fn in_time<T>(asking: impl Future<Output = Result<T, String>>) -> Resu
 pub struct DiscoveryResults {
     kind: &'static str,
     /// The memory limit for all targets of the section.
-    pub room: DiscoveryBudget,
+    pub budget: DiscoveryBudget,
     groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
     complaints: RateLimitedLog,
@@ -49,9 +49,9 @@ pub struct DiscoveryResults {
 }
 
 impl DiscoveryResults {
-    pub fn new(kind: &'static str, room: DiscoveryBudget, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>) -> Self {
+    pub fn new(kind: &'static str, budget: DiscoveryBudget, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>) -> Self {
         let (complaints, size_complaints) = Default::default();
-        DiscoveryResults { kind, room, groups: Mutex::new(known), metrics, complaints, size_complaints }
+        DiscoveryResults { kind, budget, groups: Mutex::new(known), metrics, complaints, size_complaints }
     }
 
     /// `None` while nothing is known. Returns the same `Arc` until the targets change.
@@ -64,7 +64,7 @@ impl DiscoveryResults {
     where
         F: Future<Output = Result<TargetGroup, String>>,
     {
-        let (mut groups, mut unanswered) = (FairGroups::new(self.room, self.room), BTreeSet::new());
+        let (mut groups, mut unanswered) = (FairGroups::new(self.budget, self.budget), BTreeSet::new());
         for sources in sources.chunks(AT_ONCE) {
             let asking: Vec<_> = sources.iter().map(|source| in_time(ask(source.clone()))).collect();
             let answers = futures::future::join_all(asking).await;
@@ -115,7 +115,7 @@ impl DiscoveryResults {
             None if new.is_empty() && !unanswered.is_empty() => return,
             None => {}
         }
-        let (mut fitting, was_empty) = (FairGroups::new(self.room, self.room), new.is_empty());
+        let (mut fitting, was_empty) = (FairGroups::new(self.budget, self.budget), new.is_empty());
         for group in new {
             self.add(&mut fitting, group);
         }

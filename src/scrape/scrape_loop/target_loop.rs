@@ -95,7 +95,7 @@ pub struct TargetLoop {
     share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
-    cache_room: Mutex<Lease>,
+    cache_lease: Mutex<Lease>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
@@ -144,7 +144,7 @@ impl TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: context.outbox.budget().share(),
-            cache_room: Mutex::new(context.caches.share().lease()),
+            cache_lease: Mutex::new(context.caches.share().lease()),
             context,
             outcome: Mutex::default(),
             cache: Mutex::new(ScrapeCache::new(first)),
@@ -417,9 +417,9 @@ impl TargetLoop {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
-        let mut room = self.cache_room.lock();
-        if let Err(refusal) = room.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes()) {
-            (*cache, *room) = (ScrapeCache::new(assignment), self.context.caches.share().lease());
+        let mut lease = self.cache_lease.lock();
+        if let Err(refusal) = lease.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes()) {
+            (*cache, *lease) = (ScrapeCache::new(assignment), self.context.caches.share().lease());
             let warning = format!("the scrape cache is not kept, so series that disappear get no stale markers: {}", too_large(&refusal));
             self.context.outbox.refusals().record_request(&self.origin, RefusalCause::Warning, &warning);
         }

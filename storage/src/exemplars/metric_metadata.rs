@@ -27,7 +27,7 @@ pub(crate) struct MetricMetadata {
 
 impl MetricMetadata {
     /// Whether the entry is there already, or fits within the limits.
-    pub fn has_room_for(&self, metadata: &Metadata) -> bool {
+    pub fn has_capacity_for(&self, metadata: &Metadata) -> bool {
         let fits = self.bytes + text_bytes(metadata) <= BYTES_MAX;
         match self.metrics.get(&metadata.metric) {
             Some(entries) => fits || entries.iter().any(|entry| **entry == *metadata),
@@ -37,7 +37,7 @@ impl MetricMetadata {
 
     /// Adds one entry; returns whether anything changed.
     pub fn push(&mut self, metadata: &Metadata) -> bool {
-        if !self.has_room_for(metadata) {
+        if !self.has_capacity_for(metadata) {
             return false;
         }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();

@@ -46,8 +46,8 @@ pub(crate) struct ExemplarTally {
     pub out_of_order: u64,
     /// The series of the first exemplar that is out of order.
     pub first_out_of_order: Option<SeriesId>,
-    /// The position of the first metadata entry for which there is no room.
-    pub first_without_room: Option<usize>,
+    /// The position of the first metadata entry that is over the limit.
+    pub first_over_limit: Option<usize>,
 }
 
 impl ExemplarsAndMetadata {
@@ -72,8 +72,8 @@ impl ExemplarsAndMetadata {
             }
         }
         for (position, metadata) in batch.metadata.iter().enumerate() {
-            if !self.metadata.has_room_for(metadata) {
-                tally.first_without_room.get_or_insert(position);
+            if !self.metadata.has_capacity_for(metadata) {
+                tally.first_over_limit.get_or_insert(position);
             }
             changed |= self.metadata.push(metadata);
         }

@@ -47,7 +47,7 @@ pub struct PartOutcome {
     /// The first of them, with its series, value and time.
     pub first_replacing: Option<Box<str>>,
     /// The first metric whose metadata was refused because the shard has no room for it.
-    pub metadata_without_room: Option<Box<str>>,
+    pub metadata_over_limit: Option<Box<str>>,
     /// A description of the first problem.
     pub first_problem: Option<String>,
 }
@@ -272,7 +272,7 @@ impl ShardState {
         outcome.exemplars = tally.kept;
         outcome.exemplars_out_of_order = tally.out_of_order;
         outcome.first_out_of_order = tally.first_out_of_order;
-        outcome.metadata_without_room = tally.first_without_room.map(|at| format!("{:.200}", reader.metadata()[at].metric).into());
+        outcome.metadata_over_limit = tally.first_over_limit.map(|at| format!("{:.200}", reader.metadata()[at].metric).into());
     }
 }
 

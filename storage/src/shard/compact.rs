@@ -82,8 +82,8 @@ impl ShardState {
             let age_ms = now_ms.saturating_sub(bucket_last(*buckets_of_day(*day).end()));
             let is_due = age_ms > DAY_SETTLED_MS && age_ms < self.db.options.retention_ms.saturating_sub(DAY_LIFE_MS_MIN);
             let is_worth_it = if list.day_table(*day).is_some() { is_much_new(&tables) } else { tables.len() > 1 };
-            let has_room = tables.iter().map(|table| table.bytes).sum::<u64>() <= bytes_max;
-            has_room && (is_due && is_worth_it || clean && list.is_unclean(list.day_table(*day)))
+            let fits = tables.iter().map(|table| table.bytes).sum::<u64>() <= bytes_max;
+            fits && (is_due && is_worth_it || clean && list.is_unclean(list.day_table(*day)))
         };
         list.days().into_iter().rev().filter(wanted).collect()
     }

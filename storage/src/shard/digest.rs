@@ -109,12 +109,12 @@ impl ShardState {
     pub fn keep_view(&self, series: Range<SeriesId>, applied: &AppliedState) {
         let rollup_rewrites = self.rollup_rewrites.load(Ordering::SeqCst);
         let before = self.tables.list();
-        let mut room_bytes = VIEW_BYTES_MAX;
+        let mut remaining_bytes = VIEW_BYTES_MAX;
         let view_of = |id: SeriesId| -> Option<SeriesView> {
             let label_bytes = self.series.index().label_bytes(id);
-            let mut head = HeadSamples::at_most(room_bytes / SAMPLE_BYTES);
+            let mut head = HeadSamples::at_most(remaining_bytes / SAMPLE_BYTES);
             self.head.read(id, i64::MIN, i64::MAX, &mut head);
-            room_bytes = room_bytes.checked_sub(head.timestamps.len() * SAMPLE_BYTES + label_bytes)?;
+            remaining_bytes = remaining_bytes.checked_sub(head.timestamps.len() * SAMPLE_BYTES + label_bytes)?;
             before.tombstones.of_series(id).cut_parts(&std::mem::take(&mut head.parts), &mut head.timestamps, &mut head.values);
             Some(SeriesView { id, seed: self.hash_labels(id), head })
         };

@@ -395,7 +395,7 @@ impl Shard {
     }
 
     /// See [`crate::Engine::roll_up_within`]; returns the days. Also removes deleted data from days that are already rolled up.
-    pub(crate) fn roll_up(&self, room: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<Vec<i64>> {
+    pub(crate) fn roll_up(&self, bytes_max: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<Vec<i64>> {
         let (state, pending, frozen) = {
             let _no_apply_runs = self.scratch.lock();
             let state = self.state();
@@ -408,7 +408,7 @@ impl Shard {
         state.record_damage(state.clean_rolled_days(should_continue))?;
         let mut done = Vec::new();
         for (day, order) in pending {
-            if room().map_or(Ok(true), |room| state.record_damage(state.fits(day, order, room, should_continue)))? {
+            if bytes_max().map_or(Ok(true), |bytes_max| state.record_damage(state.fits(day, order, bytes_max, should_continue)))? {
                 state.record_damage(state.roll_up(day, order, should_continue))?;
                 // The next day may need the disk space that this one frees.
                 state.remove_retired()?;

@@ -52,12 +52,12 @@ impl Found {
             return Ok(as_float(&histogram));
         }
         self.bytes += histogram.memory_bytes();
-        self.check_room(0)?;
+        self.check_fits(0)?;
         self.histograms.push(Some(histogram));
         Ok(histogram::mark_of_place(self.histograms.len() - 1))
     }
 
-    fn check_room(&self, samples: usize) -> Result<()> {
+    fn check_fits(&self, samples: usize) -> Result<()> {
         match self.bytes_max {
             Some(bytes_max) if self.bytes + samples * SAMPLE_BYTES > bytes_max => Err(StorageError::SeriesTooLarge(bytes_max)),
             _ => Ok(()),
@@ -240,7 +240,7 @@ impl Reader {
         self.head.clear();
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
         self.found.bytes = 0;
-        self.found.check_room(self.head.timestamps.len())?;
+        self.found.check_fits(self.head.timestamps.len())?;
         // Checked after reading the head: a deletion that removed something from it has been counted by then.
         if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
             // Samples were released or deleted meanwhile: the current list has their tables and tombstones.
@@ -310,7 +310,7 @@ impl Reader {
         deleted.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
         let sealed_rise = self.read_sealed(series, start_ms, end_ms, &deleted, timestamps, values)?;
         let sealed = timestamps.len();
-        self.found.check_room(sealed + self.head.timestamps.len())?;
+        self.found.check_fits(sealed + self.head.timestamps.len())?;
         timestamps.extend_from_slice(&self.head.timestamps);
         values.extend_from_slice(&self.head.values);
         if !self.head.histograms.is_empty() {
@@ -377,7 +377,7 @@ impl Reader {
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
                     let mut outcome = floats.each((rocks, cache), &chunks, all_parts, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
-                        self.found.check_room(timestamps.len())
+                        self.found.check_fits(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
@@ -409,7 +409,7 @@ impl Reader {
                 histograms.rows.retain(|row| wanted.binary_search(&row.time_ms).is_ok());
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
-            self.found.check_room(timestamps.len())?;
+            self.found.check_fits(timestamps.len())?;
             if from == 0 {
                 reserve_until(end_ms.min(sealed_end_ms), timestamps, values);
             }

@@ -73,10 +73,10 @@ impl ShardState {
         Ok(bytes)
     }
 
-    /// Whether the aggregates of a pending day take at most `room` bytes.
-    pub fn fits(&self, day: i64, order: RollUpOrder, room: u64, should_continue: &dyn Fn() -> bool) -> Result<bool> {
+    /// Whether the aggregates of a pending day take at most `bytes_max` bytes.
+    pub fn fits(&self, day: i64, order: RollUpOrder, bytes_max: u64, should_continue: &dyn Fn() -> bool) -> Result<bool> {
         let finest = self.finest_written(day, order);
-        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, should_continue)?.rollups_from(finest) <= room)
+        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, should_continue)?.rollups_from(finest) <= bytes_max)
     }
 
     /// The finest aggregates that an order writes. A day that has five-minute aggregates keeps them: hiding them frees no space.

@@ -17,7 +17,7 @@ export const REMEDIES = {
   noLeader: 'A majority of their replicas has to answer: bring nodes back that are silent. If they have moved, write their addresses into `peers` and restart. '
     + 'If they are lost for good: tern recover (TernShardWithoutLeader in the runbook).',
   notReady: 'It is starting, or has lost touch with the others; its log says which.',
-  diskFull: 'Enlarge the disk, or remove other files from it. It takes writes again by itself when there is room.',
+  diskFull: 'Enlarge the disk, or remove other files from it. It takes writes again by itself when there is free space.',
   diskNearlyFull: 'Enlarge it or remove other files, or keep less: see TernDiskFull in the runbook.',
   damaged: 'It fetches them from other nodes by itself. If that comes again, replace the disk.',
   mismatch: 'This is shown for an hour. See TernReplicasDiffer in the runbook.',
@@ -44,7 +44,7 @@ function ofNode(node: NodeView, hasMajority: boolean, newest: Map<number, number
   const late = node.groups?.filter(({group, voters, appliedIndex}) => voters.includes(id) && newest.get(group)! - appliedIndex > LAG_MAX) ?? []
   return [
     hasMajority && node.ready === false && warning(`Node ${id} is not ready.`, REMEDIES.notReady),
-    node.diskFull ? critical(`Node ${id} takes no writes: its disk is full.`, `${REMEDIES.diskFull} \`tern admin status\` says what else frees room there.`)
+    node.diskFull ? critical(`Node ${id} takes no writes: its disk is full.`, `${REMEDIES.diskFull} \`tern admin status\` says what else frees space there.`)
       : typeof free === 'number' && !!all && free < all * FREE_SHARE_MIN && warning(`The disk of node ${id} is nearly full.`, REMEDIES.diskNearlyFull),
     !!node.damagedGroups?.length && warning(`Node ${id} found damaged files of ${groupNames(node.damagedGroups)}.`, REMEDIES.damaged),
     !!node.mismatches?.length && critical(`Node ${id} reports that replicas of ${groupNames(node.mismatches.map(({group}) => group))} differed.`, REMEDIES.mismatch),

@@ -85,7 +85,7 @@ pub enum SilenceError {
     #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
     TooMuchWork,
     /// This sender has used up its share of the quota for silences.
-    #[error("no room for more silences of this sender; expire some, or use shorter comments and fewer or simpler regular expressions")]
+    #[error("this sender's quota for silences is used up; expire some, or use shorter comments and fewer or simpler regular expressions")]
     QuotaExceeded,
 }
 

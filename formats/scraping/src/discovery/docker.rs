@@ -29,14 +29,14 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 }
 
 /// All containers as one group.
-pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut room: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
+pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, "__meta_docker_")?;
     let by_id: HashMap<String, &Value> = containers.iter().map(|container| (text(container, "/Id"), container)).collect();
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| !list(container, "/Names").is_empty()) {
         for network in networks_of(container, &by_id, config.match_first_network) {
-            for_each_target(container, network, &networks, config, |target| room.push(&mut targets, target))?;
+            for_each_target(container, network, &networks, config, |target| budget.push(&mut targets, target))?;
         }
     }
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })

@@ -84,7 +84,7 @@ fn tcp_ports(service: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Role `services`: each published port at each virtual address.
-pub fn services(port: u16, services: &[u8], networks: &[u8], mut room: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
+pub fn services(port: u16, services: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let mut targets = Vec::new();
     for service in &parse_list(services, "the list of services")? {
@@ -100,7 +100,7 @@ pub fn services(port: u16, services: &[u8], networks: &[u8], mut room: Discovery
             let network = networks.get(&text(virtual_ip, "/NetworkID"));
             let fields = [("service_endpoint_port_name", "/Name"), ("service_endpoint_port_publish_mode", "/PublishMode")];
             at_ports(&common.labels, network, without_length(&ip), tcp_ports(service), &fields, port)
-                .try_for_each(|target| room.push(&mut targets, target))?;
+                .try_for_each(|target| budget.push(&mut targets, target))?;
         }
     }
     Ok(group(targets))
@@ -114,7 +114,7 @@ pub fn tasks(
     services: &[u8],
     nodes: &[u8],
     networks: &[u8],
-    mut room: DiscoveryBudget,
+    mut budget: DiscoveryBudget,
 ) -> Result<TargetGroup, DiscoveryError> {
     let networks = network_labels(networks, PREFIX)?;
     let services = by_id(parse_list(services, "the list of services")?);
@@ -135,14 +135,14 @@ pub fn tasks(
         let published = list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
         let node_address = node.map(|node| text(node, "/Status/Addr")).unwrap_or_default();
         for published in published {
-            room.push(&mut targets, at_port(&common.labels, None, &node_address, published, &mode))?;
+            budget.push(&mut targets, at_port(&common.labels, None, &node_address, published, &mode))?;
         }
         for attachment in list(task, "/NetworksAttachments") {
             let network = networks.get(&text(attachment, "/Network/ID"));
             for ip in list(attachment, "/Addresses").iter().filter_map(Value::as_str) {
                 let ports = service.into_iter().flat_map(tcp_ports);
                 at_ports(&common.labels, network, without_length(ip), ports, &mode, port)
-                    .try_for_each(|target| room.push(&mut targets, target))?;
+                    .try_for_each(|target| budget.push(&mut targets, target))?;
             }
         }
     }

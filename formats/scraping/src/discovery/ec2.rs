@@ -60,7 +60,7 @@ pub fn page(
     port: u16,
     zones: &HashMap<String, String>,
     body: &str,
-    room: &mut DiscoveryBudget,
+    budget: &mut DiscoveryBudget,
 ) -> Result<Page, DiscoveryError> {
     let document = document(body)?;
     let root = document.root_element();
@@ -73,7 +73,7 @@ pub fn page(
             meta.set("owner_id", owner.clone());
             meta.set("availability_zone_id", zones.get(&text(instance, "placement/availabilityZone")).cloned().unwrap_or_default());
             if let Some(target) = target(instance, port, meta) {
-                room.push(&mut page.targets, target)?;
+                budget.push(&mut page.targets, target)?;
             }
         }
     }

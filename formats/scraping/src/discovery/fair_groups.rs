@@ -15,8 +15,8 @@ struct Owner {
 }
 
 pub struct FairGroups {
-    room: DiscoveryBudget,
-    owner_room: DiscoveryBudget,
+    budget: DiscoveryBudget,
+    owner_budget: DiscoveryBudget,
     bytes: usize,
     /// The groups, numbered in the order in which they were added.
     groups: BTreeMap<usize, TargetGroup>,
@@ -26,9 +26,9 @@ pub struct FairGroups {
 }
 
 impl FairGroups {
-    /// All groups must fit into `room`, and those of one owner into `owner_room`.
-    pub fn new(room: DiscoveryBudget, owner_room: DiscoveryBudget) -> FairGroups {
-        FairGroups { room, owner_room, bytes: 0, groups: BTreeMap::new(), added: 0, owners: HashMap::new(), by_bytes: BTreeSet::new() }
+    /// All groups must fit into `budget`, and those of one owner into `owner_budget`.
+    pub fn new(budget: DiscoveryBudget, owner_budget: DiscoveryBudget) -> FairGroups {
+        FairGroups { budget, owner_budget, bytes: 0, groups: BTreeMap::new(), added: 0, owners: HashMap::new(), by_bytes: BTreeSet::new() }
     }
 
     /// Adds a group. Returns the sources of the groups that are left out to make room, which may include this one.
@@ -44,7 +44,7 @@ impl FairGroups {
         let mut left_out = Vec::new();
         while let Some((most, owner)) = self.by_bytes.last()
             && *most > 0
-            && !(self.room.fits(self.bytes) && self.owner_room.fits(*most))
+            && !(self.budget.fits(self.bytes) && self.owner_budget.fits(*most))
         {
             let largest = self.change(&owner.clone(), |owner| owner.groups.pop().inspect(|(bytes, _)| owner.bytes -= bytes));
             left_out.extend(largest.and_then(|(_, number)| self.groups.remove(&number)).map(|group| group.source));
@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn the_owner_that_takes_most_loses_its_largest_group() {
-        let room = DiscoveryBudget::new(1 << 20);
-        let mut groups = FairGroups::new(room, room);
+        let budget = DiscoveryBudget::new(1 << 20);
+        let mut groups = FairGroups::new(budget, budget);
         let mut add = |source: &str, targets: usize| {
             let targets = vec![TargetGroup::target("h:1"); targets];
             groups.add(&source[..1], TargetGroup { source: source.to_owned(), targets, ..TargetGroup::default() })

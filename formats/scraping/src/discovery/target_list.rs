@@ -11,23 +11,23 @@ use crate::target_group::TargetGroup;
 use super::json::{DiscoveryError, list, parse};
 use super::limits::DiscoveryBudget;
 
-/// Parses a file as JSON or YAML, by its extension. Also fails if its targets do not fit into `room`.
-pub fn read_file(path: &str, text: &str, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
+/// Parses a file as JSON or YAML, by its extension. Also fails if its targets do not fit into `budget`.
+pub fn read_file(path: &str, text: &str, mut budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
     const LABEL: &str = "__meta_filepath";
     if path.rsplit('.').next().is_some_and(|ending| ending.eq_ignore_ascii_case("json")) {
-        return from_json(text.as_bytes(), path, LABEL, room);
+        return from_json(text.as_bytes(), path, LABEL, budget);
     }
     let wrong = |error: yaml::YamlError| DiscoveryError(format!("{path}: {error}"));
     let tree = yaml::parse(text).map_err(wrong)?;
     let elements = tree.elements().ok_or_else(|| wrong(tree.error("expected a list of groups; write - before each")))?;
-    let group = |(number, element)| room.admit(named(TargetGroup::read(element).map_err(wrong)?, number, path, LABEL));
+    let group = |(number, element)| budget.admit(named(TargetGroup::read(element).map_err(wrong)?, number, path, LABEL));
     elements.iter().enumerate().map(group).collect()
 }
 
 /// Parses a server's response. Its `Content-Type` must be `application/json`; see [`check_content_type`]. Also fails if its targets do not
-/// fit into `room`.
-pub fn read_answer(url: &str, body: &[u8], room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
-    from_json(body, url, "__meta_url", room)
+/// fit into `budget`.
+pub fn read_answer(url: &str, body: &[u8], budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    from_json(body, url, "__meta_url", budget)
 }
 
 /// Rejects a content type other than JSON.
@@ -45,14 +45,14 @@ fn named(mut group: TargetGroup, number: usize, place: &str, label: &str) -> Tar
     group
 }
 
-fn from_json(body: &[u8], place: &str, label: &str, mut room: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
-    room.check_json(body)?;
+fn from_json(body: &[u8], place: &str, label: &str, mut budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    budget.check_json(body)?;
     let tree = parse(body, place)?;
     let elements = tree.as_array().ok_or_else(|| DiscoveryError(format!("{place} is not a list of groups")))?;
     let group = |(number, element): (usize, &Value)| {
-        room.check_targets(list(element, "/targets").len())?;
+        budget.check_targets(list(element, "/targets").len())?;
         let group = group(element).map_err(|message| DiscoveryError(format!("{place}: element {number}: {message}")))?;
-        room.admit(named(group, number, place, label))
+        budget.admit(named(group, number, place, label))
     };
     elements.iter().enumerate().map(group).collect()
 }

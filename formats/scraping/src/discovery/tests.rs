@@ -254,9 +254,9 @@ fn a_watch_changes_single_objects_and_says_when_to_list_again() {
 }
 
 /// The sources of the groups that have targets, and the objects that are skipped.
-fn found_and_skipped(cluster: &Cluster, role: KubernetesRole, room: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
+fn found_and_skipped(cluster: &Cluster, role: KubernetesRole, budget: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
     let mut skipped = Vec::new();
-    let groups = cluster.groups(role, &AttachMetadata::default(), room, |_, key| skipped.push(key.to_owned()));
+    let groups = cluster.groups(role, &AttachMetadata::default(), budget, |_, key| skipped.push(key.to_owned()));
     (groups.into_iter().filter(|group| !group.targets.is_empty()).map(|group| group.source).collect(), skipped)
 }
 
@@ -288,9 +288,9 @@ fn pods_with_large_annotations_take_no_other_pods_along() {
     // Each fits by itself, and the ordinary pods come after them.
     let mut pods: Vec<String> = (0..100).map(|number| pod("a", &number.to_string(), 40_000)).collect();
     pods.extend([pod("a", "ordinary", 1), pod("b", "ordinary", 1)]);
-    let (mut cluster, room) = (Cluster::new(ample()), DiscoveryBudget::new(8 << 20));
+    let (mut cluster, budget) = (Cluster::new(ample()), DiscoveryBudget::new(8 << 20));
     cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
-    let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Pod, room);
+    let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Pod, budget);
     assert_eq!(found[found.len() - 2..], ["pod/a/ordinary", "pod/b/ordinary"]);
     assert!(found.len() + skipped.len() == pods.len() && skipped.iter().all(|key| key.starts_with("a/")), "{skipped:?}");
     assert!((found.len() - 2) * 3 * 40_000 <= 1 << 20, "the labels of a namespace take an eighth of the budget at most: {found:?}");
@@ -298,14 +298,14 @@ fn pods_with_large_annotations_take_no_other_pods_along() {
 
 #[test]
 fn an_object_too_large_to_parse_is_skipped_by_itself() {
-    let room = DiscoveryBudget::new(1 << 20);
+    let budget = DiscoveryBudget::new(1 << 20);
     let bad = POD.replace("cart-7f", "bad").replace(r#""uid": "u""#, &format!(r#""x": [{}0]"#, r#"{"": 0},"#.repeat(5000)));
     let expected = (vec!["pod/shop/cart-7f".to_owned()], vec!["shop/bad".to_owned()]);
-    let mut cluster = Cluster::new(room);
+    let mut cluster = Cluster::new(budget);
     cluster.replace(Kind::Pod, None, &list_of(&format!("{bad},{POD}"))).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room), expected);
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
     cluster.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {bad}}}"#).as_bytes()).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room), expected);
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
 }
 
 #[test]
@@ -333,10 +333,10 @@ fn ordinary_pods_fit_in_large_numbers() {
     let managed = format!(r#""managedFields": [{}{{}}]"#, r#"{"f:a": {}},"#.repeat(100));
     let pod = |number: usize| POD.replace("cart-7f", &number.to_string()).replace("shop", &(number % 2).to_string());
     let pods: Vec<String> = (0..500).map(|number| pod(number).replace(r#""uid": "u""#, &managed)).collect();
-    let room = DiscoveryBudget::new((2 << 30) / 100);
-    let mut cluster = Cluster::new(room);
+    let budget = DiscoveryBudget::new((2 << 30) / 100);
+    let mut cluster = Cluster::new(budget);
     cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, room).0.len(), 500);
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget).0.len(), 500);
 }
 
 #[test]

@@ -43,11 +43,11 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
     }
     reader.feed.finish(headers_hash, || {
         let mut bytes = 0;
-        let has_room = |family: &Metadata| {
+        let fits = |family: &Metadata| {
             bytes += family.metric.len() + family.help.len() + family.unit.len();
             bytes <= FAMILIES_BYTES_MAX
         };
-        headers.iter().map(Header::metadata).take_while(has_room).collect()
+        headers.iter().map(Header::metadata).take_while(fits).collect()
     });
     Ok(())
 }

@@ -59,7 +59,7 @@ impl Evaluator<'_> {
             let how = reading(threads);
             let read = parallel::read(self, selected, threads, slice_series_min, &how);
             // Fail wherever a single thread would: it may read the largest series while it holds the results of all others.
-            let read = read.and_then(|states| self.budget.check_room(how.largest.into_inner()).map(|()| states));
+            let read = read.and_then(|states| self.budget.check_fits(how.largest.into_inner()).map(|()| states));
             match read {
                 // Retry on one thread, which needs less memory. Neither success nor the error may depend on the number of cores.
                 Err(

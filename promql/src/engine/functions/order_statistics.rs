@@ -17,7 +17,7 @@ pub fn quantile_of(q: f64, values: &mut [f64]) -> f64 {
     lower_value * (1.0 - weight) + upper_value * weight
 }
 
-/// As [`quantile_of`], but leaves `values` as they are; `keys` is room to work in.
+/// As [`quantile_of`], but leaves `values` as they are; `keys` is a scratch buffer.
 pub fn select_quantile(q: f64, values: &[f64], keys: &mut Vec<i64>) -> f64 {
     without_values(q, values.len()).unwrap_or_else(|| {
         let Rank { lower, upper, weight } = Rank::of(q, values.len());

@@ -191,12 +191,12 @@ impl<'a> RangeFunction<'a> {
             notes.count_windows(windows.samples(), windows.read());
             return Ok(true);
         }
-        let mut room = std::mem::take(&mut windows.room);
+        let mut scratch = std::mem::take(&mut windows.scratch);
         let bounds = windows.bounds();
         let time_of = |position: usize| times[position] as f64 / 1000.0;
         match self.call.function {
-            Function::MaxOverTime => sliding::maxima(values, bounds, &mut room, column),
-            Function::MinOverTime => sliding::minima(values, bounds, &mut room, column),
+            Function::MaxOverTime => sliding::maxima(values, bounds, &mut scratch, column),
+            Function::MinOverTime => sliding::minima(values, bounds, &mut scratch, column),
             Function::TsOfMaxOverTime => sliding::last_extremes(values, bounds, Extreme::Max, time_of, column),
             Function::TsOfMinOverTime => sliding::last_extremes(values, bounds, Extreme::Min, time_of, column),
             Function::SumOverTime => sliding::sums(values, bounds, column, &mut ticker)?,
@@ -219,7 +219,7 @@ impl<'a> RangeFunction<'a> {
             _ => return Ok(false),
         }
         notes.count_windows(windows.samples(), windows.read());
-        windows.room = room;
+        windows.scratch = scratch;
         Ok(true)
     }
 

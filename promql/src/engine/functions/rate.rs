@@ -68,7 +68,7 @@ pub fn rate_over_windows(
     column: &mut Column,
     ticker: &mut Ticker,
 ) -> Result<(), QueryError> {
-    let mut firsts = std::mem::take(&mut windows.room);
+    let mut firsts = std::mem::take(&mut windows.scratch);
     let (floats, bounds) = (&mut column.floats[windows.filled()], &windows.bounds()[windows.filled()]);
     firsts.resize(floats.len(), 0.0);
     let mut has_gaps = false;
@@ -85,7 +85,7 @@ pub fn rate_over_windows(
     if has_gaps {
         floats.iter_mut().zip(bounds).filter(|(_, window)| window.len() < 2).for_each(|(value, _)| *value = ABSENT);
     }
-    windows.room = firsts;
+    windows.scratch = firsts;
     Ok(())
 }
 

@@ -191,13 +191,13 @@ pub fn quantiles(
 }
 
 /// `max_over_time`
-pub fn maxima(values: &[f64], windows: &[Bounds], room: &mut Vec<f64>, column: &mut Column) {
-    first_extremes(values, windows, Extreme::Max, room, column, |one, other| if one > other { one } else { other });
+pub fn maxima(values: &[f64], windows: &[Bounds], scratch: &mut Vec<f64>, column: &mut Column) {
+    first_extremes(values, windows, Extreme::Max, scratch, column, |one, other| if one > other { one } else { other });
 }
 
 /// `min_over_time`
-pub fn minima(values: &[f64], windows: &[Bounds], room: &mut Vec<f64>, column: &mut Column) {
-    first_extremes(values, windows, Extreme::Min, room, column, |one, other| if one < other { one } else { other });
+pub fn minima(values: &[f64], windows: &[Bounds], scratch: &mut Vec<f64>, column: &mut Column) {
+    first_extremes(values, windows, Extreme::Min, scratch, column, |one, other| if one < other { one } else { other });
 }
 
 /// The first of the greatest or least values in each window. Among numbers any of equal ones will do, as long as they have the
@@ -206,7 +206,7 @@ fn first_extremes(
     values: &[f64],
     windows: &[Bounds],
     extreme: Extreme,
-    room: &mut Vec<f64>,
+    scratch: &mut Vec<f64>,
     column: &mut Column,
     better: impl Fn(f64, f64) -> f64,
 ) {
@@ -216,7 +216,7 @@ fn first_extremes(
             *value = best_of(&values[window.from..window.to], &better);
         }
     } else if is_plain {
-        extremes_by_doubling(values, windows, room, column, better);
+        extremes_by_doubling(values, windows, scratch, column, better);
     } else {
         extremes_by_queue(values, windows, extreme, Ties::First, |step, position| column.floats[step] = values[position]);
     }
@@ -241,13 +241,13 @@ pub fn last_extremes(values: &[f64], windows: &[Bounds], extreme: Extreme, time_
 
 /// The best value in each window, by a sparse table: for every position it finds the best of the next 2, 4, 8 … samples, and covers a
 /// window with two spans of the largest power of two that fits. No branch depends on a value.
-fn extremes_by_doubling(values: &[f64], windows: &[Bounds], room: &mut Vec<f64>, column: &mut Column, better: impl Fn(f64, f64) -> f64) {
+fn extremes_by_doubling(values: &[f64], windows: &[Bounds], scratch: &mut Vec<f64>, column: &mut Column, better: impl Fn(f64, f64) -> f64) {
     let lengths = || windows.iter().map(Bounds::len).filter(|length| *length > 0);
     let (shortest, longest) = (lengths().min().unwrap_or(0), lengths().max().unwrap_or(0));
-    room.clear();
-    room.extend_from_slice(values);
-    room.resize(2 * values.len(), 0.0);
-    let (mut best, mut next) = room.split_at_mut(values.len());
+    scratch.clear();
+    scratch.extend_from_slice(values);
+    scratch.resize(2 * values.len(), 0.0);
+    let (mut best, mut next) = scratch.split_at_mut(values.len());
     let mut span = 1;
     while span <= longest {
         if shortest < 2 * span {

@@ -32,7 +32,7 @@ pub struct Windows {
     read: Vec<u64>,
     reaches: Extrapolations,
     /// Scratch space, with one or more entries per sample or step.
-    pub room: Vec<f64>,
+    pub scratch: Vec<f64>,
 }
 
 /// One entry in each list for each of [`Windows::filled`]; see [`Extrapolation`]. Windows of less than two samples have no meaningful entry.

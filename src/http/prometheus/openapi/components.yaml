@@ -1099,7 +1099,7 @@ components:
                 items: {type: object, properties: {setting: {type: string}, expiresMs: {type: integer}}}
               diskUse:
                 type: [object, 'null']
-                description: What could free room, while the disk is full.
+                description: What could free space, while the disk is full.
                 properties:
                   freeBytesMin: {type: integer}
                   oldSampleBytes: {type: integer, description: Raw samples from before yesterday.}

@@ -45,7 +45,7 @@ impl Routed {
                 format!("an exemplar of {name} is left out: the series has a newer one, or has been removed")
             });
         }
-        if let Some(metric) = &outcome.metadata_without_room {
+        if let Some(metric) = &outcome.metadata_over_limit {
             // Metadata belongs to no series. In a combined write, attribute it to a target that sent a series of that metric.
             let is_of_metric = |series: &usize| self.columns.describe_series(&self.body, *series).starts_with(&**metric);
             let series = refusals.has_parts().then(|| (0..self.columns.series_count()).find(is_of_metric)).flatten();

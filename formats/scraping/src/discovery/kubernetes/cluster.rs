@@ -83,7 +83,7 @@ pub struct Cluster {
     objects: BTreeMap<(Kind, String), Object>,
     /// The memory that the objects take, and its limit.
     bytes: usize,
-    room: DiscoveryBudget,
+    budget: DiscoveryBudget,
 }
 
 #[derive(Clone, Debug)]
@@ -95,8 +95,8 @@ struct Object {
 }
 
 impl Object {
-    fn read(text: &[u8], room: DiscoveryBudget) -> Result<Object, DiscoveryError> {
-        let is_skipped = room.for_one_object().check_json(text).is_err();
+    fn read(text: &[u8], budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
+        let is_skipped = budget.for_one_object().check_json(text).is_err();
         let mut value = if is_skipped {
             let field = |name| raw_text(text, &["metadata", name]);
             json!({"metadata": {"name": field("name"), "namespace": field("namespace"), "resourceVersion": field("resourceVersion")}})
@@ -130,9 +130,9 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 }
 
 impl Cluster {
-    /// The objects must fit into `room`.
-    pub fn new(room: DiscoveryBudget) -> Cluster {
-        Cluster { objects: BTreeMap::new(), bytes: 0, room }
+    /// The objects must fit into `budget`.
+    pub fn new(budget: DiscoveryBudget) -> Cluster {
+        Cluster { objects: BTreeMap::new(), bytes: 0, budget }
     }
 
     /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
@@ -148,9 +148,9 @@ impl Cluster {
         let mut bytes: usize = self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object.bytes).sum();
         let mut listed = Vec::new();
         for item in items {
-            let object = Object::read(item, self.room)?;
+            let object = Object::read(item, self.budget)?;
             bytes += object.bytes;
-            self.room.check_bytes(bytes)?;
+            self.budget.check_bytes(bytes)?;
             listed.push(((kind, key(&object.value)), object));
         }
         self.objects.retain(|place, _| stays(place));
@@ -162,13 +162,13 @@ impl Cluster {
     /// Applies one watch event. Returns the change and the resource version to continue from.
     pub fn change(&mut self, kind: Kind, line: &[u8]) -> Result<(Change, String), DiscoveryError> {
         let object = raw_field(line, "object").ok_or_else(|| DiscoveryError("the line of the watch has no object".to_owned()))?;
-        let object = Object::read(object, self.room)?;
+        let object = Object::read(object, self.budget)?;
         let (key, version) = (key(&object.value), text(&object.value, "/metadata/resourceVersion"));
         let place = (kind, key.clone());
         let others_bytes = self.bytes - self.objects.get(&place).map_or(0, |old| old.bytes);
         let change = match raw_text(line, &["type"]).as_str() {
             "ADDED" | "MODIFIED" => {
-                self.room.check_bytes(others_bytes + object.bytes)?;
+                self.budget.check_bytes(others_bytes + object.bytes)?;
                 self.bytes = others_bytes + object.bytes;
                 self.objects.insert(place, object);
                 Change::Changed(key)

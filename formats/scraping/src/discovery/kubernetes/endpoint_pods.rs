@@ -19,14 +19,14 @@ pub struct EndpointPods<'c> {
     pub attach: &'c AttachMetadata,
     pub targets: Vec<LabelSet>,
     /// Each target has all annotations of its pod, and an object can reference one pod thousands of times.
-    room: DiscoveryBudget,
+    budget: DiscoveryBudget,
     /// Each pod with the ports that already are targets.
     seen: BTreeMap<String, (&'c Value, Vec<String>)>,
 }
 
 impl<'c> EndpointPods<'c> {
-    pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata, room: DiscoveryBudget) -> Self {
-        EndpointPods { cluster, attach, targets: Vec::new(), room, seen: BTreeMap::new() }
+    pub fn new(cluster: &'c Cluster, attach: &'c AttachMetadata, budget: DiscoveryBudget) -> Self {
+        EndpointPods { cluster, attach, targets: Vec::new(), budget, seen: BTreeMap::new() }
     }
 
     /// Adds the target of an endpoint. `reference` names the object behind it, `node` where it runs.
@@ -52,7 +52,7 @@ impl<'c> EndpointPods<'c> {
             }
             self.seen.entry(key(pod)).or_insert_with(|| (pod, Vec::new())).1.push(port.to_owned());
         }
-        self.room.push(&mut self.targets, meta.labels)
+        self.budget.push(&mut self.targets, meta.labels)
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
@@ -68,7 +68,7 @@ impl<'c> EndpointPods<'c> {
                     let mut meta = container_labels(container, is_init, Some(port));
                     meta.add(&pod_labels(self.cluster, self.attach, pod));
                     meta.labels.set(ADDRESS, address(&ip, text(port, "/containerPort")));
-                    self.room.push(&mut self.targets, meta.labels)?;
+                    self.budget.push(&mut self.targets, meta.labels)?;
                 }
             }
         }

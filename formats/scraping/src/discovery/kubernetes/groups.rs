@@ -45,18 +45,18 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
 
 impl Cluster {
     /// One group for each object of the role. An object is left out if it is too large, or to make its namespace or all groups fit into
-    /// `room`; then `skipped` gets its kind and name.
+    /// `budget`; then `skipped` gets its kind and name.
     pub fn groups(
         &self,
         role: KubernetesRole,
         attach: &AttachMetadata,
-        room: DiscoveryBudget,
+        budget: DiscoveryBudget,
         mut skipped: impl FnMut(Kind, &str),
     ) -> Vec<TargetGroup> {
         self.skipped().for_each(|(kind, key)| skipped(*kind, key));
-        let mut groups = FairGroups::new(room, room.for_one_namespace());
+        let mut groups = FairGroups::new(budget, budget.for_one_namespace());
         for object in self.all(role.kind()) {
-            let Ok(group) = self.group(role, attach, object, room.for_one_group()) else {
+            let Ok(group) = self.group(role, attach, object, budget.for_one_group()) else {
                 skipped(role.kind(), &key(object));
                 continue;
             };
@@ -72,15 +72,15 @@ impl Cluster {
         role: KubernetesRole,
         attach: &AttachMetadata,
         object: &Value,
-        mut room: DiscoveryBudget,
+        mut budget: DiscoveryBudget,
     ) -> Result<TargetGroup, DiscoveryError> {
         let (labels, targets) = match role {
-            KubernetesRole::Pod => (pod::pod_labels(self, attach, object), pod::targets(object, room)?),
+            KubernetesRole::Pod => (pod::pod_labels(self, attach, object), pod::targets(object, budget)?),
             KubernetesRole::Node => (node::node_labels(object), node::targets(object)),
-            KubernetesRole::Service => (service::service_labels(object), service::targets(object, room)?),
-            KubernetesRole::Ingress => (ingress::ingress_labels(object), ingress::targets(object, room)?),
+            KubernetesRole::Service => (service::service_labels(object), service::targets(object, budget)?),
+            KubernetesRole::Ingress => (ingress::ingress_labels(object), ingress::targets(object, budget)?),
             KubernetesRole::Endpoints | KubernetesRole::EndpointSlice => {
-                let mut pods = EndpointPods::new(self, attach, room);
+                let mut pods = EndpointPods::new(self, attach, budget);
                 let labels = if role == KubernetesRole::Endpoints {
                     endpoints::add_targets(object, &mut pods)?;
                     endpoints::endpoints_labels(self, object)
@@ -101,7 +101,7 @@ impl Cluster {
         if role == KubernetesRole::Pod && attach.node {
             self.attach_node(object, &mut group);
         }
-        room.admit(group)
+        budget.admit(group)
     }
 
     /// A pod whose node is unknown was filtered out by a node selector.

@@ -17,7 +17,7 @@ pub fn ingress_labels(ingress: &Value) -> LabelSet {
     meta.labels
 }
 
-pub fn targets(ingress: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
+pub fn targets(ingress: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let tls_hosts: Vec<&str> = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
     let mut targets = Vec::new();
     for rule in list(ingress, "/spec/rules") {
@@ -33,7 +33,7 @@ pub fn targets(ingress: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSe
             meta.set("ingress_host", host.clone());
             meta.set("ingress_path", if path.is_empty() { "/".to_owned() } else { path });
             meta.labels.set(ADDRESS, host.clone());
-            room.push(&mut targets, meta.labels)?;
+            budget.push(&mut targets, meta.labels)?;
         }
     }
     Ok(targets)

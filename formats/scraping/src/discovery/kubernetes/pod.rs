@@ -66,7 +66,7 @@ pub fn container_labels(container: &Value, is_init: bool, port: Option<&Value>) 
 }
 
 /// A pod without an address has no targets yet; a container without ports is one target at the address alone.
-pub fn targets(pod: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
+pub fn targets(pod: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let ip = text(pod, "/status/podIP");
     let mut targets = Vec::new();
     if ip.is_empty() {
@@ -80,7 +80,7 @@ pub fn targets(pod: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, 
             let mut meta = container_labels(container, is_init, port);
             meta.set("pod_container_id", id.clone().unwrap_or_default());
             meta.labels.set(ADDRESS, port.map_or(ip.clone(), |port| address(&ip, text(port, "/containerPort"))));
-            room.push(&mut targets, meta.labels)
+            budget.push(&mut targets, meta.labels)
         };
         let ports = list(container, "/ports");
         if ports.is_empty() {

@@ -16,7 +16,7 @@ pub fn service_labels(service: &Value) -> LabelSet {
     meta.labels
 }
 
-pub fn targets(service: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
+pub fn targets(service: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let host = format!("{}.{}.svc", text(service, "/metadata/name"), text(service, "/metadata/namespace"));
     let target = |port: &Value| {
         let mut meta = MetaLabels::new(PREFIX);
@@ -33,7 +33,7 @@ pub fn targets(service: &Value, mut room: DiscoveryBudget) -> Result<Vec<LabelSe
         meta.labels.set(ADDRESS, address(&host, text(port, "/port")));
         meta.labels
     };
-    room.collect(list(service, "/spec/ports").iter().map(target))
+    budget.collect(list(service, "/spec/ports").iter().map(target))
 }
 
 /// The load balancer IPs from the status, or else the requested one.
