@@ -238,7 +238,7 @@ impl Leadership {
         let [deletions, changes] = commit.into_writes();
         if !deletions.is_empty() {
             self.epoch.write(&self.node, deletions).await?;
-            // A write is answered before the local copy of the store shows it. The next commit must see the freed space, or it evicts again.
+            // A write is answered before the local copy of the store shows it. The next commit must see the space, or it evicts again.
             store::read(&self.node, store::deadline()).await?;
         }
         self.epoch.write(&self.node, changes).await
@@ -273,7 +273,7 @@ impl Leadership {
         let outcome = outcome.unwrap_or_else(|| Outcome::Retry { cause: "no majority of the cluster answers".to_string(), after_ms: None });
         self.report(&notification, start.elapsed(), &outcome);
         // If this leadership has ended, the next one resends the notification with the same idempotency key.
-        let _ = self.work(Queue::Outcomes, move |state, now_ms| state.note_outcome(&notification, outcome, now_ms)).await;
+        let _ = self.work(Queue::Outcomes, move |state, now_ms| state.record_outcome(&notification, outcome, now_ms)).await;
     }
 
     /// True while this node leads and reaches a majority; otherwise a new leader may already be sending.

@@ -178,12 +178,13 @@ impl ManagerState {
     /// Flushes the groups that are due. Retention uses `certain_ms`, a lower bound of the current time.
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
         let notifications = self.manager.tick(now_ms);
-        self.history.note_notified(&self.manager, &notifications, now_ms);
+        self.history.record_notified(&self.manager, &notifications, now_ms);
         let increments = self.manager.take_increments();
         if increments.partly_routed > 0 {
             tracing::error!(
                 alerts = increments.partly_routed,
-                "quota too small for all groups and inhibition rules of some alerts; use fewer routes with continue, integrations or inhibit_rules"
+                "quota too small for all groups and inhibition rules of some alerts; \
+                 use fewer routes with continue, integrations or inhibit_rules"
             );
         }
         self.context.metrics.add(increments);
@@ -196,7 +197,7 @@ impl ManagerState {
     }
 
     /// Records the outcome of an attempt, for the next flush and in the history.
-    pub fn note_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
+    pub fn record_outcome(&mut self, notification: &Notification, outcome: Outcome, now_ms: i64) {
         let mut attempt = entry_of(notification);
         (attempt.result, attempt.error) = match &outcome {
             Outcome::Done { .. } => {
@@ -382,7 +383,7 @@ mod tests {
         for (now_ms, instance) in [(31_000, 1000), (331_000, 1001)] {
             post(&mut state, (0..=instance).map(of_instance).collect(), now_ms - 1);
             let notification = state.tick(now_ms, now_ms).remove(0);
-            state.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, now_ms);
+            state.record_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, now_ms);
             for change in state.changes() {
                 let KvChange::Put { key, value } = change else { continue };
                 entries.insert(key, serde_json::json!({"version": 1, "value": format!("={}", String::from_utf8_lossy(&value))}));
@@ -437,7 +438,7 @@ mod tests {
         let is_other = |notification: &Notification| notification.receiver.contains("hooks.test");
         let notification = state.tick(32_000, 32_000).into_iter().find(is_other).expect("the other sender's");
         commit(&mut state, &mut meta, 32_000);
-        state.note_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, 32_000);
+        state.record_outcome(&notification, Outcome::Done { memory: BTreeMap::new() }, 32_000);
         commit(&mut state, &mut meta, 32_000);
 
         let mut next = ManagerState::load(state.context.clone(), &meta.kv, 33_000).expect("readable");

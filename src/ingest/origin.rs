@@ -71,7 +71,7 @@ impl Origin {
         }
     }
 
-    pub fn note_refusal(&self, text: String) {
+    pub fn record_refusal(&self, text: String) {
         *self.last_refusal.lock() = Some((Instant::now(), text));
     }
 

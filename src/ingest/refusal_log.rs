@@ -115,13 +115,13 @@ impl RefusalLog {
             _ => ingest.samples_invalid.add(samples),
         }
         let counted = if cause == RefusalCause::InvalidExemplar { 0 } else { samples };
-        origin.note_refusal(RefusalSummary { samples: counted, reasons: shortened(example) }.to_string());
+        origin.record_refusal(RefusalSummary { samples: counted, reasons: shortened(example) }.to_string());
         self.enter(origin, cause, (samples, 0), example, clock::now_ms());
     }
 
     /// Records a request or scrape that was rejected as a whole, and whose samples could not be counted.
     pub fn record_request(&self, origin: &Origin, cause: RefusalCause, reason: &str) {
-        origin.note_refusal(shortened(reason));
+        origin.record_refusal(shortened(reason));
         self.enter(origin, cause, (0, 1), reason, clock::now_ms());
     }
 

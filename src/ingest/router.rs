@@ -108,7 +108,7 @@ impl Router {
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(start);
         let misses = routed.cache_misses() as u64;
-        if misses > 0 && self.cache.is_crowded() {
+        if misses > 0 && self.cache.needs_growth() {
             self.cache.grow_to_fit(self.live_series(topology));
         }
         self.metrics.ingest.series_cache_misses.add(misses);

@@ -87,7 +87,7 @@ impl SeriesLimits {
         !self.settings.by_selector.is_empty()
     }
 
-    /// How many new series each selector's limit allows, for one request. A shard without a local replica is assumed to be as full as a local one.
+    /// What each selector's limit still allows, for one request. A shard without a local replica is assumed to be as full as a local one.
     pub fn selector_quotas<'a>(&'a self, replica_of: impl Fn(ShardId) -> Option<Arc<Shard>> + 'a, shards: u32) -> SelectorQuotas<'a> {
         let any = move |shard| replica_of(shard).or_else(|| (0..shards).find_map(&replica_of));
         SelectorQuotas {

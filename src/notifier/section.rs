@@ -56,7 +56,7 @@ impl Section {
     }
 
     /// Applies the latest results of discovery.
-    pub fn look(&self) {
+    pub fn apply_discovery(&self) {
         let mut found = self.found.lock();
         let groups: Vec<_> = self.discoverers.iter().map(Discoverer::groups).collect();
         let is_same = |(one, other): (&Option<Arc<_>>, &Option<Arc<_>>)| one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr);

@@ -50,7 +50,7 @@ impl Notifier {
     /// Follows the cluster's configuration and discovery until `stop` is cancelled; then no more alerts are sent.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut configuration = self.scraper.watch_configuration();
-        let mut looks = tokio::time::interval(POLL_INTERVAL);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
@@ -58,7 +58,7 @@ impl Notifier {
                     Ok(()) => self.follow(&Arc::clone(&configuration.borrow_and_update().1)),
                     Err(_) => break,
                 },
-                _ = looks.tick() => self.sections.load().iter().for_each(|section| section.look()),
+                _ = ticks.tick() => self.sections.load().iter().for_each(|section| section.apply_discovery()),
             }
         }
         self.sections.store(Arc::default());

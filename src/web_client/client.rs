@@ -47,7 +47,7 @@ impl WebClient {
         self.credentials.add_to(&mut request.headers).await?;
         let response = follow(&self.transport, request).await?;
         if let (Some(tokens), StatusCode::UNAUTHORIZED) = (&self.credentials.tokens, response.status()) {
-            tokens.note_refusal();
+            tokens.record_refusal();
         }
         Ok(response)
     }

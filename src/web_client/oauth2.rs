@@ -84,7 +84,7 @@ impl Tokens {
     }
 
     /// Call after a status 401: the token may have been revoked, and the next request gets a new one.
-    pub fn note_refusal(&self) {
+    pub fn record_refusal(&self) {
         // If the lock is held, a new token is probably being fetched.
         if let Ok(mut state) = self.state.try_lock() {
             state.token.take_if(|token| token.asked.elapsed() >= REPLACED_AFTER);

@@ -31,7 +31,7 @@ pub struct Tls {
 struct Current {
     tls: Tls,
     stamps: Vec<Option<Stamp>>,
-    looked: Instant,
+    checked_at: Instant,
 }
 
 /// Identifies one version of a file; a swapped symlink has another inode.
@@ -51,10 +51,10 @@ impl TlsFiles {
     pub async fn current(&self) -> Result<Tls, String> {
         let mut current = self.current.lock().await;
         if let Some(known) = current.as_mut() {
-            if known.looked.elapsed() >= POLL_INTERVAL && known.stamps == stamps(&self.config) {
-                known.looked = Instant::now();
+            if known.checked_at.elapsed() >= POLL_INTERVAL && known.stamps == stamps(&self.config) {
+                known.checked_at = Instant::now();
             }
-            if known.looked.elapsed() < POLL_INTERVAL {
+            if known.checked_at.elapsed() < POLL_INTERVAL {
                 return Ok(known.tls.clone());
             }
         }
@@ -63,7 +63,7 @@ impl TlsFiles {
         let (stamps, client) = reading.await.map_err(|error| error.to_string())?;
         let client = client.map_err(|problem| format!("tls_config: {problem}"))?;
         let tls = Tls { client, generation: current.as_ref().map_or(0, |before| before.tls.generation + 1) };
-        *current = Some(Current { tls: tls.clone(), stamps, looked: Instant::now() });
+        *current = Some(Current { tls: tls.clone(), stamps, checked_at: Instant::now() });
         Ok(tls)
     }
 }

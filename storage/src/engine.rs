@@ -179,7 +179,7 @@ impl Engine {
         let first_bucket = bucket_of(now_ms.saturating_sub(self.history_ms()));
         let first_day = day_of_bucket(first_bucket);
         self.db.expire_before(first_bucket, now_ms);
-        if let Err(error) = self.db.note_retention(now_ms).and(self.db.note_expiry(now_ms)) {
+        if let Err(error) = self.db.record_retention(now_ms).and(self.db.record_expiry(now_ms)) {
             // Continue: if the disk is full, dropping data is all the more urgent.
             tracing::warn!(%error, "failed to record the retention and expiry times");
         }

@@ -102,7 +102,7 @@ impl Manager {
                 owe_missed_alerts(&mut entry, before.filter_map(|other| group.log.get(&other.name)), &visible);
             }
             for fingerprint in &muted_ends {
-                changed |= entry.note_unconfirmed_end(*fingerprint);
+                changed |= entry.record_unconfirmed_end(*fingerprint);
             }
             let trigger = if is_flush || takes_over { Some(FlushTrigger::Flush) } else { are_ends_due.then_some(FlushTrigger::Ends) };
             match trigger {
@@ -167,7 +167,7 @@ impl Manager {
         if reason == Reason::FirstNotification {
             entry.memory.clear();
         }
-        entry.note_firing(&firing);
+        entry.record_firing(&firing);
         entry.pending = Some(PendingNotification {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
             reason,

@@ -111,7 +111,7 @@ impl Notification {
         alerts.sort_by_key(|alert| !alert.firing);
         alerts.truncate(count);
         let left_out = self.left_out + self.alerts.len() - alerts.len();
-        note_left_out(&mut alerts, left_out);
+        annotate_truncated(&mut alerts, left_out);
         Notification { alerts, left_out, ..self.clone() }
     }
 
@@ -218,11 +218,11 @@ pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) 
     };
     let mut alerts: Vec<NotifiedAlert> = alerts.into_iter().map(notified).collect();
     let left_out = count - alerts.len();
-    note_left_out(&mut alerts, left_out);
+    annotate_truncated(&mut alerts, left_out);
     (alerts, left_out)
 }
 
-fn note_left_out(alerts: &mut [NotifiedAlert], count: usize) {
+fn annotate_truncated(alerts: &mut [NotifiedAlert], count: usize) {
     if let Some(last) = alerts.last_mut().filter(|_| count > 0) {
         let text = format!("{count} more alerts of this group are not shown here: the text would be too long");
         Arc::make_mut(&mut last.alert).annotations.put(LEFT_OUT, text);

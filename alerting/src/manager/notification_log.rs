@@ -158,7 +158,7 @@ impl NotificationLogEntry {
     }
 
     /// Records that an alert has resolved, and the integration may not know it. Returns whether that is new.
-    pub fn note_unconfirmed_end(&mut self, fingerprint: u64) -> bool {
+    pub fn record_unconfirmed_end(&mut self, fingerprint: u64) -> bool {
         self.awaits_end(fingerprint) && self.ended.0.insert(fingerprint)
     }
 
@@ -209,14 +209,14 @@ impl NotificationLogEntry {
         if let Some(pending) = self.pending.take().filter(|_| may_have_arrived) {
             self.owed.0.extend(pending.firing.0);
             for fingerprint in pending.resolved.0 {
-                self.note_unconfirmed_end(fingerprint);
+                self.record_unconfirmed_end(fingerprint);
             }
         }
     }
 
     /// Call before these alerts are notified. One that fires again after an unconfirmed resolution needs new idempotency keys, for this
     /// notification and for its next resolution. It is in `owed` until its new firing is delivered.
-    pub fn note_firing(&mut self, firing: &Fingerprints) {
+    pub fn record_firing(&mut self, firing: &Fingerprints) {
         let again: Vec<u64> = self.ended.0.intersection(&firing.0).copied().collect();
         self.count += u64::from(!again.is_empty());
         for fingerprint in again {
@@ -319,7 +319,7 @@ mod tests {
         entry.give_up(true);
         assert_eq!(entry.count, 0);
         for _ in 0..2 {
-            entry.note_firing(&set(&[1]));
+            entry.record_firing(&set(&[1]));
             assert_eq!(entry.count, 1, "firing again gets one new key");
         }
         let mut refused = NotificationLogEntry { pending: Some(pending), ..NotificationLogEntry::default() };
@@ -331,10 +331,10 @@ mod tests {
     fn an_alert_that_flaps_without_responses_repeats_no_key() {
         let mut entry = entry(&[1], &[]);
         for count in 1..4 {
-            entry.note_unconfirmed_end(1);
+            entry.record_unconfirmed_end(1);
             for _ in 0..2 {
                 assert!(decide(&entry, &[1], &[], 1100).is_some(), "the firing is sent until it is confirmed");
-                entry.note_firing(&set(&[1]));
+                entry.record_firing(&set(&[1]));
                 assert_eq!(entry.count, count);
             }
             assert_eq!(decide(&entry, &[], &[1], 1100), Some(Reason::AllResolved));
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn what_ended_while_muted_and_fires_again_is_new() {
         let mut entry = entry(&[1], &[]);
-        assert!(entry.note_unconfirmed_end(1) && !entry.note_unconfirmed_end(1) && !entry.note_unconfirmed_end(7));
+        assert!(entry.record_unconfirmed_end(1) && !entry.record_unconfirmed_end(1) && !entry.record_unconfirmed_end(7));
         assert_eq!(decide(&entry, &[1], &[], 1100), Some(Reason::NewAlerts));
         entry.succeed(set(&[1]), set(&[]), true, 1100);
         assert_eq!(decide(&entry, &[1], &[], 1200), None);

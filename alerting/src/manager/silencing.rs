@@ -53,7 +53,7 @@ impl Manager {
         let silences = Arc::make_mut(&mut self.current.silences);
         silences.put(silence);
         if let Some(position) = silences.index(&id) {
-            self.note_matches(position, &matching);
+            self.record_matches(position, &matching);
         }
         Ok(id)
     }
@@ -69,7 +69,7 @@ impl Manager {
         Ok(matching)
     }
 
-    fn note_matches(&mut self, position: usize, matching: &[u64]) {
+    fn record_matches(&mut self, position: usize, matching: &[u64]) {
         for (fingerprint, record) in &mut self.current.alerts {
             let matches = matching.binary_search(fingerprint).is_ok();
             if record.silences.as_ref().is_some_and(|positions| positions.contains(position) != matches) {

@@ -155,11 +155,11 @@ impl SharedBudget {
         if bytes <= self.bytes_left.get() && !self.is_exceeded() {
             return Ok(());
         }
-        self.note_too_large();
+        self.record_too_large();
         Err(format!("{TEXT_TOO_LONG} the memory for one message allows; shorten the templates or what they list"))
     }
 
-    pub(super) fn note_too_large(&self) {
+    pub(super) fn record_too_large(&self) {
         self.is_exceeded.set(self.is_small);
     }
 

@@ -49,7 +49,7 @@ impl Templates {
         let rendered = rendered.unwrap_or_else(|message| Err(failure(message)));
         match &rendered {
             Ok(output) => budget.hold_text(output).map_err(failure)?,
-            Err(error) if is_too_large(&error.message) => budget.note_too_large(),
+            Err(error) if is_too_large(&error.message) => budget.record_too_large(),
             Err(_) => {}
         }
         rendered

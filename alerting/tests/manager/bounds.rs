@@ -1,4 +1,4 @@
-//! Limits on what one sender can use: memory, matching work, and the size of responses and notifications. Other senders must not be affected.
+//! Limits on what one sender can use: memory, matching work, and the size of responses and notifications. Others must not be affected.
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::api::{Parameters, Server, Write, read};

@@ -342,7 +342,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
             match labels.position(&name) {
                 Some(other) if labels.labels[other].1.is_empty() => labels.labels[other].1 = value,
                 Some(other) => {
-                    self.note_joined(&attributes[..position], key, &name);
+                    self.record_joined(&attributes[..position], key, &name);
                     let joined = labels.labels[other].1.to_mut();
                     joined.push(';');
                     joined.push_str(&value);
@@ -354,7 +354,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
     }
 
     #[cold]
-    fn note_joined(&mut self, earlier: &[(&str, Cow<str>)], key: &str, name: &str) {
+    fn record_joined(&mut self, earlier: &[(&str, Cow<str>)], key: &str, name: &str) {
         let namer = self.namer;
         self.first_joined.get_or_insert_with(|| {
             let other = earlier.iter().map(|(key, _)| *key).find(|key| namer.build(key).is_ok_and(|built| built == name)).unwrap_or(key);

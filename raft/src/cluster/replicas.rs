@@ -103,7 +103,7 @@ impl ReplicaManager {
         }
         self.learn_addresses(&state).await;
         let wanted = state.groups_of(self.context.local());
-        self.look_for_damage(&wanted).await;
+        self.check_for_damage(&wanted).await;
         for &group in wanted.iter().filter(|group| **group != META_GROUP) {
             if self.context.groups.is_healing(group) {
                 continue;
@@ -132,7 +132,7 @@ impl ReplicaManager {
 
     /// Starts to repair newly found damage. A database that is damaged as a whole is recreated at the next start, once other nodes have
     /// intact replicas of all its shards. Until then the node serves what it can read.
-    async fn look_for_damage(&self, wanted: &BTreeSet<GroupId>) {
+    async fn check_for_damage(&self, wanted: &BTreeSet<GroupId>) {
         let engine = &self.context.common.engine;
         if let Some(reason) = engine.damage() {
             let shards = wanted.iter().copied().filter(|group| *group != META_GROUP);
@@ -313,7 +313,7 @@ impl ReplicaManager {
         match stopped.reason {
             StopReason::Storage(reason) => {
                 let engine = &self.context.common.engine;
-                // The damage was recorded when it was read; see `look_for_damage`.
+                // The damage was recorded when it was read; see `check_for_damage`.
                 if engine.damage().is_some() || shard_of(group).is_some_and(|shard| engine.is_damaged(shard)) {
                     return;
                 }

@@ -21,7 +21,7 @@ use crate::transport::peers::Lane;
 use crate::types::{GroupId, LogLine, META_GROUP, NodeId, group_of};
 
 /// How many times [`log_listing`] checks the log before it returns an empty listing.
-const LOG_LOOKS: u32 = 20;
+const LOG_LISTING_ATTEMPTS: u32 = 20;
 const LOG_PAUSE: Duration = Duration::from_millis(10);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -98,7 +98,7 @@ pub fn last_committed(group: &Group) -> Option<wire::LogId> {
 
 /// See [`crate::Node::log_listing`].
 pub fn log_listing(group: &Group, range: Range<u64>) -> io::Result<Vec<LogLine>> {
-    for _ in 0..LOG_LOOKS {
+    for _ in 0..LOG_LISTING_ATTEMPTS {
         if holds_committed(group)? {
             return group.log.listing(range);
         }

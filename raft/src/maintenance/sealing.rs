@@ -76,7 +76,7 @@ pub async fn run(context: Arc<NodeContext>) {
             }
             history.watch(group.log.appended_bytes());
             // Images are also made on request, and for followers.
-            history.note_image(group.snapshot_index(), group.log.appended_bytes());
+            history.record_image(group.snapshot_index(), group.log.appended_bytes());
             if is_due(&context, &group, history)
                 && let Err(error) = seal(&context, &group, history).await
             {
@@ -110,7 +110,7 @@ impl History {
     }
 
     /// Records an image up to the entry `upto`, if it is new. At most `appended` bytes had been appended to the log by then.
-    fn note_image(&mut self, upto: Option<u64>, appended: u64) {
+    fn record_image(&mut self, upto: Option<u64>, appended: u64) {
         if upto > self.newest_image.0 {
             self.newest_image = (upto, Instant::now());
             self.images.extend(upto.map(|upto| (upto, appended)));
@@ -204,7 +204,7 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
     assert!(Some(upto) <= durable, "invariant: group {} has a snapshot up to {upto} and is durable up to {durable:?}", group.id);
     tracing::info!(node = context.local(), group = group.id, upto, took_ms = begun.elapsed().as_millis() as u64, "sealed");
     (history.sealed_at, history.replayed, history.sealed_bytes) = (Instant::now(), 0, appended);
-    history.note_image(Some(upto), appended);
+    history.record_image(Some(upto), appended);
     purge(context, group, history, None).await;
     Ok(())
 }

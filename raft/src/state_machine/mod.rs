@@ -206,7 +206,7 @@ fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, r
 fn apply_to_shard(shard: &Shard, applied_batches: &mut AppliedBatches, run: JointEntries) -> Result<(), storage::StorageError> {
     for (entry, responder) in run.entries {
         let index = entry.log_id.index();
-        shard.note_term(index, EntryAt::from(&entry.log_id).term);
+        shard.record_term(index, EntryAt::from(&entry.log_id).term);
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
                 let parts = applied_batches.apply_batches(index, payload, |body| shard.apply(index, body).map(|applied| applied.parts))?;

@@ -138,7 +138,7 @@ impl History {
     }
 
     /// Records the start of alerts that are about to be notified, if no scan has done so yet.
-    pub fn note_notified(&mut self, manager: &Manager, notifications: &[Notification], now_ms: i64) {
+    pub fn record_notified(&mut self, manager: &Manager, notifications: &[Notification], now_ms: i64) {
         for notified in notifications.iter().flat_map(|notification| &notification.alerts) {
             if notified.firing
                 && !self.firing.contains_key(&notified.fingerprint)

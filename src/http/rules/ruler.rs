@@ -48,9 +48,9 @@ pub async fn group(
 }
 
 /// Serializes to a group's definition without its secrets. Only the group that is being written is copied.
-struct ShownGroup(Arc<RuleGroup>);
+struct RedactedGroup(Arc<RuleGroup>);
 
-impl Serialize for ShownGroup {
+impl Serialize for RedactedGroup {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut definition = self.0.definition.clone();
         shown::hide_address(&mut definition.labels);
@@ -59,13 +59,13 @@ impl Serialize for ShownGroup {
     }
 }
 
-async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<ShownGroup>>, Failure> {
-    let mut namespaces: BTreeMap<String, Vec<ShownGroup>> = BTreeMap::new();
+async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<RedactedGroup>>, Failure> {
+    let mut namespaces: BTreeMap<String, Vec<RedactedGroup>> = BTreeMap::new();
     for view in shown::groups(app).await? {
         let group = view.group;
         // A placeholder for a group that this node cannot parse must not be exported and posted back.
         if is_wanted(&group.id.namespace) && group.error.is_none() {
-            namespaces.entry(group.id.namespace.clone()).or_default().push(ShownGroup(group));
+            namespaces.entry(group.id.namespace.clone()).or_default().push(RedactedGroup(group));
         }
     }
     Ok(namespaces)

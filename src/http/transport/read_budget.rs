@@ -1,7 +1,7 @@
 //! A limit on the memory that a node uses for incoming requests and unsent responses. Each client has a share of it (see [`Shares`]). Write
 //! bodies have a separate budget.
 //!
-//! The queues of unsent responses are kept here so that one can be dropped when a client needs memory: the response that has stalled longest,
+//! The queues of unsent responses are kept here so that one can be dropped when a client needs memory: the one that has stalled longest,
 //! among those of that client and of clients that use more. So clients that do not read their responses cannot block others.
 
 use std::collections::{HashMap, VecDeque};

@@ -107,12 +107,12 @@ impl Routed {
             is_reserve_used_up: false,
             refusals,
         };
-        routed.look_into_cache(cache, secret);
+        routed.look_up_in_cache(cache, secret);
         // Keys that are in the cache were checked before.
         if routed.columns.check_keys(&routed.body, &routed.resolved.series)? == KeyCheck::DecodedAgain {
             routed.locations.clear();
             routed.resolved = Resolved::default();
-            routed.look_into_cache(cache, secret);
+            routed.look_up_in_cache(cache, secret);
         }
         Ok(routed)
     }
@@ -159,7 +159,7 @@ impl Routed {
         self.open_lookups = self.look_up(cache, lookup);
     }
 
-    fn look_into_cache(&mut self, cache: &SeriesCache, secret: u64) {
+    fn look_up_in_cache(&mut self, cache: &SeriesCache, secret: u64) {
         let view = cache.view();
         let count = self.columns.series_count();
         self.locations.reserve_exact(count);

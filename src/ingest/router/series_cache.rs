@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 /// Slots of a fresh table.
 const SLOTS_AT_FIRST: usize = 1 << 14;
 const SLOTS_A_LINE: usize = 4;
-/// A table is crowded when more than this share is used.
-const CROWDED: (usize, usize) = (5, 8);
+/// A table needs to grow when more than this share is used.
+const LOAD_FACTOR_MAX: (usize, usize) = (5, 8);
 
 /// Where a series' samples go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,17 +88,17 @@ impl SeriesCache {
     }
 
     /// Whether [`Self::grow_to_fit`] may help.
-    pub fn is_crowded(&self) -> bool {
+    pub fn needs_growth(&self) -> bool {
         let table = self.table.load();
-        table.is_crowded() && table.slots() < self.slots_max
+        table.needs_growth() && table.slots() < self.slots_max
     }
 
     /// Grows the table to fit `living` active series. The other entries are inactive series, and get evicted.
     pub fn grow_to_fit(&self, living: usize) {
-        let enough = (living * CROWDED.1 / CROWDED.0 + 1).next_power_of_two();
+        let enough = (living * LOAD_FACTOR_MAX.1 / LOAD_FACTOR_MAX.0 + 1).next_power_of_two();
         // Another thread is already growing the table.
         let Some(_growing) = self.growing.try_lock() else { return };
-        while self.is_crowded() && self.table.load().slots() < enough {
+        while self.needs_growth() && self.table.load().slots() < enough {
             self.grow();
         }
     }
@@ -170,8 +170,8 @@ impl Table {
         self.lines.len() * SLOTS_A_LINE
     }
 
-    fn is_crowded(&self) -> bool {
-        self.used.load(Ordering::Relaxed) > self.slots() / CROWDED.1 * CROWDED.0
+    fn needs_growth(&self) -> bool {
+        self.used.load(Ordering::Relaxed) > self.slots() / LOAD_FACTOR_MAX.1 * LOAD_FACTOR_MAX.0
     }
 
     /// The two lines that may hold a key.
@@ -272,7 +272,7 @@ mod tests {
         let cache = SeriesCache::new(1 << 20);
         for number in 0..100_000 {
             cache.insert([(key(number), location(number))]);
-            if cache.is_crowded() {
+            if cache.needs_growth() {
                 cache.grow_to_fit(10_000);
             }
         }

@@ -22,7 +22,7 @@ pub fn client(config: &ConsulSd) -> WebClient {
     WebClient::new(&http)
 }
 
-pub async fn look(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
+pub async fn discover(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<Refresh, String> {
     let budget = results.budget;
     let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {

@@ -30,7 +30,7 @@ const PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 
 type Parameters = BTreeMap<String, String>;
 
-pub async fn look(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
+pub async fn discover(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
     let region = region(config).await?;
     let keys = keys(config, client, &region, results.budget).await?;
     let service = Service { client, region: &region, keys, endpoint: &config.endpoint, budget: results.budget };

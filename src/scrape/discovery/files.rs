@@ -34,8 +34,8 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
     loop {
         let (config, budget, before) = (config.clone(), results.budget, results.groups().unwrap_or_default());
         let looking = spawn_blocking(move || {
-            let looked = look(&config, budget, &before, &mut known);
-            (known, looked)
+            let discovered = discover(&config, budget, &before, &mut known);
+            (known, discovered)
         });
         let Ok((files, (refresh, errors))) = looking.await else { return };
         known = files;
@@ -46,7 +46,7 @@ pub async fn follow(config: FileSd, results: &DiscoveryResults) {
 }
 
 /// Reads the files that have changed, and returns the errors too. `before` has the current groups of the section.
-fn look(config: &FileSd, budget: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
+fn discover(config: &FileSd, budget: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
     let (mut refresh, mut errors, mut there) = (Refresh::default(), Vec::new(), BTreeSet::new());
     for pattern in &config.files {
         match Disk.matching(&pattern.0) {
@@ -103,7 +103,7 @@ mod tests {
     /// One refresh: the number of targets in each group, and the errors.
     fn refreshed(pattern: PathBuf, (results, known): &mut (DiscoveryResults, KnownFiles)) -> (Vec<usize>, Vec<String>) {
         let config = FileSd { files: vec![FilePath(pattern)], ..FileSd::default() };
-        let (refresh, errors) = look(&config, results.budget, &results.groups().unwrap_or_default(), known);
+        let (refresh, errors) = discover(&config, results.budget, &results.groups().unwrap_or_default(), known);
         results.found(refresh);
         (results.groups().expect("groups").iter().map(|group| group.targets.len()).collect(), errors)
     }

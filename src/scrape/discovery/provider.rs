@@ -68,14 +68,14 @@ impl Provider {
         match self {
             Provider::File(config) => files::follow(config, results).await,
             Provider::Kubernetes(config) => kubernetes::follow(*config, results).await,
-            Provider::Dns(config) => poll(config.refresh_interval, results, || look_by_dns(&config, results)).await,
+            Provider::Dns(config) => poll(config.refresh_interval, results, || discover_by_dns(&config, results)).await,
             Provider::Consul(config) => {
                 let client = consul::client(&config);
-                poll(config.refresh_interval, results, || consul::look(&config, &client, results)).await;
+                poll(config.refresh_interval, results, || consul::discover(&config, &client, results)).await;
             }
             Provider::Http(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(look_by_http(&config, &client, budget))).await;
+                poll(config.refresh_interval, results, || in_time(discover_by_http(&config, &client, budget))).await;
             }
             Provider::Docker(config) => {
                 let client = WebClient::new(&config.http_config);
@@ -87,20 +87,20 @@ impl Provider {
             }
             Provider::Ec2(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(ec2::look(&config, &client, results))).await;
+                poll(config.refresh_interval, results, || in_time(ec2::discover(&config, &client, results))).await;
             }
         }
     }
 }
 
-/// Calls `look` at each interval, and sooner after a failure.
-async fn poll<R, F>(interval: Duration, results: &DiscoveryResults, look: impl Fn() -> F)
+/// Calls `discover` at each interval, and sooner after a failure.
+async fn poll<R, F>(interval: Duration, results: &DiscoveryResults, discover: impl Fn() -> F)
 where
     R: Into<Refresh>,
     F: Future<Output = Result<R, String>>,
 {
     loop {
-        let refresh: Result<Refresh, String> = look().await.map(Into::into);
+        let refresh: Result<Refresh, String> = discover().await.map(Into::into);
         let pause = if refresh.as_ref().is_ok_and(|refresh| refresh.unanswered.is_empty()) { interval } else { interval.min(RETRY) };
         match refresh {
             Ok(refresh) => results.found(refresh),
@@ -110,7 +110,7 @@ where
     }
 }
 
-async fn look_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+async fn discover_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("x-prometheus-refresh-interval-seconds", HeaderValue::from(config.refresh_interval.as_secs()));
     let response = client.get(&config.url.0, None, headers).await?;
@@ -125,7 +125,7 @@ async fn look_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudg
     reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-async fn look_by_dns(config: &DnsSd, results: &DiscoveryResults) -> Result<Refresh, String> {
+async fn discover_by_dns(config: &DnsSd, results: &DiscoveryResults) -> Result<Refresh, String> {
     let resolver = &Resolver::read().await?;
     let look_up = |name: String| async move {
         let records = resolver.look_up(&name, config.r#type).await;

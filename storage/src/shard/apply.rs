@@ -95,7 +95,7 @@ impl ShardState {
             scratch.skipped = Some(Skipped::all());
             outcomes.push(self.apply_part(index, part, &key, &mut exemplars, &mut applied, scratch)?);
             if let Some(skipped) = scratch.skipped.take() {
-                applied.journal.note_skipped(index, position, skipped);
+                applied.journal.record_skipped(index, position, skipped);
             }
         }
         if let Some(first_ms) = scratch.first_ms.take() {
@@ -166,7 +166,7 @@ impl ShardState {
         if let Some(first_ms) = first_ms {
             outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms)?;
             if outcome.accepted > 0 {
-                applied.journal.note_stored(index, first_ms);
+                applied.journal.record_stored(index, first_ms);
             }
         }
         self.apply_exemplars(index, &reader, self.series.count(), &scratch.numbers, exemplars, &mut outcome);

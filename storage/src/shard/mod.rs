@@ -96,7 +96,7 @@ impl Shard {
 
     /// Call before each log entry, of any kind, with its term. If the image has an entry of an earlier term at this index, it was made from
     /// a different log, and the shard is reported as damaged.
-    pub fn note_term(&self, index: u64, term: u64) {
+    pub fn record_term(&self, index: u64, term: u64) {
         let state = self.state();
         let mut applied = state.series.applied();
         if index > applied.index {

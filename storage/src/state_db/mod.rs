@@ -96,7 +96,7 @@ pub(crate) struct StateDb {
     first_bucket: AtomicI64,
     latest_expiry_ms: AtomicI64,
     expired_ms: Mutex<[i64; 3]>,
-    /// See [`Self::note_retention`].
+    /// See [`Self::record_retention`].
     retention_shortened_ms: Mutex<Option<i64>>,
     hash_key: Mutex<Option<HashKey>>,
     generation: Mutex<u32>,
@@ -194,7 +194,7 @@ impl StateDb {
     }
 
     /// Records durably what is about to expire as of this time. It writes once in two hours.
-    pub fn note_expiry(&self, now_ms: i64) -> Result<()> {
+    pub fn record_expiry(&self, now_ms: i64) -> Result<()> {
         let start = |age_ms: i64| keys::bucket_start(keys::bucket_of(now_ms.saturating_sub(age_ms)));
         let (mut known, retentions_ms) = (self.expired_ms.lock(), self.options.retentions_ms());
         let expired_ms = std::array::from_fn(|at| known[at].max(start(retentions_ms[at])).min(start(0)));
@@ -205,7 +205,7 @@ impl StateDb {
     }
 
     /// Once per process: durably records the retention of raw samples and, if it is shorter than in the previous run, the time.
-    pub fn note_retention(&self, now_ms: i64) -> Result<()> {
+    pub fn record_retention(&self, now_ms: i64) -> Result<()> {
         let mut shortened_ms = self.retention_shortened_ms.lock();
         if shortened_ms.is_some() {
             return Ok(());

@@ -290,12 +290,12 @@ fn series_with_long_labels_are_removed_a_few_at_a_time() {
 #[test]
 fn an_image_of_another_log_is_damaged() {
     let mut node = Replica::new();
-    node.shard().note_term(1, 3);
+    node.shard().record_term(1, 3);
     node.apply(&sample("x", BASE_MS, 1.0));
     node.seal();
     node.restart(|_| 0);
     for (term, is_damaged) in [(3, false), (4, true)] {
-        node.shard().note_term(1, term);
+        node.shard().record_term(1, term);
         assert_eq!(node.engine().is_damaged(0), is_damaged);
     }
 }

@@ -38,7 +38,7 @@ struct Listing<'a> {
 
 /// An alert as it is listed.
 #[derive(Clone, Copy)]
-struct Shown<'a> {
+struct GettableAlert<'a> {
     listing: &'a Listing<'a>,
     fingerprint: u64,
     record: &'a AlertRecord,
@@ -61,15 +61,15 @@ struct Receiver<'a> {
 }
 
 /// A group as it is listed. Its route's labels are rendered while it is written, so that the limit on the reply applies to them.
-struct ShownGroup<'a> {
+struct GettableGroup<'a> {
     listing: &'a Listing<'a>,
     node: &'a Node,
     labels: Pairs<'a>,
-    alerts: Vec<Shown<'a>>,
+    alerts: Vec<GettableAlert<'a>>,
     budget: &'a SharedBudget,
 }
 
-impl Serialize for ShownGroup<'_> {
+impl Serialize for GettableGroup<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("alerts", &self.alerts)?;
@@ -101,7 +101,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The firing alerts that match the request, sorted by fingerprint.
-    fn alerts(&self, parameters: &Parameters) -> Result<Vec<Shown<'_>>, Reply> {
+    fn alerts(&self, parameters: &Parameters) -> Result<Vec<GettableAlert<'_>>, Reply> {
         let [active, silenced, inhibited] = ["active", "silenced", "inhibited"].map(|name| parameters.flag(name));
         let (matchers, mut work, mut found) = (parameters.filter()?, filter_work(), Vec::new());
         for (fingerprint, record) in self.snapshot.alerts.iter().filter(|(_, record)| !record.alert.is_resolved(self.now_ms)) {
@@ -111,14 +111,14 @@ impl<'a> Listing<'a> {
             // An alert that has no route yet because of the memory limit is always listed.
             let is_routed = record.routes.is_empty() || record.routes.iter().any(|node| self.wanted_nodes[*node]);
             if wanted && is_routed && all_match_within(matchers, &record.alert.labels, &mut work)? {
-                found.push(Shown { listing: self, fingerprint: *fingerprint, record, muted_by: &[] });
+                found.push(GettableAlert { listing: self, fingerprint: *fingerprint, record, muted_by: &[] });
             }
         }
         Ok(found)
     }
 }
 
-impl Shown<'_> {
+impl GettableAlert<'_> {
     fn status(&self) -> Status<'_> {
         let Listing { snapshot, active, now_ms, .. } = self.listing;
         let sources = snapshot.inhibition.inhibited_by(&self.record.roles, *now_ms).take(MUTING_MAX);
@@ -134,7 +134,7 @@ impl Shown<'_> {
     }
 }
 
-impl Serialize for Shown<'_> {
+impl Serialize for GettableAlert<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (alert, nodes) = (&self.record.alert, self.listing.snapshot.tree.nodes());
         let receivers: Vec<_> = self.record.routes.iter().map(|node| Receiver { name: &nodes[*node].receiver }).collect();
@@ -163,27 +163,27 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Resu
     let (listing, with_muted, nodes) = (Listing::new(snapshot, parameters, now_ms)?, parameters.flag("muted"), snapshot.tree.nodes());
     let muted_by: Vec<Vec<String>> = (0..nodes.len()).map(|node| snapshot.muted_by(node, now_ms)).collect();
     let is_wanted = |index: &usize| listing.wanted_nodes[*index] && (with_muted || muted_by[*index].is_empty());
-    let mut groups: BTreeMap<_, Vec<Shown>> = BTreeMap::new();
+    let mut groups: BTreeMap<_, Vec<GettableAlert>> = BTreeMap::new();
     for alert in listing.alerts(parameters)? {
         let record = alert.record;
         for index in record.routes.iter().copied().filter(is_wanted) {
             let node = &nodes[index];
             let labels = Pairs(record.group_pairs(node).collect());
             let order = (label_set_order(labels.0.iter().copied()), labels, (&node.receiver, &node.key, node.ordinal), index);
-            groups.entry(order).or_default().push(Shown { muted_by: &muted_by[index], ..alert });
+            groups.entry(order).or_default().push(GettableAlert { muted_by: &muted_by[index], ..alert });
         }
     }
     let budget = SharedBudget::for_groups(groups.len());
     let mut found = Vec::new();
     for ((_, labels, _, index), mut alerts) in groups {
-        alerts.sort_by_cached_key(|&Shown { record, .. }| notification_order(&record.alert.labels));
-        found.push(ShownGroup { listing: &listing, node: &nodes[index], labels, alerts, budget: &budget });
+        alerts.sort_by_cached_key(|&GettableAlert { record, .. }| notification_order(&record.alert.labels));
+        found.push(GettableGroup { listing: &listing, node: &nodes[index], labels, alerts, budget: &budget });
     }
     Ok(Reply::ok(&found))
 }
 
 /// The labels of the group's route, rendered as a notification would have them.
-fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Shown], budget: &SharedBudget) -> LabelSet {
+fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[GettableAlert], budget: &SharedBudget) -> LabelSet {
     if !node.labels.values().any(|text| text.contains("{{")) {
         return node.labels.clone();
     }

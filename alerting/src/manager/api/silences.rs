@@ -14,9 +14,9 @@ use super::reply::{Parameters, Reply, filter_work};
 use super::schema::{Object, parse, time_text};
 
 /// A silence and the time at which its state is reported. A list of these is serialized one at a time.
-struct Shown<'a>(&'a Silence, i64);
+struct GettableSilence<'a>(&'a Silence, i64);
 
-impl Serialize for Shown<'_> {
+impl Serialize for GettableSilence<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         silence_json(self.0, self.1).serialize(serializer)
     }
@@ -46,7 +46,7 @@ pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result
     for (_, silence) in snapshot.silences(now_ms).into_iter().filter(|(state, _)| states.contains(&Some(state.name()))) {
         work.spend(filter.len() * silence.matchers.len())?;
         if filter.iter().all(|matcher| silence.matchers.contains(matcher)) {
-            found.push(Shown(silence, now_ms));
+            found.push(GettableSilence(silence, now_ms));
         }
     }
     Ok(Reply::ok(&found))
@@ -61,7 +61,7 @@ fn check_id(id: &str) -> Result<(), Reply> {
 pub fn get(snapshot: &Snapshot, id: &str, now_ms: i64) -> Result<Reply, Reply> {
     check_id(id)?;
     let silence = snapshot.silences.get(id).ok_or_else(|| Reply::empty(404))?;
-    Ok(Reply::ok(&Shown(silence, now_ms)))
+    Ok(Reply::ok(&GettableSilence(silence, now_ms)))
 }
 
 /// `DELETE /silence/ID`.

@@ -70,7 +70,7 @@ impl Operation {
         if let Some(holds) = comparison(self.op, left, right) {
             return Some((left, holds));
         }
-        self.note_incompatible("float", "float", notes);
+        self.annotate_incompatible("float", "float", notes);
         None
     }
 
@@ -85,7 +85,7 @@ impl Operation {
                 Some(changed(right, |histogram| histogram.mul(*left)))
             }
             (SampleValue::Float(_), SampleValue::Histogram(_)) => {
-                self.note_incompatible("float", "histogram", notes);
+                self.annotate_incompatible("float", "histogram", notes);
                 None
             }
             (SampleValue::Histogram(left), SampleValue::Float(right)) => self.of_histogram_and_float(left, *right, notes),
@@ -100,7 +100,7 @@ impl Operation {
             BinaryOp::TrimUpper => Some(trimmed(left, right, TrimSide::Upper)),
             BinaryOp::TrimLower => Some(trimmed(left, right, TrimSide::Lower)),
             _ => {
-                self.note_incompatible("histogram", "float", notes);
+                self.annotate_incompatible("histogram", "float", notes);
                 None
             }
         }
@@ -112,13 +112,13 @@ impl Operation {
         match self.op {
             BinaryOp::Equal => return compared(left.same_data(right)),
             BinaryOp::NotEqual => return compared(!left.same_data(right)),
-            BinaryOp::Add => self.note_addition(result.add(right), HistogramOperation::Addition, notes)?,
+            BinaryOp::Add => self.annotate_addition(result.add(right), HistogramOperation::Addition, notes)?,
             BinaryOp::Sub => {
-                self.note_addition(result.sub(right), HistogramOperation::Subtraction, notes)?;
+                self.annotate_addition(result.sub(right), HistogramOperation::Subtraction, notes)?;
                 result.counter_reset_hint = CounterResetHint::Gauge;
             }
             _ => {
-                self.note_incompatible("histogram", "histogram", notes);
+                self.annotate_incompatible("histogram", "histogram", notes);
                 return None;
             }
         }
@@ -127,7 +127,7 @@ impl Operation {
     }
 
     /// None: there is no result. (As in Prometheus, that includes conflicting reset hints.)
-    fn note_addition(
+    fn annotate_addition(
         &self,
         outcome: Result<Addition, IncompatibleSchemas>,
         operation: HistogramOperation,
@@ -147,7 +147,7 @@ impl Operation {
         Some(())
     }
 
-    fn note_incompatible(&self, left: &str, right: &str, notes: &mut Notes) {
+    fn annotate_incompatible(&self, left: &str, right: &str, notes: &mut Notes) {
         let kind =
             AnnotationKind::IncompatibleTypes { left: left.to_owned(), operator: self.op.as_str().to_owned(), right: right.to_owned() };
         notes.push(kind, self.position);

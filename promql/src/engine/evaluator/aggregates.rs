@@ -50,7 +50,7 @@ impl<'a> Evaluator<'a> {
                 let _held = self.budget.hold_numbers(parameter.len(), 1)?;
                 let (groups, mut charge) = self.groups(aggregate, self.subplan(node, grid), grid, notes)?;
                 if aggregate.op == AggregateOp::Quantile {
-                    note_quantiles(aggregate, &parameter, notes);
+                    annotate_quantiles(aggregate, &parameter, notes);
                 }
                 let columns = groups.finish(&parameter, &mut self.budget.ticker(), notes)?;
                 charge.release_bytes();
@@ -140,7 +140,7 @@ fn labels_of_groups(grouping: &Grouping) -> Option<Arc<[Arc<str>]>> {
     (grouping.mode == GroupingMode::By).then(|| grouping.labels.iter().cloned().chain(metadata).collect())
 }
 
-fn note_quantiles(aggregate: &Aggregate, parameter: &[f64], notes: &mut Notes) {
+fn annotate_quantiles(aggregate: &Aggregate, parameter: &[f64], notes: &mut Notes) {
     let position = aggregate.parameter.as_ref().map_or(aggregate.position, |parameter| parameter.position);
     let max = parameter.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     let min = parameter.iter().copied().fold(f64::INFINITY, f64::min);

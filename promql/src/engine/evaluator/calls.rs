@@ -155,7 +155,7 @@ impl<'a> Evaluator<'a> {
 
     fn quantiles(&self, quantile: &Argument, grid: &Grid, notes: &mut Notes) -> Result<Vec<f64>, QueryError> {
         let quantiles = self.scalar(&quantile.node, grid, notes)?;
-        note_invalid(&quantiles, quantile.position, notes);
+        annotate_invalid(&quantiles, quantile.position, notes);
         Ok(quantiles)
     }
 
@@ -219,7 +219,7 @@ fn label_by_quantile(answer: Column, label: &Arc<str>, quantiles: &[f64], charge
     Ok(parts.into_iter().map(|(_, column)| column).collect())
 }
 
-fn note_invalid(quantiles: &[f64], position: PositionRange, notes: &mut Notes) {
+fn annotate_invalid(quantiles: &[f64], position: PositionRange, notes: &mut Notes) {
     /// More than a range query has steps. A subquery can have millions.
     const NOTED_MAX: usize = 12_000;
     let mut last = None;

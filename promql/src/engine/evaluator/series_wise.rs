@@ -221,7 +221,7 @@ impl Evaluator<'_> {
             if column.is_empty() {
                 return;
             }
-            self.note_non_counter(call, column, notes);
+            self.annotate_non_counter(call, column, notes);
             if drop_name || input_drops_name {
                 self.drop_name(column);
             }
@@ -279,7 +279,7 @@ impl Evaluator<'_> {
     }
 
     /// Adds an annotation when a counter function is applied to a metric that does not look like a counter.
-    fn note_non_counter(&self, call: &RangeCall, column: &Column, notes: &mut Notes) {
+    fn annotate_non_counter(&self, call: &RangeCall, column: &Column, notes: &mut Notes) {
         if !matches!(call.function, Function::Rate | Function::Increase) {
             return;
         }

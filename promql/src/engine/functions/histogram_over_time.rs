@@ -18,7 +18,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    fn look_at(&mut self, histogram: &FloatHistogram) {
+    fn observe(&mut self, histogram: &FloatHistogram) {
         match histogram.counter_reset_hint {
             CounterResetHint::Reset => self.reset = true,
             CounterResetHint::NotReset => self.not_reset = true,
@@ -49,12 +49,12 @@ pub struct HistogramSum {
 impl HistogramSum {
     pub fn new(first: &FloatHistogram) -> HistogramSum {
         let mut seen = Seen::default();
-        seen.look_at(first);
+        seen.observe(first);
         HistogramSum { sum: first.clone(), compensation: None, seen }
     }
 
     pub fn add(&mut self, other: &FloatHistogram) -> Result<(), IncompatibleSchemas> {
-        self.seen.look_at(other);
+        self.seen.observe(other);
         let addition = self.sum.add_compensated(other, &mut self.compensation)?;
         self.seen.bounds_reconciled |= addition.bounds_reconciled;
         Ok(())
@@ -95,12 +95,12 @@ pub struct HistogramMean {
 impl HistogramMean {
     pub fn new(first: &FloatHistogram) -> HistogramMean {
         let mut seen = Seen::default();
-        seen.look_at(first);
+        seen.observe(first);
         HistogramMean { sum_or_mean: first.clone(), compensation: None, count: 1.0, incremental: false, seen }
     }
 
     pub fn add(&mut self, other: &FloatHistogram) -> Result<(), IncompatibleSchemas> {
-        self.seen.look_at(other);
+        self.seen.observe(other);
         self.count += 1.0;
         if !self.incremental {
             let (mut sum, mut compensation) = (self.sum_or_mean.clone(), self.compensation.clone());

@@ -6,7 +6,7 @@ use model::histogram::{CounterResetHint, FloatHistogram};
 
 use super::super::notes::Notes;
 use super::extrapolation::{Extrapolation, RateKind};
-use super::rate::{counter_start, note_overlap};
+use super::rate::{annotate_overlap, counter_start};
 use super::start_time::{has_overlap, is_reset};
 use super::window::{Samples, Subject};
 use crate::annotations::{AnnotationKind, HistogramOperation};
@@ -103,7 +103,7 @@ fn add_lost_in_resets(
     notes: &mut Notes,
 ) -> Option<()> {
     if has_overlap(&samples) {
-        note_overlap(subject, notes);
+        annotate_overlap(subject, notes);
     }
     let mut previous = base;
     for (position, histogram) in samples.values.iter().enumerate().skip(1) {

@@ -207,7 +207,7 @@ impl<'a> RangeFunction<'a> {
             Function::Resets => sliding::events(values, bounds, Event::Reset, column),
             Function::QuantileOverTime => {
                 let quantiles = self.scalars.first().map_or(&[][..], Vec::as_slice);
-                self.note_quantiles(bounds, quantiles, subject, notes, &mut ticker)?;
+                self.annotate_quantiles(bounds, quantiles, subject, notes, &mut ticker)?;
                 sliding::quantiles(values, bounds, quantiles, column, &mut ticker)?;
             }
             Function::CountOverTime => of_each(bounds, column, |window| (window.len() as u64 + series.omitted) as f64),
@@ -237,7 +237,7 @@ impl<'a> RangeFunction<'a> {
         (0..self.grid.steps as i64).map(move |step| (first.0 + step * step_ms, first.1 + step * step_ms))
     }
 
-    fn note_quantiles(
+    fn annotate_quantiles(
         &self,
         windows: &[Bounds],
         quantiles: &[f64],

@@ -24,7 +24,7 @@ pub fn rate_of_floats(
     let mut value = samples.values[last] - samples.values[0];
     if kind.is_counter() {
         if has_overlap(&samples) {
-            note_overlap(subject, notes);
+            annotate_overlap(subject, notes);
         }
         for position in 1..samples.len() {
             if samples.values[position] < samples.values[position - 1] || is_reset(&samples, position) {
@@ -54,7 +54,7 @@ pub fn counter_start<T>(samples: &Samples<'_, T>, kind: RateKind, start_ms: i64)
     (kind.is_counter() && start != 0 && start > start_ms && start < samples.times[0]).then_some(start)
 }
 
-pub fn note_overlap(subject: Subject, notes: &mut Notes) {
+pub fn annotate_overlap(subject: Subject, notes: &mut Notes) {
     notes.push(AnnotationKind::StartTimeOverlap { metric: subject.metric(), occurrences: 1 }, subject.position);
 }
 

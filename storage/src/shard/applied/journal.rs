@@ -56,12 +56,12 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn note_skipped(&mut self, index: u64, batch: usize, skipped: Skipped) {
+    pub fn record_skipped(&mut self, index: u64, batch: usize, skipped: Skipped) {
         self.skipped.push_back((index, batch, skipped));
     }
 
     /// Records the time of the oldest sample that an entry stored.
-    pub fn note_stored(&mut self, index: u64, first_ms: i64) {
+    pub fn record_stored(&mut self, index: u64, first_ms: i64) {
         let minute = first_ms.div_euclid(MINUTE_MS);
         while self.oldest.pop_back_if(|(_, later)| *later >= minute).is_some() {}
         self.oldest.push_back((index, minute));
@@ -112,7 +112,7 @@ impl Journal {
         let mut journal = Self { purged: cursor.varint()?, ..Self::default() };
         for _ in 0..cursor.varint()? {
             let (index, batch, length) = (cursor.varint()?, cursor.count(usize::MAX)?, cursor.count(usize::MAX)?);
-            journal.note_skipped(index, batch, Skipped { bits: cursor.take(length)?.into() });
+            journal.record_skipped(index, batch, Skipped { bits: cursor.take(length)?.into() });
         }
         for _ in 0..cursor.count(OLDEST_MAX)? {
             journal.oldest.push_back((cursor.varint()?, cursor.signed()?));
@@ -129,12 +129,12 @@ mod tests {
     fn a_late_sample_counts_for_all_earlier_positions_also_after_a_purge() {
         let mut journal = Journal::default();
         for (index, minute) in [(1, 100), (2, 101), (3, 40), (4, 102)] {
-            journal.note_stored(index, minute * MINUTE_MS + 7);
+            journal.record_stored(index, minute * MINUTE_MS + 7);
         }
         journal.purge(4);
         let minutes = [0, 2, 3, 4].map(|index| journal.oldest_after(index).map(|ms| ms / MINUTE_MS));
         assert_eq!(minutes, [Some(40), Some(40), Some(102), None]);
-        (5..2 * OLDEST_MAX as u64).for_each(|index| journal.note_stored(index, (index as i64 + 100) * MINUTE_MS));
+        (5..2 * OLDEST_MAX as u64).for_each(|index| journal.record_stored(index, (index as i64 + 100) * MINUTE_MS));
         assert_eq!((journal.oldest_after(2), journal.oldest.len()), (Some(40 * MINUTE_MS), OLDEST_MAX));
     }
 }
