@@ -11,6 +11,24 @@ use super::Index;
 use super::pairs::{NameId, PairId};
 use crate::series_set::SeriesSet;
 
+/// Values of a label that may still have to be sorted. That takes long if they are long, so it is done outside the index lock.
+pub struct ListedValues {
+    values: Vec<Arc<str>>,
+    is_sorted: bool,
+    limit: usize,
+}
+
+impl ListedValues {
+    /// The first values up to the limit, sorted.
+    pub fn sorted(mut self) -> Vec<Arc<str>> {
+        if !self.is_sorted {
+            self.values.sort_unstable();
+            self.values.truncate(self.limit);
+        }
+        self.values
+    }
+}
+
 impl Index {
     /// Names of the labels that the selected series have, in no order.
     pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
@@ -19,19 +37,20 @@ impl Index {
         names.filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope))).map(|name| name.text.clone()).collect()
     }
 
-    /// The first `limit` values of one label that the selected series have, sorted.
-    pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
+    /// The first `limit` values of one label that the selected series have.
+    pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
+        let in_order = |values| ListedValues { values, is_sorted: true, limit };
         let Some(name) = self.pairs.name_id(name) else {
-            return Vec::new();
+            return in_order(Vec::new());
         };
         let values = &self.pairs.name(name).values;
         match self.scope(matchers, start_ms, end_ms) {
-            None => values.keys().take(limit).cloned().collect(),
+            None => in_order(values.keys().take(limit).cloned().collect()),
             // Reading one series' value costs about as much as checking one value's postings.
-            Some(scope) if scope.len() < values.len() => self.values_of(name, &scope, limit),
+            Some(scope) if scope.len() < values.len() => ListedValues { values: self.values_of(name, &scope), is_sorted: false, limit },
             Some(scope) => {
                 let found = values.iter().filter(|(_, pair)| self.pairs.pair(**pair).posting.intersects(&scope));
-                found.map(|(value, _)| value.clone()).take(limit).collect()
+                in_order(found.map(|(value, _)| value.clone()).take(limit).collect())
             }
         }
     }
@@ -55,16 +74,13 @@ impl Index {
         self.scope(matchers, start_ms, end_ms).map_or(u64::from(self.live()), |scope| scope.len() as u64)
     }
 
-    /// The values of a label, read from the series themselves; for a small selection.
-    fn values_of(&self, name: NameId, scope: &SeriesSet, limit: usize) -> Vec<Arc<str>> {
+    /// The values of a label in no order, read from the series themselves; for a small selection.
+    fn values_of(&self, name: NameId, scope: &SeriesSet) -> Vec<Arc<str>> {
         let of_name = |pairs: &[PairId]| pairs.iter().copied().find(|&pair| self.pairs.pair(pair).name == name);
         let mut pairs: Vec<PairId> = scope.to_vec().into_iter().filter_map(|series| of_name(self.pair_list(series)?)).collect();
         pairs.sort_unstable();
         pairs.dedup();
-        let mut values: Vec<Arc<str>> = pairs.into_iter().map(|pair| self.pairs.pair(pair).value.clone()).collect();
-        values.sort_unstable();
-        values.truncate(limit);
-        values
+        pairs.into_iter().map(|pair| self.pairs.pair(pair).value.clone()).collect()
     }
 
     /// The series a listing is limited to; `None` when it is all of them.

@@ -35,6 +35,7 @@ use regex_cache::RegexCache;
 use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
+pub use listing::ListedValues;
 pub(crate) use loader::IndexLoader;
 
 /// Milliseconds of a UTC day.

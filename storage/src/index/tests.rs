@@ -102,8 +102,8 @@ proptest! {
         let mut values: Vec<String> = expected.iter().filter_map(|labels| labels.get("a").cloned()).collect();
         values.sort_unstable();
         values.dedup();
-        prop_assert_eq!(texts(&index.label_values("a", &matchers, start, end, usize::MAX)), values.clone());
-        let one = index.label_values("a", &matchers, start, end, 1);
+        prop_assert_eq!(texts(&index.label_values("a", &matchers, start, end, usize::MAX).sorted()), values.clone());
+        let one = index.label_values("a", &matchers, start, end, 1).sorted();
         prop_assert_eq!(texts(&one), values.iter().take(1).cloned().collect::<Vec<_>>());
         let counts = index.label_value_counts("a", &matchers, start, end);
         let with = |value: &str| expected.iter().filter(|labels| labels.get("a").is_some_and(|found| found == value)).count() as u64;
@@ -246,7 +246,7 @@ fn expired_series_are_not_listed() {
     let ever = (0, 100 * DAY_MS);
     assert_eq!(texts(&sorted(index.label_names(&[], ever.0, ever.1))), ["__name__", "both", "young"]);
     assert_eq!(index.select(&[Matcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
-    assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).is_empty());
+    assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).sorted().is_empty());
     assert_eq!((index.count(&[], ever.0, ever.1), index.count(&[], i64::MIN, i64::MAX)), (2, 2));
 }
 
@@ -259,12 +259,15 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
         index.mark_active(0, one_series(series));
     }
     // 100 series for 200 values: by way of the series. 400 series: by way of the values.
-    let few = index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, usize::MAX);
+    let few = index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, usize::MAX).sorted();
     let naive: std::collections::BTreeSet<String> =
         (0..400).filter(|series| series % 4 == 1).map(|series| format!("p{}", series % 200)).collect();
     assert_eq!(texts(&few), naive.into_iter().collect::<Vec<_>>());
-    assert_eq!(index.label_values("pod", &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()], 0, 0, usize::MAX).len(), 200);
-    assert_eq!(index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, 3), few[..3]);
+    assert_eq!(
+        index.label_values("pod", &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()], 0, 0, usize::MAX).sorted().len(),
+        200
+    );
+    assert_eq!(index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, 3).sorted(), few[..3]);
 }
 
 /// Prints how long listings take over a million series: 1000 metrics, 100 000 pods, 50 jobs.
@@ -297,10 +300,10 @@ fn a_million_series_are_listed_in_no_time() {
         let names = index.label_names(matchers, start, end).len();
         let took_names = begin.elapsed();
         let begin = std::time::Instant::now();
-        let pods = index.label_values("pod", matchers, start, end, usize::MAX).len();
+        let pods = index.label_values("pod", matchers, start, end, usize::MAX).sorted().len();
         let took_pods = begin.elapsed();
         let begin = std::time::Instant::now();
-        let first = index.label_values("__name__", matchers, start, end, 10).len();
+        let first = index.label_values("__name__", matchers, start, end, 10).sorted().len();
         println!("{what}: {names} names {took_names:?}, {pods} pods {took_pods:?}, {first} first metrics {:?}", begin.elapsed());
     }
 }

@@ -215,7 +215,7 @@ impl Shard {
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
     pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matchers| index.label_values(name, matchers, start_ms, end_ms, limit))
+        self.state().read_index(matchers, |index, matchers| index.label_values(name, matchers, start_ms, end_ms, limit)).sorted()
     }
 
     /// Values of a label as `label_values`, each with how many of the series have it.
