@@ -261,7 +261,7 @@ query:
   samples_max: 50000000
   # Memory one query may use on a node: series being read, groups, matrices, label sets. A range query that needs more is evaluated a few
   # steps at a time, if its steps are independent. These sizes are estimates; a query also ends when the allocator reports that it holds
-  # twice this setting and 32 MiB.
+  # twice this setting and 32 MiB. It also limits the label values, exemplars and metadata that a request collects from other nodes.
   memory_bytes: 256MiB
   # Memory for incoming requests (except sample writes) and unsent responses. One client may use three quarters of it. Beyond that, the
   # response whose client has read nothing for longest (at least two seconds) is aborted; if there is none, new requests get 503.
@@ -273,7 +273,8 @@ query:
   # Maximum length of a query, and of a decompressed remote read request. A regular expression is limited to 256 KiB, a URL to 64 KiB (send
   # long queries by POST), and format_query to 64 KiB.
   text_bytes: 1MiB
-  # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit.
+  # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit. The labels of
+  # /api/v1/series share a quarter of a node's memory with bulk reads; a request that needs more gets 503.
   series_max: 1000000
   # Queries that take longer are logged with their text and stages. 0s: none.
   slow_log: 5s

@@ -1,8 +1,8 @@
 //! Accounts for the memory of large messages from other nodes, and decodes them on blocking threads. Otherwise tonic would decode them on
-//! the threads that carry heartbeats.
+//! the threads that carry heartbeats. Large answers are accounted for too; see [`large_answer`].
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -16,12 +16,50 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
-use crate::fairness::FairBudget;
+use crate::fairness::{FairBudget, Lease};
 use crate::system::blocking::run_in_slot;
 
 /// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
 const SMALL_BYTES: usize = 256 << 10;
 static DECODERS: Semaphore = Semaphore::const_new(4);
+/// Room for two answers of the largest size, or many smaller ones.
+static ANSWER_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| FairBudget::new(768 << 20, "the memory for answers to other nodes"));
+
+/// Calls `copy` for an answer of about `bytes`, which count until the connection has sent or dropped them: a call's slot is free before
+/// that. One that does not fit is `Unavailable`, so its caller asks another replica. The server must be wrapped in [`LargeCalls`].
+pub fn large_answer<T>(bytes: usize, copy: impl FnOnce() -> T) -> Result<tonic::Response<T>, Status> {
+    answer_within(&ANSWER_MEMORY, bytes, copy)
+}
+
+fn answer_within<T>(budget: &Arc<FairBudget>, bytes: usize, copy: impl FnOnce() -> T) -> Result<tonic::Response<T>, Status> {
+    if bytes <= SMALL_BYTES {
+        return Ok(tonic::Response::new(copy()));
+    }
+    let mut memory = budget.share().lease();
+    memory.grow(bytes).map_err(|full| Status::unavailable(format!("{full}; select less, or try again later")))?;
+    let mut response = tonic::Response::new(copy());
+    response.extensions_mut().insert(Arc::new(memory));
+    Ok(response)
+}
+
+/// A part of an encoded [`large_answer`].
+struct CountedBytes {
+    bytes: Bytes,
+    _memory: Arc<Lease>,
+}
+
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Moves the lease of a [`large_answer`] to its body and its bytes, which outlive the head.
+fn count_until_sent(mut response: Response<Body>) -> Response<Body> {
+    let Some(memory) = response.extensions_mut().remove::<Arc<Lease>>() else { return response };
+    let counted = move |bytes| Bytes::from_owner(CountedBytes { bytes, _memory: Arc::clone(&memory) });
+    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&counted))))
+}
 
 /// Wraps a generated gRPC server. Each of its calls must send one message: a request is read to its end before the server sees it.
 #[derive(Clone)]
@@ -61,7 +99,7 @@ where
         let mut server = self.server.clone();
         let begin = Box::new(move |request: Request<Body>| -> Answer { Box::pin(server.call(request)) });
         let answer = receive(Arc::clone(&self.budget), request, begin);
-        Box::pin(answer.map(|answer| Ok::<_, Infallible>(answer.unwrap_or_else(Status::into_http::<Body>))))
+        Box::pin(answer.map(|answer| Ok::<_, Infallible>(answer.map_or_else(Status::into_http::<Body>, count_until_sent))))
     }
 }
 
@@ -128,5 +166,21 @@ mod tests {
 
         let _small = tokio::spawn(server.call(message(SMALL_BYTES)));
         assert_eq!(readers.recv().await, Some((SMALL_BYTES, here)));
+    }
+
+    #[tokio::test]
+    async fn a_large_answer_counts_until_its_bytes_are_sent() {
+        let budget = FairBudget::new(4 * SMALL_BYTES, "a test");
+        let answer = || answer_within(&budget, 2 * SMALL_BYTES, || Body::new(Full::new(Bytes::from_static(b"answer"))));
+        let (_, body, extensions) = answer().expect("it fits").into_parts();
+        let mut response = Response::new(body);
+        *response.extensions_mut() = extensions;
+        let mut body = count_until_sent(response).into_body();
+        let unsent = body.frame().await;
+        drop(body);
+        assert_eq!(answer().err().map(|refusal| refusal.code()), Some(tonic::Code::Unavailable));
+        assert!(answer_within(&budget, SMALL_BYTES, || ()).is_ok());
+        drop(unsent);
+        assert_eq!(budget.used(), 0);
     }
 }

@@ -39,7 +39,13 @@ impl Runner {
     /// Series with exemplars in the scope, sorted by labels. Fails if their labels take more than `query.memory_bytes`.
     pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<Vec<SeriesExemplars>>, QueryFailure> {
         let (consistency, mut bytes_left) = (scope.consistency, self.memory_bytes_max());
-        let of_shard = move |source: &ClusterSource, shard| charged(exemplars_of_shard(source, &scope, shard)?, &mut bytes_left);
+        let of_shard = move |source: &ClusterSource, shard| {
+            let series = exemplars_of_shard(source, &scope, shard)?;
+            if source.replicas.local(shard).is_none() {
+                charge(exemplar_bytes(&series), &mut bytes_left)?;
+            }
+            charge(label_bytes(&series), &mut bytes_left).map(|()| series)
+        };
         let (mut answer, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
         answer.sort_by(|left: &SeriesExemplars, right| left.0.cmp(&right.0));
         Ok(Found { answer, warnings })
@@ -52,8 +58,15 @@ impl Runner {
         consistency: Consistency,
         admitted: &Admitted,
     ) -> Result<(MetadataByMetric, Vec<String>), QueryFailure> {
-        let (items, warnings) =
-            self.of_all_shards(consistency, admitted, move |source, shard| metadata_of_shard(source, metric.as_deref(), shard)).await?;
+        let mut bytes_left = self.memory_bytes_max();
+        let of_shard = move |source: &ClusterSource, shard| match source.replicas.local(shard) {
+            Some(replica) => Ok(replica.metadata(metric.as_deref())),
+            None => {
+                let entries = remote_metadata(source, metric.as_deref(), shard)?;
+                charge(metadata_bytes(&entries), &mut bytes_left).map(|()| entries)
+            }
+        };
+        let (items, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
         let mut by_metric: MetadataByMetric = BTreeMap::new();
         for entry in items {
             by_metric.entry(entry.metric.clone()).or_default().push(entry);
@@ -97,11 +110,23 @@ pub fn label_bytes(series: &[SeriesExemplars]) -> usize {
     labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum()
 }
 
-/// Subtracts the labels of one shard's series from `bytes_left`.
-fn charged(series: Vec<SeriesExemplars>, bytes_left: &mut usize) -> Result<Vec<SeriesExemplars>, SourceError> {
-    let text = "the labels of the series with exemplars take more than query.memory_bytes; select fewer series";
-    *bytes_left = bytes_left.checked_sub(label_bytes(&series)).ok_or_else(|| SourceError::TooLarge(text.to_owned()))?;
-    Ok(series)
+/// The memory of a copy of the series' exemplars.
+pub fn exemplar_bytes(series: &[SeriesExemplars]) -> usize {
+    let label = |(name, value): &(String, String)| 2 * size_of::<String>() + name.len() + value.len();
+    let exemplars = series.iter().flat_map(|(_, exemplars)| exemplars);
+    exemplars.map(|exemplar| size_of::<Exemplar>() + exemplar.labels.iter().map(label).sum::<usize>()).sum()
+}
+
+/// The memory of a copy of the entries.
+pub fn metadata_bytes(entries: &[Arc<Metadata>]) -> usize {
+    entries.iter().map(|entry| size_of::<Metadata>() + entry.metric.len() + entry.help.len() + entry.unit.len()).sum()
+}
+
+/// Subtracts what one shard returned from `bytes_left`.
+fn charge(bytes: usize, bytes_left: &mut usize) -> Result<(), SourceError> {
+    let text = "the result takes more than query.memory_bytes; select fewer series or one metric";
+    *bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| SourceError::TooLarge(text.to_owned()))?;
+    Ok(())
 }
 
 fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
@@ -140,13 +165,6 @@ pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Arc<Exemplar>>) -> wire::S
         labels: exemplar.labels.into_iter().flat_map(|(name, value)| [name, value]).collect(),
     };
     wire::SeriesExemplars { labels: labels.into(), exemplars: exemplars.into_iter().map(Arc::unwrap_or_clone).map(exemplar).collect() }
-}
-
-fn metadata_of_shard(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
-    match source.replicas.local(shard) {
-        Some(replica) => Ok(replica.metadata(metric)),
-        None => remote_metadata(source, metric, shard),
-    }
 }
 
 fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
@@ -189,7 +207,7 @@ mod tests {
     fn shared_labels_count_for_every_series_of_every_shard() {
         let of_shard = vec![(Labels::from_pairs([("long", "x".repeat(1000))]), Vec::new()); 10];
         let mut bytes_left = 15_000;
-        assert!(charged(of_shard.clone(), &mut bytes_left).is_ok());
-        assert!(matches!(charged(of_shard, &mut bytes_left), Err(SourceError::TooLarge(_))));
+        assert!(charge(label_bytes(&of_shard), &mut bytes_left).is_ok());
+        assert!(matches!(charge(label_bytes(&of_shard), &mut bytes_left), Err(SourceError::TooLarge(_))));
     }
 }

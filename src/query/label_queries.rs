@@ -70,11 +70,7 @@ impl Runner {
         limit: usize,
     ) -> Result<Found<Vec<Arc<str>>>, QueryFailure> {
         let asked = ("labels", question.clone(), limit);
-        let answer = move |lookup: &LabelLookup<'_>| {
-            let mut texts = lookup.unite(|selector, shard| lookup.labels_of_shard(selector, shard, &question, limit))?;
-            texts.truncate(limit);
-            Ok(texts)
-        };
+        let answer = move |lookup: &LabelLookup<'_>| lookup.labels(&question, limit);
         self.query_index(scope, admitted, asked, answer).await
     }
 
@@ -107,11 +103,11 @@ impl Runner {
         // The index selects by whole days.
         let name = self.inline().hash((asked, scope.name(), scope.start_ms / DAY_MS, scope.end_ms / DAY_MS));
         let is_local = source.replicas.are_all_local();
-        let admitted = admitted.clone();
+        let (admitted, bytes_max) = (admitted.clone(), self.memory_bytes_max());
         let work = move |deadline, _| {
             let _held = &admitted;
             source.deadline.at = deadline;
-            Ok(answer(&LabelLookup { source: &source, scope: &scope })?)
+            Ok(answer(&LabelLookup { source: &source, scope: &scope, bytes_max })?)
         };
         Ok(Found { answer: self.inline().run(name, is_local, deadline, work).await?, warnings })
     }
@@ -121,37 +117,77 @@ impl Runner {
 pub struct LabelLookup<'a> {
     source: &'a ClusterSource,
     scope: &'a Scope,
+    /// `query.memory_bytes`.
+    bytes_max: usize,
+}
+
+/// Unites the names or values of several shards. Those of local replicas belong to the index; those that peers sent are limited.
+struct Union<T, M> {
+    items: Vec<T>,
+    text_of: fn(&T) -> &Arc<str>,
+    /// Sorts the items and joins those of the same text.
+    merge: M,
+    /// How many items were left after the last merge.
+    merged: usize,
+    copied_bytes: usize,
+    bytes_max: usize,
+}
+
+impl<T, M: Fn(&mut Vec<T>)> Union<T, M> {
+    fn new(bytes_max: usize, text_of: fn(&T) -> &Arc<str>, merge: M) -> Self {
+        Union { items: Vec::new(), text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
+    }
+
+    fn add(&mut self, items: Vec<T>, is_remote: bool) -> Result<(), SourceError> {
+        if is_remote {
+            self.copied_bytes += self.unshared_bytes(&items);
+        }
+        self.items.extend(items);
+        // Merge each time the size has doubled, so that the total cost is little more than one sort.
+        if self.items.len() > UNITED_FROM.max(2 * self.merged) || self.copied_bytes > self.bytes_max {
+            (self.merge)(&mut self.items);
+            self.merged = self.items.len();
+        }
+        if self.copied_bytes > self.bytes_max {
+            self.copied_bytes = self.unshared_bytes(&self.items);
+        }
+        if self.copied_bytes > self.bytes_max {
+            let text = "the labels from other nodes take more than query.memory_bytes; use a narrower match[] or a limit";
+            return Err(SourceError::TooLarge(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn unshared_bytes(&self, items: &[T]) -> usize {
+        items.iter().map(self.text_of).filter(|text| Arc::strong_count(text) == 1).map(|text| copy_bytes(text)).sum()
+    }
+}
+
+/// The memory of a new `Arc<str>`.
+fn copy_bytes(text: &str) -> usize {
+    2 * size_of::<usize>() + text.len()
 }
 
 impl LabelLookup<'_> {
-    /// The sorted, deduplicated union of what `of_shard` returns for every selector and shard.
-    fn unite(&self, of_shard: impl Fn(&[Matcher], u32) -> Result<Vec<Arc<str>>, SourceError>) -> Result<Vec<Arc<str>>, SourceError> {
-        let mut united = Vec::new();
-        let mut sorted = 0;
-        self.of_shards(of_shard, |texts| {
-            united.extend(texts);
-            // Sort each time the size has doubled, so that the total cost is little more than one sort.
-            if united.len() > UNITED_FROM.max(2 * sorted) {
-                sort_and_dedup(&mut united);
-                sorted = united.len();
-            }
-        })?;
-        sort_and_dedup(&mut united);
-        Ok(united)
+    /// The sorted union of what `of_shard` returns for every selector and shard.
+    fn unite<T>(
+        &self,
+        mut union: Union<T, impl Fn(&mut Vec<T>)>,
+        of_shard: impl Fn(&[Matcher], u32) -> Result<Vec<T>, SourceError>,
+    ) -> Result<Vec<T>, SourceError> {
+        self.each_shard(|selector, shard| union.add(of_shard(selector, shard)?, self.source.replicas.local(shard).is_none()))?;
+        (union.merge)(&mut union.items);
+        Ok(union.items)
     }
 
-    fn of_shards<T>(
-        &self,
-        of_shard: impl Fn(&[Matcher], u32) -> Result<T, SourceError>,
-        mut take: impl FnMut(T),
-    ) -> Result<(), SourceError> {
+    fn each_shard(&self, mut visit: impl FnMut(&[Matcher], u32) -> Result<(), SourceError>) -> Result<(), SourceError> {
         if self.scope.start_ms > self.scope.end_ms {
             return Ok(());
         }
         for selector in &self.scope.selectors {
             for shard in 0..self.source.replicas.shards() {
                 self.check()?;
-                take(of_shard(selector, shard)?);
+                visit(selector, shard)?;
             }
         }
         Ok(())
@@ -168,19 +204,23 @@ impl LabelLookup<'_> {
 
     /// Sorted names of labels.
     pub fn names(&self) -> Result<Vec<Arc<str>>, SourceError> {
-        self.unite(|selector, shard| self.labels_of_shard(selector, shard, &LabelQuery::Names, usize::MAX))
+        self.labels(&LabelQuery::Names, usize::MAX)
+    }
+
+    fn labels(&self, question: &LabelQuery, limit: usize) -> Result<Vec<Arc<str>>, SourceError> {
+        let union = Union::new(self.bytes_max, |text| text, |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
+        self.unite(union, |selector, shard| self.labels_of_shard(selector, shard, question, limit))
     }
 
     /// Sorted values of a label, each with how many series have it. Selectors must not overlap.
     pub fn value_counts(&self, name: &str) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
-        let mut counts = Vec::new();
-        self.of_shards(|selector, shard| self.value_counts_of_shard(selector, shard, name), |found| counts.extend(found))?;
-        Ok(sum_by_text(counts))
+        let union = Union::new(self.bytes_max, |count: &(Arc<str>, u64)| &count.0, sum_by_text);
+        self.unite(union, |selector, shard| self.value_counts_of_shard(selector, shard, name))
     }
 
     pub fn series_count(&self) -> Result<u64, SourceError> {
         let mut total = 0;
-        self.of_shards(|selector, shard| self.series_count_of_shard(selector, shard), |series| total += series)?;
+        self.each_shard(|selector, shard| self.series_count_of_shard(selector, shard).map(|series| total += series))?;
         Ok(total)
     }
 
@@ -235,10 +275,12 @@ impl LabelLookup<'_> {
     }
 }
 
-fn sort_and_dedup(texts: &mut Vec<Arc<str>>) {
+/// Keeps the first `limit` distinct texts, sorted.
+fn keep_first(texts: &mut Vec<Arc<str>>, limit: usize) {
     // A stable sort, because it exploits the sorted run of each shard.
     texts.sort();
     texts.dedup();
+    texts.truncate(limit);
 }
 
 /// On the wire 0 is no limit.
@@ -247,8 +289,9 @@ fn wire_limit(limit: usize) -> u64 {
 }
 
 /// Sums the counts of equal strings from several shards.
-fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
-    counts.sort_unstable();
+fn sum_by_text(counts: &mut Vec<(Arc<str>, u64)>) {
+    // Stable, as in `keep_first`.
+    counts.sort();
     counts.dedup_by(|next, kept| {
         let is_same = next.0 == kept.0;
         if is_same {
@@ -256,7 +299,6 @@ fn sum_by_text(mut counts: Vec<(Arc<str>, u64)>) -> Vec<(Arc<str>, u64)> {
         }
         is_same
     });
-    counts
 }
 
 /// The first `limit` names or values of one replica, sorted. Also serves peers.
@@ -285,7 +327,21 @@ mod tests {
     #[test]
     fn counts_of_several_shards_add_up() {
         let count = |text: &str, series| (Arc::<str>::from(text), series);
-        let summed = sum_by_text(vec![count("b", 2), count("a", 1), count("b", 3), count("c", 1)]);
+        let mut summed = vec![count("b", 2), count("a", 1), count("b", 3), count("c", 1)];
+        sum_by_text(&mut summed);
         assert_eq!(summed, [count("a", 1), count("b", 5), count("c", 1)]);
+    }
+
+    #[test]
+    fn distinct_texts_of_peers_are_limited_over_all_shards() {
+        let long = |letter: &str| vec![Arc::<str>::from(letter.repeat(1000))];
+        let union = |limit| Union::new(2500, |text| text, move |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
+        let (mut all, mut first, of_index) = (union(usize::MAX), union(1), long("i"));
+        all.add(of_index.clone(), false).expect("shared");
+        for letter in ["a", "b", "a", "b", "a"] {
+            all.add(long(letter), true).expect("repetitions do not count");
+        }
+        assert!(matches!(all.add(long("c"), true), Err(SourceError::TooLarge(_))));
+        assert!(["d", "c", "b", "a"].into_iter().all(|letter| first.add(long(letter), true).is_ok()));
     }
 }

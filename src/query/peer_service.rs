@@ -24,10 +24,10 @@ use tonic::{Request, Response, Status};
 use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::series_limit::SeriesLimits;
-use crate::large_calls::LargeCalls;
+use crate::large_calls::{LargeCalls, large_answer};
 use crate::peers::{answer_peer, check_label_bytes};
 use crate::query::admission::QueryDeadline;
-use crate::query::exemplars::{label_bytes, metadata_to_wire, series_to_wire};
+use crate::query::exemplars::{exemplar_bytes, label_bytes, metadata_bytes, metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::peer_read::{FrameStream, Frames, PeerRead};
 use crate::query::pushdown::{ShardSource, send_evaluated};
@@ -189,10 +189,12 @@ impl Query for PeerService {
                 (labels_of_replica(&replica, matchers, start_ms, end_ms, &question, limit), Vec::new())
             });
             let (texts, counts): (Vec<Arc<str>>, Vec<u64>) = found.map_err(status)?;
-            check_label_bytes(texts.iter().map(|text| text.len()).sum())?;
-            Ok(wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts })
+            let bytes = texts.iter().map(|text| text.len()).sum();
+            check_label_bytes(bytes)?;
+            let copy = || wire::LabelsAnswer { texts: texts.iter().map(|text| text.to_string()).collect(), counts };
+            large_answer(bytes + texts.len() * size_of::<String>(), copy)
         });
-        job.await.map(Response::new)
+        job.await
     }
 
     async fn count(&self, request: Request<wire::CountRequest>) -> Result<Response<wire::CountAnswer>, Status> {
@@ -213,21 +215,22 @@ impl Query for PeerService {
             let found =
                 select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
             let found = found.map_err(status)?;
-            check_label_bytes(label_bytes(&found))?;
-            let series = found.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars)).collect();
-            Ok(wire::ExemplarsAnswer { series })
+            let bytes = label_bytes(&found) + exemplar_bytes(&found);
+            check_label_bytes(bytes)?;
+            let series = found.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars));
+            large_answer(bytes, || wire::ExemplarsAnswer { series: series.collect() })
         });
-        job.await.map(Response::new)
+        job.await
     }
 
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataAnswer>, Status> {
         let wire::MetadataRequest { selection, metric } = request.into_inner();
         let (Selected { replica, .. }, read) = self.open(selection).await?;
         let job = read.run(move || {
-            let entries = replica.metadata(metric.as_deref()).into_iter().map(metadata_to_wire).collect();
-            Ok(wire::MetadataAnswer { entries })
+            let entries = replica.metadata(metric.as_deref());
+            large_answer(metadata_bytes(&entries), || wire::MetadataAnswer { entries: entries.into_iter().map(metadata_to_wire).collect() })
         });
-        job.await.map(Response::new)
+        job.await
     }
 
     async fn lookup(&self, request: Request<wire::LookupRequest>) -> Result<Response<wire::LookupAnswer>, Status> {

@@ -14,16 +14,20 @@ use storage::labels::SeriesId;
 use storage::{LabelTable, Shard};
 use tonic::Status;
 
-use super::{LabelLookup, wire_limit};
+use super::{LabelLookup, copy_bytes, wire_limit};
+use crate::fairness::{Lease, Share};
 use crate::peers::check_label_bytes;
+use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::read_failed;
-use crate::query::shards::remote::cut_short;
+use crate::query::shards::remote::{cut_short, status};
 use crate::system::throttle;
 
 /// How many series' labels are read under one index lock, which blocks ingestion.
 const SERIES_AT_ONCE: usize = 10_000;
 /// The minimum number of series per thread when shards are read in parallel.
 const SERIES_PER_THREAD_MIN: usize = 20_000;
+/// A table counts twice, because the list that is made of it takes about as much again.
+const COPIES: usize = 2;
 
 /// Name and value.
 type Label = (Arc<str>, Arc<str>);
@@ -37,11 +41,12 @@ pub struct SeriesList {
     places: Vec<u32>,
     /// The range of each series in `places`.
     series: Vec<Range<usize>>,
+    _memory: Option<Lease>,
 }
 
 impl SeriesList {
     /// The series of all tables, without repetitions.
-    fn unite(tables: &[LabelTable]) -> SeriesList {
+    fn unite(tables: &[LabelTable], memory: Lease) -> SeriesList {
         let (labels, ranks) = rank(tables);
         let mut places = Vec::with_capacity(tables.iter().map(|table| table.places.len()).sum());
         let mut series = Vec::with_capacity(tables.iter().map(|table| table.ends.len()).sum());
@@ -51,7 +56,7 @@ impl SeriesList {
             let starts = std::iter::once(0).chain(table.ends.iter().copied());
             series.extend(starts.zip(&table.ends).map(|(start, end)| first + start..first + end));
         }
-        let mut list = SeriesList { labels, places, series };
+        let mut list = SeriesList { labels, places, series, _memory: Some(memory) };
         list.sort_and_dedup();
         list
     }
@@ -129,6 +134,9 @@ impl LabelLookup<'_> {
         let queue = Mutex::new(selected.into_iter());
         // A closure, because in the condition of `while let` the lock would be held until the shard is read.
         let next = || queue.lock().next();
+        let share = LABEL_MEMORY.share();
+        let memory = Mutex::new(share.lease());
+        let hold = |bytes| hold_labels(&mut memory.lock(), bytes);
         let work = || {
             let mut tables = Vec::new();
             while let Some((shard, here)) = next() {
@@ -137,10 +145,15 @@ impl LabelLookup<'_> {
                     Some((replica, ids)) => {
                         for ids in ids.chunks(SERIES_AT_ONCE) {
                             self.check()?;
-                            tables.push(replica.label_table(ids));
+                            let table = replica.label_table(ids);
+                            hold(COPIES * table.bytes())?;
+                            tables.push(table);
                         }
                     }
-                    None => tables.push(table_of(&self.series_elsewhere(shard, limit)?)),
+                    None => {
+                        let (series, _received) = self.series_elsewhere(shard, limit, &share)?;
+                        tables.push(table_of(&series, hold)?);
+                    }
                 }
             }
             Ok(tables)
@@ -154,7 +167,7 @@ impl LabelLookup<'_> {
         });
         let tables: Vec<LabelTable> = tables.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
         self.check()?;
-        Ok(SeriesList::unite(&tables))
+        Ok(SeriesList::unite(&tables, memory.into_inner()))
     }
 
     /// The series of a shard that has a replica here.
@@ -172,19 +185,29 @@ impl LabelLookup<'_> {
     }
 
     /// The series of a remote shard as canonical labels, from a node that has a replica.
-    fn series_elsewhere(&self, shard: u32, limit: usize) -> Result<Vec<Bytes>, SourceError> {
-        let mut united = Vec::new();
+    fn series_elsewhere(&self, shard: u32, limit: usize, share: &Arc<Share>) -> Result<(Vec<Bytes>, Lease), SourceError> {
+        let (mut united, mut memory) = (Vec::new(), share.lease());
+        let mut held = 0;
         for selector in &self.scope.selectors {
             self.check()?;
             let request = wire::SeriesRequest { selection: Some(self.selection(selector, shard)), limit: wire_limit(limit) };
-            let series = self.source.ask_peers(shard, |mut client| {
+            let (mut series, received) = self.source.ask_peers(shard, |mut client| {
                 let request = request.clone();
-                async move { collect_series(client.series(request).await?.into_inner()).await }
+                async move { collect_series(client.series(request).await?.into_inner(), share.lease()).await }
             })?;
+            if !united.is_empty() {
+                // Otherwise one new series would keep its whole frame in memory.
+                series.iter_mut().for_each(|labels| *labels = Bytes::copy_from_slice(labels));
+            }
             unite_sorted(&mut united, series);
-            check_label_bytes(united.iter().map(Bytes::len).sum()).map_err(|status| SourceError::Failed(status.message().to_owned()))?;
+            let bytes = united.iter().map(Bytes::len).sum();
+            check_label_bytes(bytes).map_err(|status| SourceError::Failed(status.message().to_owned()))?;
+            drop(received);
+            let total = bytes + size_of_val(&united[..]);
+            hold_labels(&mut memory, total.saturating_sub(held))?;
+            held = total;
         }
-        Ok(united)
+        Ok((united, memory))
     }
 }
 
@@ -199,31 +222,42 @@ fn unite_sorted<T: Ord>(united: &mut Vec<T>, more: Vec<T>) {
     united.dedup();
 }
 
-fn table_of(series: &[Bytes]) -> LabelTable {
+/// Calls `hold` with the memory that the table and its texts have grown by, and stops at an error.
+fn table_of(series: &[Bytes], hold: impl Fn(usize) -> Result<(), SourceError>) -> Result<LabelTable, SourceError> {
     let mut table = LabelTable::default();
     let mut known: HashMap<(&str, &str), u32> = HashMap::new();
-    for canonical in series {
-        for (name, value) in storage::labels::iter(canonical) {
-            let place = *known.entry((name, value)).or_insert_with(|| {
-                table.labels.push((name.into(), value.into()));
-                table.labels.len() as u32 - 1
-            });
-            table.places.push(place);
+    for part in series.chunks(SERIES_AT_ONCE) {
+        let (bytes_before, mut text_bytes) = (table.bytes(), 0);
+        for canonical in part {
+            for (name, value) in storage::labels::iter(canonical) {
+                let place = *known.entry((name, value)).or_insert_with(|| {
+                    text_bytes += copy_bytes(name) + copy_bytes(value);
+                    table.labels.push((name.into(), value.into()));
+                    table.labels.len() as u32 - 1
+                });
+                table.places.push(place);
+            }
+            table.ends.push(table.places.len());
         }
-        table.ends.push(table.places.len());
+        hold(COPIES * (table.bytes() - bytes_before) + text_bytes)?;
     }
-    table
+    Ok(table)
 }
 
-/// Collects a peer's whole response. Fails if the last frame is missing.
-async fn collect_series(mut frames: impl Stream<Item = Result<wire::SeriesFrame, Status>> + Unpin) -> Result<Vec<Bytes>, Status> {
+/// Collects a peer's whole response, which `memory` holds. Fails if the last frame is missing.
+async fn collect_series(
+    mut frames: impl Stream<Item = Result<wire::SeriesFrame, Status>> + Unpin,
+    mut memory: Lease,
+) -> Result<(Vec<Bytes>, Lease), Status> {
     let (mut series, mut bytes) = (Vec::new(), 0);
     while let Some(frame) = frames.try_next().await? {
-        bytes += frame.labels.iter().map(Bytes::len).sum::<usize>();
+        let frame_bytes = frame.labels.iter().map(Bytes::len).sum::<usize>();
+        bytes += frame_bytes;
         check_label_bytes(bytes)?;
+        hold_labels(&mut memory, frame_bytes + size_of_val(&frame.labels[..])).map_err(status)?;
         series.extend(frame.labels);
         if frame.is_last {
-            return Ok(series);
+            return Ok((series, memory));
         }
     }
     Err(cut_short())
@@ -235,6 +269,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fairness::FairBudget;
+
+    fn lease(bytes_max: usize) -> Lease {
+        FairBudget::new(bytes_max, "a test").share().lease()
+    }
 
     fn canonical(labels: &Labels) -> Bytes {
         let mut pairs: Vec<(&str, &str)> = labels.iter().map(|label| (&*label.name, &*label.value)).collect();
@@ -256,9 +295,20 @@ mod tests {
             let end = wire::SeriesFrame { labels: Vec::new(), is_last: true };
             futures::stream::iter([frame].into_iter().chain(last.then_some(end)).map(Ok))
         };
-        assert_eq!(collect_series(frames(true)).await.expect("whole"), std::slice::from_ref(&up));
-        let status = collect_series(frames(false)).await.expect_err("cut short");
+        assert_eq!(collect_series(frames(true), lease(1000)).await.expect("whole").0, std::slice::from_ref(&up));
+        let status = collect_series(frames(false), lease(1000)).await.expect_err("cut short");
         assert_eq!(status.code(), tonic::Code::Unavailable);
+    }
+
+    #[tokio::test]
+    async fn what_peers_send_counts_for_all_shards_together() {
+        let labels = vec![canonical(&Labels::from_pairs([("long", "x".repeat(1000))]))];
+        let frames = futures::stream::iter([Ok(wire::SeriesFrame { labels: labels.clone(), is_last: true })]);
+        assert!(collect_series(frames, lease(500)).await.is_err());
+        let memory = Mutex::new(lease(2000));
+        let hold = |bytes| hold_labels(&mut memory.lock(), bytes);
+        assert!(table_of(&labels, hold).is_ok());
+        assert!(matches!(table_of(&labels, hold), Err(SourceError::Unavailable(_))));
     }
 
     proptest! {
@@ -271,8 +321,8 @@ mod tests {
             let mut expected: Vec<Labels> = tables.iter().flatten().cloned().collect();
             expected.sort();
             expected.dedup();
-            let tables: Vec<LabelTable> = tables.iter().map(|sets| table_of(&sets.iter().map(canonical).collect::<Vec<_>>())).collect();
-            let mut list = SeriesList::unite(&tables);
+            let tables: Vec<LabelTable> = tables.iter().map(|sets| table_of(&Vec::from_iter(sets.iter().map(canonical)), |_| Ok(())).unwrap()).collect();
+            let mut list = SeriesList::unite(&tables, lease(0));
             prop_assert_eq!(&sets(&list), &expected);
             list.truncate(3);
             expected.truncate(3);

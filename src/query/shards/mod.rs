@@ -2,6 +2,7 @@
 
 pub mod convert;
 pub mod histograms;
+pub mod label_memory;
 pub mod local;
 pub mod ordered;
 pub mod remote;

@@ -6,7 +6,7 @@
 //! once) and the samples of one such batch. A series that is larger than a batch is returned in pieces, in the order of time.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use formats::stored_series::StoredSeries;
 use model::labels::Labels;
@@ -20,9 +20,9 @@ use storage::{LabelTable, Reader, Shard, StorageError};
 use crate::fairness::{FairBudget, Lease};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
+use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
 use crate::self_metrics::SelfMetrics;
-use crate::system::process_stats::memory_limit_bytes;
 use crate::system::throttle;
 
 /// The approximate size of the read-ahead.
@@ -34,14 +34,6 @@ const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 2048;
-
-/// The memory budget for the labels of all cursors: those of clients, of other nodes and of remote write. Like the series limit it scales
-/// with the machine, because a backup selects all series. A cursor that does not fit fails instead of waiting: reads that hold memory on
-/// several nodes could deadlock.
-static LABEL_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| {
-    let bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 4);
-    FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use for labels")
-});
 
 /// A series of the current batch.
 #[derive(Clone)]
@@ -105,7 +97,7 @@ impl OrderedCursor {
         let mut memory = budget.share().lease();
         let mut hold = |bytes: usize| -> Result<(), E> {
             deadline.check("collecting labels")?;
-            memory.grow(bytes).map_err(|full| SourceError::Unavailable(format!("{full}; select fewer series, or try again later")))?;
+            hold_labels(&mut memory, bytes)?;
             count(bytes)
         };
         // For `waiting`.

@@ -86,7 +86,7 @@ impl LabelTable {
     }
 
     /// Without the strings, which belong to the index.
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         size_of_val(&self.labels[..]) + size_of_val(&self.places[..]) + size_of_val(&self.ends[..]) + size_of_val(&self.ids[..])
     }
 }
