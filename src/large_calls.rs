@@ -22,7 +22,7 @@ use crate::system::blocking::run_in_slot;
 /// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
 const SMALL_BYTES: usize = 256 << 10;
 static DECODERS: Semaphore = Semaphore::const_new(4);
-/// Room for two answers of the largest size, or many smaller ones.
+/// Enough for two answers of the largest size, or many smaller ones.
 static ANSWER_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| FairBudget::new(768 << 20, "the memory for answers to other nodes"));
 
 /// Calls `copy` for an answer of about `bytes`, which count until the connection has sent or dropped them: a call's slot is free before
