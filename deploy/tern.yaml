@@ -308,7 +308,8 @@ scraping:
   # three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
   # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
-  # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets.
+  # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets,
+  # as long as they fit beside the others.
   # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
   # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
   # this setting is skipped.
