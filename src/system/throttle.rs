@@ -16,8 +16,8 @@ use super::cpu_time::CpuTimer;
 use super::priority;
 
 const TURN: Duration = Duration::from_millis(4);
-/// Work that is shorter never waits.
-const FIRST_TURN: Duration = Duration::from_millis(8);
+/// Work that is shorter never waits. It is not reserved, so dozens of reads that begin together take dozens of these at once.
+const FIRST_TURN: Duration = Duration::from_millis(2);
 /// A thread that has used less CPU time than this in its turn is mostly waiting, and needs no new turn.
 const COMPUTED_MIN: Duration = Duration::from_micros(500);
 /// More than one, so that no core idles when a turn is not used up.
