@@ -44,6 +44,20 @@ impl SeriesSet {
         }
     }
 
+    fn insert_runs(&mut self, runs: &[Range<SeriesId>]) {
+        let mut scattered = Vec::new();
+        for run in runs {
+            if run.len() < RUN_MIN {
+                scattered.extend(run.clone());
+            } else {
+                self.bitmap.add_many(&scattered);
+                scattered.clear();
+                self.bitmap.add_range(run.clone());
+            }
+        }
+        self.bitmap.add_many(&scattered);
+    }
+
     pub fn contains(&self, series: SeriesId) -> bool {
         self.bitmap.contains(series)
     }
@@ -140,27 +154,30 @@ pub enum Posting {
 }
 
 impl Posting {
-    /// The series of these ranges, at least one, rising.
-    pub fn of_runs(runs: &[Range<SeriesId>]) -> Self {
-        let count: usize = runs.iter().map(Range::len).sum();
-        if count <= FEW_MAX {
-            let few: Vec<SeriesId> = runs.iter().cloned().flatten().collect();
-            return if let [only] = few[..] { Self::One(only) } else { Self::Few(few) };
+    /// Adds the series of these ranges, rising and greater than all before. They may begin with the only series of a new posting.
+    pub fn push_runs(&mut self, runs: &[Range<SeriesId>]) {
+        let Some(first) = runs.first() else { return };
+        let known: &[SeriesId] = match self {
+            Self::One(only) if *only == first.start => &[],
+            Self::One(only) => std::slice::from_ref(only),
+            Self::Few(few) => few,
+            Self::Many(set) => return set.insert_runs(runs),
+        };
+        *self = if known.len() + runs.iter().map(Range::len).sum::<usize>() <= FEW_MAX {
+            let few: Vec<SeriesId> = known.iter().copied().chain(runs.iter().cloned().flatten()).collect();
+            if let [only] = few[..] { Self::One(only) } else { Self::Few(few) }
+        } else {
+            let mut set = SeriesSet::of(known);
+            set.insert_runs(runs);
+            Self::Many(Box::new(set))
+        };
+    }
+
+    /// Gives a bitmap its smallest form. Visits all of it.
+    pub fn optimize(&mut self) {
+        if let Self::Many(set) = self {
+            set.bitmap.run_optimize();
         }
-        let mut bitmap = Bitmap::new();
-        let mut scattered = Vec::new();
-        for run in runs {
-            if run.len() < RUN_MIN {
-                scattered.extend(run.clone());
-            } else {
-                bitmap.add_many(&scattered);
-                scattered.clear();
-                bitmap.add_range(run.clone());
-            }
-        }
-        bitmap.add_many(&scattered);
-        bitmap.run_optimize();
-        Self::Many(Box::new(SeriesSet { bitmap }))
     }
 
     /// Adds series, greater than all before.

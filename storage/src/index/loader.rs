@@ -1,4 +1,4 @@
-//! Builds the index from the series on disk, ten million of them in a few seconds. Postings are built at the end, all at once.
+//! Builds the index from the series on disk, ten million of them in a few seconds. Postings are built in large parts.
 
 use super::Index;
 use super::definitions::Segment;
@@ -7,8 +7,6 @@ use crate::labels::{self, SeriesHash, SeriesId};
 
 /// Labels that a series has, roughly.
 const LABELS_EXPECTED: usize = 8;
-/// Labels that a series does not share with the one before, roughly.
-const RUNS_EXPECTED: usize = 4;
 /// A label of a segment that has not been seen in a series yet.
 const UNKNOWN_PAIR: PairId = PairId::MAX;
 
@@ -25,12 +23,8 @@ pub(crate) struct IndexLoader {
 impl IndexLoader {
     /// Begins an index of about this many series.
     pub fn with_capacity(series: usize) -> Self {
-        let mut loader = Self {
-            index: Index::default(),
-            postings: PostingsLoader::with_capacity(series * RUNS_EXPECTED),
-            known_metrics: Vec::new(),
-            pairs: Vec::new(),
-        };
+        let mut loader =
+            Self { index: Index::default(), postings: PostingsLoader::default(), known_metrics: Vec::new(), pairs: Vec::new() };
         loader.index.ends.reserve(series);
         loader.index.metric_of.reserve(series);
         loader.index.lists.reserve(series * LABELS_EXPECTED);

@@ -38,6 +38,10 @@ pub(crate) struct Pair {
     pub posting: Posting,
 }
 
+/// Runs that are collected before they are added to postings; as many as there are pairs, if that is more. A run takes 20 bytes, over three
+/// times what a label counts for in `Index::series_bytes`, so those of a full shard may not fit into memory together.
+const RUNS_AT_ONCE: usize = if cfg!(test) { 16 } else { 1 << 20 };
+
 /// Builds the postings of an index that is being loaded, from runs of series.
 #[derive(Default)]
 pub(super) struct PostingsLoader {
@@ -60,11 +64,6 @@ struct OpenRun {
 }
 
 impl PostingsLoader {
-    /// With capacity for about this many runs.
-    pub fn with_capacity(runs: usize) -> Self {
-        Self { runs: Vec::with_capacity(runs), ..Self::default() }
-    }
-
     /// The next series has these pairs; a removed one has none.
     pub fn push(&mut self, pairs: &mut LabelPairs, list: &[PairId]) {
         let series = self.series;
@@ -92,11 +91,20 @@ impl PostingsLoader {
             self.runs.push((ended.pair, ended.pair_since, series));
             pairs.add_to_name(ended.name, ended.name_since..series);
         }
+        if self.runs.len() >= RUNS_AT_ONCE.max(pairs.len()) {
+            self.add_runs(pairs);
+        }
     }
 
-    /// Sets the postings of all pairs.
+    /// Completes the postings of all pairs.
     pub fn finish(mut self, pairs: &mut LabelPairs) {
         self.push(pairs, &[]);
+        self.add_runs(pairs);
+        pairs.pairs.iter_mut().for_each(|pair| pair.posting.optimize());
+    }
+
+    /// Moves the runs that have ended into the postings.
+    fn add_runs(&mut self, pairs: &mut LabelPairs) {
         // A counting sort of the runs by pair. `places` holds where the next run of each pair goes.
         let mut places = vec![0_u32; pairs.len() + 1];
         self.runs.iter().for_each(|(pair, ..)| places[*pair as usize + 1] += 1);
@@ -104,14 +112,14 @@ impl PostingsLoader {
             places[pair] += places[pair - 1];
         }
         let mut runs = vec![0..0; self.runs.len()];
-        for (pair, start, end) in self.runs {
+        for (pair, start, end) in self.runs.drain(..) {
             let place = &mut places[pair as usize];
             runs[*place as usize] = start..end;
             *place += 1;
         }
         let mut start = 0;
         for (pair, end) in pairs.pairs.iter_mut().zip(places) {
-            pair.posting = Posting::of_runs(&runs[start..end as usize]);
+            pair.posting.push_runs(&runs[start..end as usize]);
             start = end as usize;
         }
     }
@@ -227,5 +235,24 @@ impl LabelPairs {
         let rehash = |id: &NameId| hasher.hash_one(&*names[*id as usize].text);
         self.name_table.insert_unique(hasher.hash_one(text), id, rehash);
         id
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alternating_labels_are_loaded_with_few_runs_in_memory() {
+        let (mut pairs, mut loader) = (LabelPairs::default(), PostingsLoader::default());
+        let (alternating, same) = (pairs.intern_name("a"), pairs.intern_name("b"));
+        for series in 0..1000 {
+            let list = [pairs.intern_value(alternating, &(series % 2).to_string(), series), pairs.intern_value(same, "x", series)];
+            loader.push(&mut pairs, &list);
+            assert!(loader.runs.len() < RUNS_AT_ONCE);
+        }
+        loader.finish(&mut pairs);
+        let expected: [Vec<SeriesId>; 3] = [(0..1000).step_by(2).collect(), (0..1000).collect(), (1..1000).step_by(2).collect()];
+        assert_eq!([0, 1, 2].map(|pair| pairs.pair(pair).posting.to_set().to_vec()), expected);
     }
 }
