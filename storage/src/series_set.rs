@@ -136,6 +136,42 @@ impl SeriesSet {
     }
 }
 
+/// Counts the containers of a bitmap that grows in rising order. There is one for every 65 536 series numbers of which any is in the set.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Containers {
+    last: u16,
+    /// How many there are after the first.
+    further: u16,
+}
+
+impl Containers {
+    /// The memory of one container without its series: two allocations, and its entry in the bitmap.
+    const BYTES: usize = 80;
+
+    /// For a set of one series.
+    pub fn of(series: SeriesId) -> Self {
+        Self { last: Self::number(series), further: 0 }
+    }
+
+    fn number(series: SeriesId) -> u16 {
+        (series >> 16) as u16
+    }
+
+    /// Counts series that were added to the set.
+    pub fn add(&mut self, series: &Range<SeriesId>) {
+        if !series.is_empty() {
+            let (first, last) = (Self::number(series.start), Self::number(series.end - 1));
+            self.further = self.further.saturating_add(last - first).saturating_add(u16::from(first != self.last));
+            self.last = last;
+        }
+    }
+
+    /// The memory of all but the first.
+    pub fn bytes(self) -> usize {
+        usize::from(self.further) * Self::BYTES
+    }
+}
+
 /// This many consecutive series are added to a bitmap as a range.
 const RUN_MIN: usize = 8;
 

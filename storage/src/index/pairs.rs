@@ -12,7 +12,7 @@ use std::sync::Arc;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use crate::labels::SeriesId;
-use crate::series_set::{Posting, SeriesSet};
+use crate::series_set::{Containers, Posting, SeriesSet};
 
 /// A label name's number.
 pub(crate) type NameId = u32;
@@ -28,6 +28,7 @@ pub(crate) struct Name {
     pub pairs: Vec<PairId>,
     /// All series that have the label.
     pub series: SeriesSet,
+    containers: Containers,
 }
 
 /// A label pair and its series.
@@ -36,6 +37,19 @@ pub(crate) struct Pair {
     pub value: Arc<str>,
     /// The series that have it.
     pub posting: Posting,
+    /// Those that the posting has, or will have once it is a bitmap.
+    containers: Containers,
+}
+
+impl Pair {
+    /// Lets `push` add these series to the posting. Returns by how many bytes its containers have grown.
+    fn grow(&mut self, runs: &[Range<SeriesId>], push: impl FnOnce(&mut Posting)) -> usize {
+        let bytes = |pair: &Self| if matches!(pair.posting, Posting::Many(_)) { pair.containers.bytes() } else { 0 };
+        let before = bytes(self);
+        push(&mut self.posting);
+        runs.iter().for_each(|run| self.containers.add(run));
+        bytes(self) - before
+    }
 }
 
 /// Runs that are collected before they are added to postings; as many as there are pairs, if that is more. A run takes 20 bytes, over three
@@ -119,7 +133,8 @@ impl PostingsLoader {
         }
         let mut start = 0;
         for (pair, end) in pairs.pairs.iter_mut().zip(places) {
-            pair.posting.push_runs(&runs[start..end as usize]);
+            let runs = &runs[start..end as usize];
+            pairs.container_bytes += pair.grow(runs, |posting| posting.push_runs(runs));
             start = end as usize;
         }
     }
@@ -134,6 +149,8 @@ pub(crate) struct LabelPairs {
     pair_table: HashTable<PairId>,
     hasher: DefaultHashBuilder,
     text_bytes: usize,
+    /// See [`Containers::bytes`]. A label that recurs only now and then takes a container for nearly every series.
+    container_bytes: usize,
 }
 
 impl LabelPairs {
@@ -144,12 +161,16 @@ impl LabelPairs {
 
     /// Adds series to those that have this label name. They must not be among them yet.
     pub fn add_to_name(&mut self, name: NameId, series: Range<SeriesId>) {
-        self.names[name as usize].series.insert_range(series);
+        let name = &mut self.names[name as usize];
+        let before = name.containers.bytes();
+        name.containers.add(&series);
+        self.container_bytes += name.containers.bytes() - before;
+        name.series.insert_range(series);
     }
 
     /// Adds series to a pair's posting, greater than all before.
     pub fn add_to_pair(&mut self, pair: PairId, series: Range<SeriesId>) {
-        self.pairs[pair as usize].posting.push_range(series);
+        self.container_bytes += self.pairs[pair as usize].grow(std::slice::from_ref(&series), |posting| posting.push_range(series.clone()));
     }
 
     /// The number of a pair. A new pair's posting begins with `series`.
@@ -165,7 +186,7 @@ impl LabelPairs {
         self.text_bytes += value.len();
         self.names[name as usize].values.insert(value.clone(), id);
         self.names[name as usize].pairs.push(id);
-        self.pairs.push(Pair { name, value, posting: Posting::One(series) });
+        self.pairs.push(Pair { name, value, posting: Posting::One(series), containers: Containers::of(series) });
         let (pairs, hasher) = (&self.pairs, &self.hasher);
         let rehash = |id: &PairId| hasher.hash_one((pairs[*id as usize].name, &*pairs[*id as usize].value));
         self.pair_table.insert_unique(hash, id, rehash);
@@ -214,13 +235,13 @@ impl LabelPairs {
         self.label_bytes() + postings + names
     }
 
-    /// The same without the postings, in constant time.
+    /// The same without the series in the postings, in constant time.
     pub fn label_bytes(&self) -> usize {
         const TREE_ENTRY_BYTES: usize = 34;
         /// Mostly the first node of its tree of values.
         const NAME_BYTES: usize = 400;
         let per_pair = size_of::<Pair>() + 2 * size_of::<usize>() + TREE_ENTRY_BYTES + 7;
-        self.pairs.len() * per_pair + self.names.len() * NAME_BYTES + self.text_bytes
+        self.pairs.len() * per_pair + self.names.len() * NAME_BYTES + self.text_bytes + self.container_bytes
     }
 
     /// The number of a name, which may be new.
@@ -230,7 +251,8 @@ impl LabelPairs {
         }
         let id = self.names.len() as NameId;
         self.text_bytes += text.len();
-        self.names.push(Name { text: text.into(), values: BTreeMap::new(), pairs: Vec::new(), series: SeriesSet::default() });
+        let (values, pairs, series, containers) = Default::default();
+        self.names.push(Name { text: text.into(), values, pairs, series, containers });
         let (names, hasher) = (&self.names, &self.hasher);
         let rehash = |id: &NameId| hasher.hash_one(&*names[*id as usize].text);
         self.name_table.insert_unique(hasher.hash_one(text), id, rehash);
@@ -241,6 +263,30 @@ impl LabelPairs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_label_of_scattered_series_counts_its_containers_also_after_a_restart() {
+        let bytes = |distance: SeriesId, is_loaded: bool| {
+            let (mut pairs, mut loader) = (LabelPairs::default(), PostingsLoader::default());
+            let name = pairs.intern_name("a");
+            let pair = pairs.intern_value(name, "x", 0);
+            for series in (0..60).map(|number| number * distance) {
+                if is_loaded {
+                    loader.series = series;
+                    loader.push(&mut pairs, &[pair]);
+                    loader.push(&mut pairs, &[]);
+                } else {
+                    pairs.add_to_name(name, series..series + 1);
+                    pairs.add_to_pair(pair, series.max(1)..series + 1);
+                }
+            }
+            loader.finish(&mut pairs);
+            pairs.label_bytes()
+        };
+        for is_loaded in [false, true] {
+            assert_eq!(bytes(1 << 16, is_loaded) - bytes(2, is_loaded), 2 * 59 * 80, "of the name and of the pair");
+        }
+    }
 
     #[test]
     fn alternating_labels_are_loaded_with_few_runs_in_memory() {
