@@ -311,11 +311,7 @@ pub fn labels_of_replica(
     limit: usize,
 ) -> Vec<Arc<str>> {
     match question {
-        LabelQuery::Names => {
-            let mut names = replica.label_names(matchers, start_ms, end_ms);
-            names.truncate(limit);
-            names
-        }
+        LabelQuery::Names => replica.label_names(matchers, start_ms, end_ms, limit),
         LabelQuery::Values(name) => replica.label_values(name, matchers, start_ms, end_ms, limit),
     }
 }

@@ -111,6 +111,12 @@ impl SeriesSet {
         self.bitmap.remove_range(end..);
     }
 
+    /// Gives the set its smallest form, at most a bit for each series number. Visits all of it.
+    pub fn optimize(&mut self) {
+        self.bitmap.run_optimize();
+        self.bitmap.shrink_to_fit();
+    }
+
     /// Bytes that `from_bytes` reads, in Roaring's portable format.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut compact = self.bitmap.clone();

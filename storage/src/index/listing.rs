@@ -11,7 +11,7 @@ use super::Index;
 use super::pairs::{NameId, PairId};
 use crate::series_set::SeriesSet;
 
-/// Values of a label that may still have to be sorted. That takes long if they are long, so it is done outside the index lock.
+/// Names, or values of a label, that may still have to be sorted. That takes long if they are long, so it is done outside the index lock.
 pub struct ListedValues {
     values: Vec<Arc<str>>,
     is_sorted: bool,
@@ -22,19 +22,22 @@ impl ListedValues {
     /// The first values up to the limit, sorted.
     pub fn sorted(mut self) -> Vec<Arc<str>> {
         if !self.is_sorted {
+            if self.limit < self.values.len() {
+                self.values.select_nth_unstable(self.limit);
+                self.values.truncate(self.limit);
+            }
             self.values.sort_unstable();
-            self.values.truncate(self.limit);
         }
         self.values
     }
 }
 
 impl Index {
-    /// Names of the labels that the selected series have, in no order.
-    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
+    /// The first `limit` names of the labels that the selected series have.
+    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
         let scope = self.scope(matchers, start_ms, end_ms);
-        let names = self.pairs.names().iter();
-        names.filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope))).map(|name| name.text.clone()).collect()
+        let names = self.pairs.names().iter().filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope)));
+        ListedValues { values: names.map(|name| name.text.clone()).collect(), is_sorted: false, limit }
     }
 
     /// The first `limit` values of one label that the selected series have.

@@ -20,7 +20,7 @@ mod label_table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -61,6 +61,8 @@ pub(crate) struct Index {
     metrics: HashMap<PairId, MetricId>,
     metric_next: MetricId,
     active: BTreeMap<i64, SeriesSet>,
+    /// The memory of `active` when it was last measured.
+    active_bytes: usize,
     /// Whether some series may have no active day; these are then left out of selections over all days.
     has_inactive: bool,
     /// Removed series; only their numbers remain.
@@ -245,6 +247,16 @@ impl Index {
         self.active.entry(day).or_default().insert_range(series);
     }
 
+    /// Shrinks the sets of these days. A set that began with a range takes four bytes for each scattered series until then.
+    pub fn optimize_activity(&mut self, days: &BTreeSet<i64>) {
+        self.active.iter_mut().filter(|(day, _)| days.contains(day)).for_each(|(_, series)| series.optimize());
+        self.measure_activity();
+    }
+
+    fn measure_activity(&mut self) {
+        self.active_bytes = self.active.values().map(SeriesSet::memory_bytes).sum();
+    }
+
     /// Adds stored activity, which may be older than the removal of a series.
     pub fn restore_active(&mut self, day: i64, mut series: SeriesSet) {
         series.subtract(&self.removed);
@@ -272,6 +284,7 @@ impl Index {
         let mut active = SeriesSet::default();
         self.active.values().for_each(|series| active.unite_with(series));
         self.has_inactive = active.len() < self.live() as usize || !self.stale.is_empty();
+        self.measure_activity();
     }
 
     /// Clears the activity of some series on the days that lie wholly in `start_ms..=end_ms`; returns the days on which any of them was
@@ -307,12 +320,16 @@ impl Index {
         self.pairs.memory_bytes() + lists + days
     }
 
-    /// An estimate in constant time, which includes what the shard keeps for each series outside of the index.
+    /// An estimate in constant time, which includes what the node keeps for each series outside of the index.
     pub fn series_bytes(&self) -> usize {
         /// One label of one series: its entries in `lists` and in a posting.
         const LABEL_BYTES: usize = 6;
-        const SERIES_BYTES: usize = 64;
-        self.pairs.label_bytes() + self.lists.len() * LABEL_BYTES + self.live() as usize * SERIES_BYTES
+        /// Its entries in the table of hashes (24 to 48 bytes), the router's cache (26 to 51) and the head (16, and 16 during a seal).
+        const SERIES_BYTES: usize = 128;
+        /// What stays of a removed series too: its entries in `ends` and `metric_of`, and in the lists that a seal makes of all series.
+        const NUMBER_BYTES: usize = 20;
+        let series = self.live() as usize * SERIES_BYTES + self.len() as usize * NUMBER_BYTES;
+        self.pairs.label_bytes() + self.lists.len() * LABEL_BYTES + series + self.active_bytes
     }
 }
 

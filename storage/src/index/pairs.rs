@@ -42,13 +42,23 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Lets `push` add these series to the posting. Returns by how many bytes its containers have grown.
+    /// Lets `push` add these series to the posting. Returns by how much [`Self::posting_bytes`] has grown.
     fn grow(&mut self, runs: &[Range<SeriesId>], push: impl FnOnce(&mut Posting)) -> usize {
-        let bytes = |pair: &Self| if matches!(pair.posting, Posting::Many(_)) { pair.containers.bytes() } else { 0 };
-        let before = bytes(self);
+        let before = self.posting_bytes();
         push(&mut self.posting);
         runs.iter().for_each(|run| self.containers.add(run));
-        bytes(self) - before
+        self.posting_bytes() - before
+    }
+
+    /// The memory of the posting beyond the two bytes that each of its series counts for. It never falls.
+    fn posting_bytes(&self) -> usize {
+        /// A bitmap with its first container.
+        const BITMAP_BYTES: usize = 160;
+        match &self.posting {
+            Posting::One(_) => 0,
+            Posting::Few(few) => 3 * few.len(),
+            Posting::Many(_) => BITMAP_BYTES + self.containers.bytes(),
+        }
     }
 }
 
@@ -134,7 +144,7 @@ impl PostingsLoader {
         let mut start = 0;
         for (pair, end) in pairs.pairs.iter_mut().zip(places) {
             let runs = &runs[start..end as usize];
-            pairs.container_bytes += pair.grow(runs, |posting| posting.push_runs(runs));
+            pairs.set_bytes += pair.grow(runs, |posting| posting.push_runs(runs));
             start = end as usize;
         }
     }
@@ -149,8 +159,9 @@ pub(crate) struct LabelPairs {
     pair_table: HashTable<PairId>,
     hasher: DefaultHashBuilder,
     text_bytes: usize,
-    /// See [`Containers::bytes`]. A label that recurs only now and then takes a container for nearly every series.
-    container_bytes: usize,
+    /// What the sets of series take beyond two bytes a label. A label that recurs only now and then takes a container for nearly every
+    /// series; see [`Containers::bytes`].
+    set_bytes: usize,
 }
 
 impl LabelPairs {
@@ -161,16 +172,18 @@ impl LabelPairs {
 
     /// Adds series to those that have this label name. They must not be among them yet.
     pub fn add_to_name(&mut self, name: NameId, series: Range<SeriesId>) {
+        /// A range in a bitmap. Where neighbouring series have different names, there is one for every label.
+        const RANGE_BYTES: usize = 4;
         let name = &mut self.names[name as usize];
         let before = name.containers.bytes();
         name.containers.add(&series);
-        self.container_bytes += name.containers.bytes() - before;
+        self.set_bytes += RANGE_BYTES + name.containers.bytes() - before;
         name.series.insert_range(series);
     }
 
     /// Adds series to a pair's posting, greater than all before.
     pub fn add_to_pair(&mut self, pair: PairId, series: Range<SeriesId>) {
-        self.container_bytes += self.pairs[pair as usize].grow(std::slice::from_ref(&series), |posting| posting.push_range(series.clone()));
+        self.set_bytes += self.pairs[pair as usize].grow(std::slice::from_ref(&series), |posting| posting.push_range(series.clone()));
     }
 
     /// The number of a pair. A new pair's posting begins with `series`.
@@ -237,11 +250,12 @@ impl LabelPairs {
 
     /// The same without the series in the postings, in constant time.
     pub fn label_bytes(&self) -> usize {
-        const TREE_ENTRY_BYTES: usize = 34;
+        /// Nodes are about half full when values come in order.
+        const TREE_ENTRY_BYTES: usize = 50;
         /// Mostly the first node of its tree of values.
-        const NAME_BYTES: usize = 400;
-        let per_pair = size_of::<Pair>() + 2 * size_of::<usize>() + TREE_ENTRY_BYTES + 7;
-        self.pairs.len() * per_pair + self.names.len() * NAME_BYTES + self.text_bytes + self.container_bytes
+        const NAME_BYTES: usize = 480;
+        let per_pair = size_of::<Pair>() + 2 * size_of::<usize>() + TREE_ENTRY_BYTES + 12;
+        self.pairs.len() * per_pair + self.names.len() * NAME_BYTES + self.text_bytes + self.set_bytes
     }
 
     /// The number of a name, which may be new.
@@ -285,6 +299,22 @@ mod tests {
         };
         for is_loaded in [false, true] {
             assert_eq!(bytes(1 << 16, is_loaded) - bytes(2, is_loaded), 2 * 59 * 80, "of the name and of the pair");
+        }
+    }
+
+    #[test]
+    fn short_postings_and_scattered_names_are_counted() {
+        let mut pairs = LabelPairs::default();
+        let name = pairs.intern_name("a");
+        let pair = pairs.intern_value(name, "x", 0);
+        for series in 1..100 {
+            let before = pairs.label_bytes();
+            pairs.add_to_name(name, 2 * series..2 * series + 1);
+            assert_eq!(pairs.label_bytes(), before + 4);
+            pairs.add_to_pair(pair, 2 * series..2 * series + 1);
+            let posting = &pairs.pair(pair).posting;
+            let counted = pairs.set_bytes - 4 * series as usize + 2 * posting.len();
+            assert!(2 * counted >= posting.memory_bytes(), "{series}");
         }
     }
 

@@ -98,7 +98,7 @@ proptest! {
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
-        prop_assert_eq!(texts(&sorted(index.label_names(&matchers, start, end))), names);
+        prop_assert_eq!(texts(&index.label_names(&matchers, start, end, usize::MAX).sorted()), names);
         let mut values: Vec<String> = expected.iter().filter_map(|labels| labels.get("a").cloned()).collect();
         values.sort_unstable();
         values.dedup();
@@ -244,7 +244,8 @@ fn expired_series_are_not_listed() {
     index.mark_active(2, one_series(2));
     assert!(index.forget_days_before(2) && !index.forget_days_before(2));
     let ever = (0, 100 * DAY_MS);
-    assert_eq!(texts(&sorted(index.label_names(&[], ever.0, ever.1))), ["__name__", "both", "young"]);
+    assert_eq!(texts(&index.label_names(&[], ever.0, ever.1, 3).sorted()), ["__name__", "both", "young"]);
+    assert_eq!(texts(&index.label_names(&[], ever.0, ever.1, 2).sorted()), ["__name__", "both"]);
     assert_eq!(index.select(&[Matcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
     assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).sorted().is_empty());
     assert_eq!((index.count(&[], ever.0, ever.1), index.count(&[], i64::MIN, i64::MAX)), (2, 2));
@@ -297,7 +298,7 @@ fn a_million_series_are_listed_in_no_time() {
     ];
     for (what, matchers, (start, end)) in questions {
         let begin = std::time::Instant::now();
-        let names = index.label_names(matchers, start, end).len();
+        let names = index.label_names(matchers, start, end, usize::MAX).sorted().len();
         let took_names = begin.elapsed();
         let begin = std::time::Instant::now();
         let pods = index.label_values("pod", matchers, start, end, usize::MAX).sorted().len();
@@ -308,7 +309,14 @@ fn a_million_series_are_listed_in_no_time() {
     }
 }
 
-fn sorted<T: Ord>(mut list: Vec<T>) -> Vec<T> {
-    list.sort();
-    list
+#[test]
+fn days_and_removed_series_are_counted() {
+    let mut index = Index::default();
+    (0..60_000).for_each(|_| index.restore_removed(0));
+    let before = index.series_bytes();
+    assert!(before >= 60_000 * 8);
+    index.mark_active(0, 0..100);
+    (100..60_000).step_by(2).for_each(|series| index.mark_active(0, one_series(series)));
+    index.optimize_activity(&BTreeSet::from([0]));
+    assert!((8000..9000).contains(&(index.series_bytes() - before)), "a bit for each series");
 }

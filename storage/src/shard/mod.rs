@@ -205,12 +205,9 @@ impl Shard {
         self.state().series.index().label_table(series)
     }
 
-    /// Names of labels of the series that pass all matchers (of all series without any), sorted.
-    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<Arc<str>> {
-        let mut names = self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms));
-        // Outside the lock, for which new series wait.
-        names.sort_unstable();
-        names
+    /// The first `limit` names of labels of the series that pass all matchers (of all series without any), sorted.
+    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
+        self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms, limit)).sorted()
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.

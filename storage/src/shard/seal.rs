@@ -97,6 +97,7 @@ impl Frozen {
             buckets = buckets.end..TimeBucket::MAX;
         }
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
+        state.series.optimize_activity(&days);
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
         let writer = self.prepare_commit(&days).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
         // After an error here the seal may or may not be on disk. Later seals fail, and the process exits at Raft's next attempt.

@@ -1,5 +1,6 @@
 //! The series of a shard: their index, their numbers by hash, and which of them are on disk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -131,6 +132,15 @@ impl ShardSeries {
             self.bytes.store(index.series_bytes(), Ordering::Relaxed);
         }
         u64::from(index.len() - before)
+    }
+
+    /// See [`Index::optimize_activity`].
+    pub fn optimize_activity(&self, days: &BTreeSet<i64>) {
+        if !days.is_empty() {
+            let mut index = self.index.write();
+            index.optimize_activity(days);
+            self.bytes.store(index.series_bytes(), Ordering::Relaxed);
+        }
     }
 
     /// Removes series from lookups and selections.
