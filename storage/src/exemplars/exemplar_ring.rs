@@ -63,6 +63,9 @@ impl ExemplarRing {
             places.pop_front();
             if places.is_empty() {
                 self.by_series.remove(&series);
+            } else if places.capacity() > 4 * places.len() {
+                // Otherwise each series keeps room for the most that it ever had, which may be the whole ring.
+                places.shrink_to(2 * places.len());
             }
         }
     }
@@ -137,6 +140,16 @@ mod tests {
 
     fn exemplar(timestamp_ms: i64, value: u8) -> Exemplar {
         Exemplar { timestamp_ms, value: f64::from(value), labels: vec![("trace_id".into(), format!("{value}"))] }
+    }
+
+    #[test]
+    fn a_series_does_not_keep_room_for_evicted_exemplars() {
+        let mut ring = ExemplarRing::default();
+        for time in 0..1999 {
+            ring.push(u32::from(time >= 1000), &exemplar(time, 0), 1000);
+        }
+        assert_eq!(ring.by_series[&0].len(), 1);
+        assert!(ring.by_series[&0].capacity() <= 4);
     }
 
     /// The same rules over a plain list.

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 
-/// Memory of a sample in the tree, and of one in a list with its spare capacity.
+/// Memory of a sample in a list with its spare capacity.
 const SAMPLE_BYTES: usize = 40;
+/// What a sample takes more in the tree, whose nodes may be half empty.
+const TREE_BYTES: usize = 20;
 /// Memory of a series beside its samples.
 const SERIES_BYTES: usize = 64;
 
@@ -72,7 +74,7 @@ impl OutOfOrder {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.samples * SAMPLE_BYTES + self.rising.len() * SERIES_BYTES
+        self.samples * SAMPLE_BYTES + self.others.len() * TREE_BYTES + self.rising.len() * SERIES_BYTES
     }
 }
 

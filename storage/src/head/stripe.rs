@@ -23,7 +23,7 @@ pub(crate) const STRIPE_SERIES: u32 = 4096;
 const PREFETCHED: usize = 16;
 
 /// What a histogram takes beside its encoded form, roughly.
-const HISTOGRAM_ENTRY_BYTES: usize = 64;
+const HISTOGRAM_ENTRY_BYTES: usize = 96;
 
 /// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,8 +324,9 @@ impl Stripe {
 
     /// Ends the open generation. Returns every frozen generation that has not been released, oldest first.
     pub fn freeze(&mut self, seal: u64) -> Vec<Arc<FrozenStripe>> {
-        if self.open.samples > 0 {
-            let generation = std::mem::take(&mut self.open);
+        // Also without samples: it may hold the memory of deleted ones, which the head stops counting now.
+        let generation = std::mem::take(&mut self.open);
+        if generation.samples > 0 {
             let entries = self.entries.clone();
             self.entries.iter_mut().for_each(|entry| entry.chain = Chain::EMPTY);
             self.frozen.push(Arc::new(FrozenStripe { seal, entries, generation }));

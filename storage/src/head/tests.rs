@@ -227,3 +227,15 @@ fn the_longest_series_of_the_open_generation_is_known() {
     assert!(head.freeze(1).is_some());
     assert_eq!(head.open_longest(), 0);
 }
+
+#[test]
+fn a_freeze_frees_the_memory_of_deleted_samples() {
+    let head = Head::default();
+    head.reserve(1);
+    let before = head.memory_bytes();
+    let (policy, tombstones) = (ConflictPolicy::Reject, Tombstones::default());
+    head.append(&columns(&[(0, 1, 1.0)]), 1, policy, &mut nothing_sealed, &tombstones, &mut Vec::new()).unwrap();
+    head.remove(&SeriesSet::of(&[0]), 0, 1);
+    assert!(head.freeze(1).is_none());
+    assert_eq!(head.memory_bytes(), before);
+}

@@ -135,7 +135,7 @@ impl SortedTable {
 
     /// Frees the chunks and timestamps in memory.
     pub fn forget(&self) {
-        let times: u64 = self.times.lock().drain().map(|(_, times)| times_bytes(&times)).sum();
+        let times: u64 = std::mem::take(&mut *self.times.lock()).values().map(times_bytes).sum();
         let chunks = self.recent.write().take().map_or(0, |chunks| chunks.memory_bytes());
         self.memory.fetch_sub(times + chunks, Ordering::Relaxed);
     }
@@ -232,9 +232,9 @@ impl Drop for SortedTable {
     }
 }
 
-/// Memory of a decoded block of timestamps.
+/// Memory of a decoded block of timestamps, with its entry in the table of blocks.
 fn times_bytes(times: &Arc<Vec<i64>>) -> u64 {
-    (times.capacity() * size_of::<i64>()) as u64 + 48
+    (times.capacity() * size_of::<i64>()) as u64 + 80
 }
 
 /// Which samples of chunks are decoded.
