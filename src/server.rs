@@ -263,7 +263,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         accounts: trust.accounts.clone(),
         trust: trust.clone(),
         wrong_credentials: RateLimitedLog::default(),
-        otlp_start_times: Arc::default(),
+        otlp_start_times: Default::default(),
         started_ms: clock::now_ms(),
         stopping: AtomicBool::new(false),
         quit: CancellationToken::new(),

@@ -85,7 +85,7 @@ pub struct App {
     /// Rate-limits log messages about wrong credentials.
     pub wrong_credentials: RateLimitedLog,
     /// Start times of OpenTelemetry counters, used to detect replicas that write the same series.
-    pub otlp_start_times: Arc<StartTimes>,
+    pub otlp_start_times: StartTimes,
     pub started_ms: i64,
     pub stopping: AtomicBool,
     /// Cancelled when a request asks the process to shut down.

@@ -141,6 +141,24 @@ async fn every_write_gets_the_proxys_label() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_tenant_is_warned_only_of_its_own_replicas() -> TestResult {
+    let cluster = Shared::join().await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    // Each process has started before the previous one, and its point is later.
+    for (number, team, is_warned) in [(1, "a", false), (2, "b", false), (3, "b", true)] {
+        let (start, end) = (format!("{}000000000", at - 10 - number), format!("{}000000000", at - 5 + number));
+        let point = json!({"asInt": "1", "startTimeUnixNano": start, "timeUnixNano": end});
+        let metric = json!({"name": "replicated", "sum": {"aggregationTemporality": 2, "isMonotonic": true, "dataPoints": [point]}});
+        let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string();
+        let answer = client.post(&format!("/v1/metrics?extra_label=team={team}"), &[("content-type", "application/json")], body).await?;
+        expect_status(&answer, 200);
+        assert_eq!(answer.text().contains("two processes"), is_warned, "{number}: {}", answer.text());
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_deletion_keeps_to_the_enforced_label_and_to_its_bounds() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true"]).await?;
     let (client, at) = (cluster.client(1), recent_second());

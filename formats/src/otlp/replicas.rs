@@ -7,7 +7,8 @@
 //! Each node tracks only what it receives, so replicas that always reach different nodes are not detected.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::hash::BuildHasher;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Limit on tracked series, 49 bytes each. At the limit all are forgotten; two requests suffice to detect replicas again.
 const SERIES_MAX: usize = 100_000;
@@ -22,7 +23,11 @@ pub struct Period {
 
 /// The recent writers of each series, by its hash. One per node.
 #[derive(Debug, Default)]
-pub struct StartTimes(Mutex<HashMap<u64, Writers>>);
+pub struct StartTimes {
+    all: Arc<Mutex<HashMap<u64, Writers>>>,
+    /// See [`StartTimes::with_labels`].
+    labels_hash: u64,
+}
 
 #[derive(Debug)]
 struct Writers {
@@ -35,13 +40,20 @@ struct Writers {
 }
 
 impl StartTimes {
+    /// The same table, for series that get these labels after they are decoded. Otherwise a warning would tell a tenant of another's series.
+    pub fn with_labels(&self, labels: &[(String, String)]) -> StartTimes {
+        // The table's hasher has a secret key, so a sender cannot choose a series that collides with another tenant's.
+        let hasher = self.all.lock().unwrap_or_else(PoisonError::into_inner).hasher().clone();
+        StartTimes { all: Arc::clone(&self.all), labels_hash: hasher.hash_one(labels) }
+    }
+
     /// Records a point, and returns whether another process wrote the previous one.
     pub(super) fn shows_replicas(&self, series: u64, resource: u64, period: Period) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= SERIES_MAX {
             all.clear();
         }
-        let writers = all.entry(series).or_insert(Writers { period, resource, earlier: resource, changes: 0 });
+        let writers = all.entry(series ^ self.labels_hash).or_insert(Writers { period, resource, earlier: resource, changes: 0 });
         let (last, last_resource) = (std::mem::replace(&mut writers.period, period), std::mem::replace(&mut writers.resource, resource));
         let has_returned = resource != last_resource && resource == writers.earlier;
         if resource != last_resource {

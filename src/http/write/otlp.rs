@@ -18,7 +18,7 @@ use crate::http::App;
 use crate::http::failure::plain::PlainFailure;
 use crate::http::failure::{Failure, add_retry_after};
 use crate::http::transport::body::Upload;
-use crate::http::write::request::{FIRST_WINS, content_encoding, write};
+use crate::http::write::request::{FIRST_WINS, content_encoding, labels_of, write};
 use crate::ingest::bounds::Bounds;
 use crate::ingest::write_report::WriteReport;
 
@@ -129,7 +129,7 @@ async fn try_write(app: &App, form: Form, encoding: &str, body: Upload) -> Resul
     let translation = app.settings.otlp.clone();
     let lookback = app.settings.query.lookback;
     let bounds = Bounds::now(app.settings.storage.retention, &app.settings.ingest);
-    let start_times = Arc::clone(&app.otlp_start_times);
+    let start_times = app.otlp_start_times.with_labels(&labels_of(&body)?);
     let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
         let body = match form {
             Form::Protobuf => body,

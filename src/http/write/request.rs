@@ -28,7 +28,7 @@ where
     D: FnOnce(Bytes, &mut SampleColumns) -> Result<Bytes, DecodeError> + Send + 'static,
 {
     let settings = &app.settings.ingest;
-    let labels = extra_labels(&Params::from_query(&upload.query)).map_err(|failure| Failure::bad_data(failure.error))?;
+    let labels = labels_of(&upload)?;
     // The caller has read the clock already.
     let reading = crate::clock::Unconfirmed::now();
     let body = upload.read(settings.body_bytes).await?;
@@ -42,6 +42,11 @@ where
     let origins = (&upload.origin).into();
     let body = RawBody { bytes: body, encoding: Some(encoding.to_owned()), claimed_bytes, reservation: Some(upload.into_reservation()) };
     Ok(app.writer.write(origins, body, rules, parse).await?)
+}
+
+/// The labels of `extra_label`.
+pub fn labels_of(upload: &Upload) -> Result<Vec<(String, String)>, Failure> {
+    extra_labels(&Params::from_query(&upload.query)).map_err(|failure| Failure::bad_data(failure.error))
 }
 
 /// The header `Content-Encoding`; empty without one.
