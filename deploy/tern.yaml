@@ -191,7 +191,8 @@ ingest:
   new_series_max: 0
   # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
   # in the same way, until series expire or are deleted. 0: half of the memory of the machine or container. Scrape caches may take
-  # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more.
+  # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more. A series that
+  # has expired or was deleted still counts 20 bytes.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector, one selector per line. Example:
   # - '{team="search"} 200000'
