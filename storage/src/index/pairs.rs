@@ -177,7 +177,8 @@ impl LabelPairs {
         let name = &mut self.names[name as usize];
         let before = name.containers.bytes();
         name.containers.add(&series);
-        self.set_bytes += RANGE_BYTES + name.containers.bytes() - before;
+        let is_new_range = !series.is_empty() && series.start.checked_sub(1).is_none_or(|previous| !name.series.contains(previous));
+        self.set_bytes += usize::from(is_new_range) * RANGE_BYTES + name.containers.bytes() - before;
         name.series.insert_range(series);
     }
 
@@ -316,6 +317,17 @@ mod tests {
             let counted = pairs.set_bytes - 4 * series as usize + 2 * posting.len();
             assert!(2 * counted >= posting.memory_bytes(), "{series}");
         }
+    }
+
+    #[test]
+    fn series_that_come_one_by_one_count_as_much_as_together() {
+        let bytes = |at_once: SeriesId| {
+            let mut pairs = LabelPairs::default();
+            let name = pairs.intern_name("a");
+            (0..100).step_by(at_once as usize).for_each(|series| pairs.add_to_name(name, series..series + at_once));
+            pairs.label_bytes()
+        };
+        assert_eq!(bytes(1), bytes(100));
     }
 
     #[test]
