@@ -42,10 +42,10 @@ pub struct Rest {
 }
 
 impl Rest {
-    pub fn push(&mut self, byte: u8) {
-        self.pushed += 1;
-        match self.reserve_byte() {
-            Ok(()) => self.bytes.push(byte),
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.pushed += bytes.len();
+        match self.reserve(bytes.len()) {
+            Ok(()) => self.bytes.extend_from_slice(bytes),
             Err(refusal) => (self.bytes, self.reservation) = (Vec::new(), Err(refusal)),
         }
     }
@@ -55,15 +55,17 @@ impl Rest {
         self.pushed > 3 * REST_BYTES_MAX
     }
 
-    fn reserve_byte(&mut self) -> Result<(), (StatusCode, &'static str)> {
+    fn reserve(&mut self, more: usize) -> Result<(), (StatusCode, &'static str)> {
         let reservation = self.reservation.as_mut().map_err(|refusal| *refusal)?;
-        if self.bytes.len() == REST_BYTES_MAX {
+        let length = self.bytes.len();
+        if length + more > REST_BYTES_MAX {
             return Err((StatusCode::URI_TOO_LONG, "the URL is longer than 1 MiB; send the parameters as a form with POST"));
         }
-        if self.bytes.len().is_multiple_of(BLOCK_BYTES) {
+        let (reserved, needed) = (length.next_multiple_of(BLOCK_BYTES), (length + more).next_multiple_of(BLOCK_BYTES));
+        if needed > reserved {
             let busy = (StatusCode::SERVICE_UNAVAILABLE, "too many URLs over 64 KiB at once; try again, or send a form with POST");
-            reservation.grow(BLOCK_BYTES).map_err(|_| busy)?;
-            self.bytes.reserve_exact(BLOCK_BYTES);
+            reservation.grow(needed - reserved).map_err(|_| busy)?;
+            self.bytes.reserve_exact(needed - length);
         }
         Ok(())
     }
@@ -131,11 +133,12 @@ mod tests {
     fn one_address_leaves_room_for_the_longest_target_of_another() {
         let rest = |number: u8, bytes: usize| {
             let mut rest = LongTargets::new([127, 0, 0, number].into()).begin();
-            (0..bytes).for_each(|_| rest.push(b'a'));
+            vec![b'a'; bytes].chunks(100_000).for_each(|piece| rest.push(piece));
             rest
         };
         let held: Vec<Rest> = (0..1000).map(|_| rest(3, 1)).collect();
         assert!(held[0].reservation.is_ok() && held[999].reservation.is_err());
         assert!(rest(2, REST_BYTES_MAX).reservation.is_ok());
+        assert!(matches!(rest(2, REST_BYTES_MAX + 1).reservation, Err((StatusCode::URI_TOO_LONG, _))));
     }
 }

@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use percent_encoding::percent_encode_byte;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::http::transport::long_target::{LongTargets, Rest, SHOWN_BYTES};
@@ -160,13 +161,16 @@ impl Framing {
     /// `bytes` begin where [`Framing::pass`] has stopped.
     fn escape(&mut self, mut bytes: &[u8]) -> Vec<u8> {
         let mut escaped = Vec::new();
-        while let [raw, rest @ ..] = bytes {
-            if self.target_bytes >= SHOWN_BYTES {
-                self.rest.get_or_insert_with(|| self.long_targets.begin()).push(*raw);
+        while let [raw, after @ ..] = bytes {
+            let rest = if self.target_bytes >= SHOWN_BYTES {
+                let (cut, rest) = bytes.split_at(1 + after.iter().position(|byte| *byte <= b' ').unwrap_or(after.len()));
+                self.rest.get_or_insert_with(|| self.long_targets.begin()).push(cut);
+                rest
             } else {
-                escaped.extend_from_slice(format!("%{raw:02X}").as_bytes());
+                escaped.extend_from_slice(percent_encode_byte(*raw).as_bytes());
                 self.target_bytes += 3;
-            }
+                after
+            };
             let unchanged = self.pass(rest);
             escaped.extend_from_slice(&rest[..unchanged]);
             bytes = &rest[unchanged..];
