@@ -19,6 +19,8 @@ enum Field {
 
 /// Limit on the fields of a row. A label may be repeated, and each repeat makes every row longer.
 const FIELDS_MAX: usize = 1024;
+/// A longer row is written in parts, because only what is written counts against a budget.
+const PART_BYTES: usize = 32 << 10;
 
 /// The fields of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,10 @@ impl RowFields {
         for (&timestamp_ms, &value) in series.timestamps.iter().zip(&series.values) {
             row.clear();
             for (position, field) in self.0.iter().enumerate() {
+                if row.len() > PART_BYTES {
+                    out.write_all(&row)?;
+                    row.clear();
+                }
                 if position > 0 {
                     row.push(b',');
                 }
@@ -114,6 +120,27 @@ mod tests {
         for wrong in ["", "a,,b", "__timestamp__:when", &too_many] {
             assert!(RowFields::parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_long_row_is_written_in_parts() {
+        struct Parts(Vec<Vec<u8>>);
+        impl Write for Parts {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                self.0.push(bytes.to_vec());
+                Ok(bytes.len())
+            }
+
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let (value, mut parts) = ("x".repeat(10_000), Parts(Vec::new()));
+        let labels = Labels::from_pairs([("a", value.as_str())]);
+        let series = StoredSeries { labels, timestamps: vec![0], values: vec![1.0], histograms: Vec::new() };
+        RowFields::parse(&["a"; 100].join(",")).expect("valid").write_series(&mut parts, &series).expect("in memory");
+        assert!(parts.0.iter().all(|part| part.len() < 2 * PART_BYTES));
+        assert_eq!(parts.0.concat(), format!("{}\n", [value.as_str(); 100].join(",")).into_bytes());
     }
 
     proptest! {
