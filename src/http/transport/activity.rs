@@ -30,6 +30,8 @@ struct State {
     unsent: (usize, Instant),
     /// How much more the connection may read in this turn; `None` if it takes no turns.
     turn_bytes: Option<usize>,
+    /// Whether an HTTP/1 request has begun in this turn.
+    turn_has_request: bool,
     /// Bytes that have arrived since [`Activity::take_received`].
     heard_bytes: usize,
 }
@@ -69,19 +71,25 @@ impl Activity {
             blocked_since: None,
             unsent: (0, now),
             turn_bytes: None,
+            turn_has_request: false,
             heard_bytes: 0,
         };
         Arc::new(Activity { state: Mutex::new(state) })
     }
 
     /// Marks a request as running until the result is dropped. `has_streams` is set for HTTP/2, where incoming bytes need not start a
-    /// request.
+    /// request. The second HTTP/1 request of a turn ends the turn.
     pub fn request(self: &Arc<Activity>, has_streams: bool) -> Running {
         let mut state = self.state.lock();
         state.running += 1;
         state.had_requests = true;
         state.has_streams = has_streams;
         state.busy_since = Instant::now();
+        if !has_streams {
+            // The first goes on however long its head was, until anything but its body is read.
+            let is_first = !std::mem::replace(&mut state.turn_has_request, true);
+            state.turn_bytes = state.turn_bytes.map(|_| usize::from(is_first));
+        }
         Running(Arc::clone(self))
     }
 
@@ -92,11 +100,13 @@ impl Activity {
         AwaitingBody(Arc::clone(self))
     }
 
-    /// Records that bytes have arrived.
+    /// Records that bytes have arrived. The body of an HTTP/1 request does not count for the turn: it is read only as fast as it is used.
     pub fn heard(&self, bytes: usize) {
         let mut state = self.state.lock();
         state.heard_bytes = state.heard_bytes.saturating_add(bytes);
-        state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
+        if state.has_streams || state.running == 0 {
+            state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
+        }
         if state.running == 0 && state.head_since.is_none() {
             state.head_since = Some(Instant::now());
         }
@@ -109,7 +119,8 @@ impl Activity {
 
     /// Lets the connection read about `bytes`. After that its reads are pending without a wakeup, so the caller must poll it again.
     pub fn begin_turn(&self, bytes: usize) {
-        self.state.lock().turn_bytes = Some(bytes);
+        let mut state = self.state.lock();
+        (state.turn_bytes, state.turn_has_request) = (Some(bytes), false);
     }
 
     pub fn is_turn_over(&self) -> bool {

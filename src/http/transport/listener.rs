@@ -176,6 +176,10 @@ where
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
             drop(turn);
+            // A pipelined request. Its connection is polled again in its next turn.
+            while !has_streams && activity.is_turn_over() {
+                futures::pending!();
+            }
             let mut response = answer(&web, peer, activity, request, rest).await;
             let counted = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
             counted.map(|counted| response.map(|body| RunningBody::new(body, (running, counted))))
@@ -184,7 +188,7 @@ where
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
     let mut connection = pin!(connection);
     if !may_have_streams {
-        return connection.await;
+        return streams::take_turns_if_busy(&turns, peer.ip(), &slot.activity, connection).await;
     }
     let counted = poll_fn(|context| {
         let polled = connection.as_mut().poll(context);
@@ -253,7 +257,6 @@ fn builder(settings: &WebSettings) -> Builder<StreamExecutor> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::routing::get;
     use futures::FutureExt;
@@ -319,28 +322,42 @@ mod tests {
         }
     }
 
-    /// All requests have arrived before the only thread begins to serve.
-    #[tokio::test]
-    async fn a_request_does_not_wait_for_the_streams_of_all_other_connections() {
-        const CONNECTIONS: usize = 100;
+    /// How many requests are served before that of a last connection, when each of a hundred others has sent `requests`. All have arrived
+    /// before the only thread begins to serve. Returns when all ten thousand are served.
+    async fn served_before_the_last_connection(requests: &[u8]) -> usize {
         let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
         let send = |bytes: &[u8]| {
             let mut stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             stream.write_all(bytes).unwrap();
             stream
         };
+        let _open = (Vec::from_iter((0..100).map(|_| send(requests))), send(b"GET /last HTTP/1.1\r\nhost: x\r\n\r\n"));
+        let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
+        let route = |is_last: bool| {
+            let report = report.clone();
+            get(move || std::future::ready(report.send(is_last).is_ok().to_string()))
+        };
+        let router = Router::new().route("/last", route(true)).route("/x", route(false));
+        tokio::spawn(serve(listener, web(router), CancellationToken::new()));
+        let mut served = Vec::new();
+        while served.len() <= 10_000 {
+            served.push(reports.recv().await.unwrap());
+        }
+        served.iter().position(|is_last| *is_last).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_does_not_wait_for_the_streams_of_all_other_connections() {
         // Empty settings, and GET /x on a hundred streams.
         let stream = |number: u8| [&[0, 0, 9, 1, 5, 0, 0, 0, 2 * number + 1][..], b"\x82\x86\x04\x02/x\x01\x01x"].concat();
         let streams = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0], &(0..100).flat_map(stream).collect::<Vec<_>>()].concat();
-        let _open = (Vec::from_iter((0..CONNECTIONS).map(|_| send(&streams))), send(b"GET /last HTTP/1.1\r\nhost: x\r\n\r\n"));
+        let before = served_before_the_last_connection(&streams).await;
+        assert!(before <= 5000, "{before} streams were served first");
+    }
 
-        static SERVED: AtomicUsize = AtomicUsize::new(0);
-        let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
-        let last = move || std::future::ready(report.send(SERVED.load(Ordering::Relaxed)).is_ok().to_string());
-        let other = || std::future::ready(SERVED.fetch_add(1, Ordering::Relaxed).to_string());
-        let router = Router::new().route("/last", get(last)).route("/x", get(other));
-        tokio::spawn(serve(listener, web(router), CancellationToken::new()));
-        let before = reports.recv().await.unwrap();
-        assert!(before <= CONNECTIONS * 100 / 2, "{before} streams were served first");
+    #[tokio::test]
+    async fn a_request_does_not_wait_for_the_pipelines_of_other_connections() {
+        let before = served_before_the_last_connection(&b"GET /x HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100)).await;
+        assert!(before <= 500, "{before} requests were served first");
     }
 }

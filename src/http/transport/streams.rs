@@ -2,7 +2,7 @@
 //!
 //! Each stream is a task, and tasks run in the order in which they became ready. So a connection needs a permit to start streams, or a
 //! health check would wait behind the streams of all connections. With one permit (a *turn*) it reads only a few frames, because some take
-//! long to decode and start no stream.
+//! long to decode and start no stream. An HTTP/1 connection needs a permit only for pipelined requests and long heads.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
 //! A few responses per connection are exempt, so that clients that never read cannot shut out others.
@@ -62,6 +62,27 @@ pub async fn take_turns<F: Future>(
         match polled {
             Poll::Ready(output) => return output,
             Poll::Pending if activity.is_turn_over() => {}
+            Poll::Pending => futures::pending!(),
+        }
+    }
+}
+
+/// Polls an HTTP/1 `connection`. When it has more to do than fits into one turn, it waits for a permit from `turns` before it goes on.
+pub async fn take_turns_if_busy<F: Future>(
+    turns: &Arc<FairSemaphore<IpAddr>>,
+    address: IpAddr,
+    activity: &Activity,
+    connection: F,
+) -> F::Output {
+    let mut connection = pin!(connection);
+    loop {
+        activity.begin_turn(TURN_BYTES);
+        match futures::poll!(&mut connection) {
+            Poll::Ready(output) => return output,
+            Poll::Pending if activity.is_turn_over() => {
+                let _permit = turns.acquire(address).await;
+                tokio::task::yield_now().await;
+            }
             Poll::Pending => futures::pending!(),
         }
     }
