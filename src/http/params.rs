@@ -63,7 +63,7 @@ impl Params {
             match (decode_component(&field[..equals]), decode_component(field.get(equals + 1..).unwrap_or(b""))) {
                 (Ok(name), Ok(value)) => pairs.push((name, value)),
                 (Err(escape), _) | (_, Err(escape)) => {
-                    broken.get_or_insert(format!("invalid URL escape {escape:?}"));
+                    broken.get_or_insert_with(|| format!("invalid URL escape {escape:?}"));
                 }
             }
         }

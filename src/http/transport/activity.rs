@@ -9,6 +9,9 @@ use tokio::time::Instant;
 
 use crate::http::transport::release::on_release;
 
+/// The parameters of a longer target can take too long to parse for a request that has no permit.
+const SHORT_TARGET_BYTES_MAX: usize = 2 << 10;
+
 /// Shared by a connection's socket and its requests.
 pub struct Activity {
     state: Mutex<State>,
@@ -32,6 +35,8 @@ struct State {
     turn_bytes: Option<usize>,
     /// Whether an HTTP/1 request has begun in this turn.
     turn_has_request: bool,
+    /// Whether the latest HTTP/1 request has a chunked body.
+    is_chunked: bool,
     /// Bytes that have arrived since [`Activity::take_received`].
     heard_bytes: usize,
 }
@@ -72,6 +77,7 @@ impl Activity {
             unsent: (0, now),
             turn_bytes: None,
             turn_has_request: false,
+            is_chunked: false,
             heard_bytes: 0,
         };
         Arc::new(Activity { state: Mutex::new(state) })
@@ -86,11 +92,20 @@ impl Activity {
         state.has_streams = has_streams;
         state.busy_since = Instant::now();
         if !has_streams {
-            // The first goes on however long its head was, until anything but its body is read.
+            // The first goes on until more bytes count for the turn.
             let is_first = !std::mem::replace(&mut state.turn_has_request, true);
             state.turn_bytes = state.turn_bytes.map(|_| usize::from(is_first));
         }
         Running(Arc::clone(self))
+    }
+
+    /// Records the head of the HTTP/1 request that has just begun. A long target ends the turn, in however many parts it has arrived.
+    pub fn head(&self, target_bytes: usize, is_chunked: bool) {
+        let mut state = self.state.lock();
+        state.is_chunked = is_chunked;
+        if target_bytes > SHORT_TARGET_BYTES_MAX {
+            state.turn_bytes = state.turn_bytes.map(|_| 0);
+        }
     }
 
     /// Marks a request as waiting for body data until the result is dropped.
@@ -100,11 +115,11 @@ impl Activity {
         AwaitingBody(Arc::clone(self))
     }
 
-    /// Records that bytes have arrived. The body of an HTTP/1 request does not count for the turn: it is read only as fast as it is used.
+    /// Records that bytes have arrived. An HTTP/1 body of known length does not count for the turn: it is read only as fast as it is used.
     pub fn heard(&self, bytes: usize) {
         let mut state = self.state.lock();
         state.heard_bytes = state.heard_bytes.saturating_add(bytes);
-        if state.has_streams || state.running == 0 {
+        if state.has_streams || state.is_chunked || state.running == 0 {
             state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
         }
         if state.running == 0 && state.head_since.is_none() {
@@ -186,5 +201,27 @@ pub struct AwaitingBody(Arc<Activity>);
 impl Drop for AwaitingBody {
     fn drop(&mut self) {
         self.0.state.lock().awaiting_body.0 -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ends_turn(target_bytes: usize, is_chunked: bool, body_bytes: usize) -> bool {
+        let activity = Activity::begin();
+        activity.begin_turn(1000);
+        let _running = activity.request(false);
+        activity.head(target_bytes, is_chunked);
+        activity.heard(body_bytes);
+        activity.is_turn_over()
+    }
+
+    #[test]
+    fn long_targets_and_chunked_bodies_take_turns() {
+        assert!(!ends_turn(SHORT_TARGET_BYTES_MAX, false, 5000));
+        assert!(ends_turn(SHORT_TARGET_BYTES_MAX + 1, false, 0));
+        assert!(!ends_turn(10, true, 0));
+        assert!(ends_turn(10, true, 5000));
     }
 }

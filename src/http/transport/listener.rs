@@ -164,6 +164,10 @@ where
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
         let has_streams = request.version() == Version::HTTP_2;
         let running = activity.request(has_streams);
+        if !has_streams {
+            let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+            activity.head(target_bytes, request.headers().contains_key(header::TRANSFER_ENCODING));
+        }
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for =
             has_streams.then(|| (Arc::clone(&own_responses), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
@@ -176,7 +180,7 @@ where
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
             drop(turn);
-            // A pipelined request. Its connection is polled again in its next turn.
+            // An HTTP/1 request that needs a permit. Its connection is polled again in its next turn.
             while !has_streams && activity.is_turn_over() {
                 futures::pending!();
             }

@@ -2,7 +2,7 @@
 //!
 //! Each stream is a task, and tasks run in the order in which they became ready. So a connection needs a permit to start streams, or a
 //! health check would wait behind the streams of all connections. With one permit (a *turn*) it reads only a few frames, because some take
-//! long to decode and start no stream. An HTTP/1 connection needs a permit only for pipelined requests and long heads.
+//! long to decode and start no stream. An HTTP/1 connection needs a permit only for pipelined requests, long heads and chunked bodies.
 //!
 //! The read budget cannot bound unsent responses: a refusal is a response too. So a client that has too many gets its next stream reset.
 //! A few responses per connection are exempt, so that clients that never read cannot shut out others.
