@@ -1,8 +1,8 @@
 //! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
 //! [`Writer::write`] admits a request; `write_admitted` decodes, routes and commits it. Decoding and routing run as one job on a blocking
-//! thread, encoding as another (inline for small requests). Large and medium requests each get a job per core at most, so
-//! that parsing cannot starve other work.
+//! thread, encoding as another; both run inline if they are expected to be quick. Large and medium requests each get a job per core at
+//! most, so that parsing cannot starve other work.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,7 +45,11 @@ const WAITING_FACTOR: usize = 14;
 const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
 /// Requests up to this size, uncompressed, do not wait for larger ones, which may hold a parser for many seconds.
 const MEDIUM_BYTES_MAX: usize = 4 << 20;
-/// The same for a compressed body that declares no size. The limit on the compression ratio keeps it below 13 MiB uncompressed.
+/// Up to this size, uncompressed, a medium request of linear cost is parsed inline. Prometheus' full requests have about half of it.
+const LINEAR_BYTES_MAX: usize = 1 << 20;
+/// After such a request has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
+const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
+/// [`MEDIUM_BYTES_MAX`] for a compressed body that declares no size. The limit on the compression ratio keeps it below 13 MiB uncompressed.
 const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
 /// A compressed body of up to this size that declares no size does not wait for medium requests either.
 const SMALL_COMPRESSED_BYTES_MAX: usize = 4 << 10;
@@ -68,6 +72,8 @@ pub struct WriteRules {
     pub reports_conflicts: bool,
     /// Whether the sender may be one of an HA pair (`ingest.dedup_interval`).
     pub may_be_ha_pair: bool,
+    /// Whether the work is proportional to the body's size. It is not if one label of the request can be given to many series.
+    pub has_linear_cost: bool,
 }
 
 /// The input of a write.
@@ -87,6 +93,8 @@ pub struct RawBody {
 enum Parser {
     Inline,
     Small,
+    /// Waits among the medium jobs, but then runs on the current thread unless that is paused.
+    Linear,
     Medium,
     Large,
 }
@@ -103,10 +111,11 @@ impl RawBody {
         if is_tiny { SizeClass::Small } else { SizeClass::of(self.claimed_bytes) }
     }
 
-    fn parser(&self, pause: &InlinePause) -> Parser {
+    fn parser(&self, has_linear_cost: bool, pause: &InlinePause) -> Parser {
         match self.size_class() {
             SizeClass::Small if self.claimed_bytes.is_some() && !pause.is_on(Instant::now()) => Parser::Inline,
             SizeClass::Small => Parser::Small,
+            SizeClass::Large if has_linear_cost && self.claimed_bytes.is_some_and(|bytes| bytes <= LINEAR_BYTES_MAX) => Parser::Linear,
             SizeClass::Large if self.is_at_most_medium() => Parser::Medium,
             SizeClass::Large => Parser::Large,
         }
@@ -118,6 +127,12 @@ impl RawBody {
             None => self.encoding.is_some() && self.bytes.len() <= MEDIUM_COMPRESSED_BYTES_MAX,
         }
     }
+}
+
+/// The result of `job`, and the CPU time that it took.
+fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {
+    let timer = CpuTimer::start();
+    (job(), timer.elapsed())
 }
 
 fn too_many_writes() -> WriteFailure {
@@ -156,7 +171,10 @@ pub struct Writer {
     small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
     parser_runtime: Handle,
+    /// For all inline jobs, by the wall clock.
     pause: InlinePause,
+    /// For [`Parser::Linear`], by CPU time.
+    linear_pause: InlinePause,
     refusals: Arc<RefusalLog>,
 }
 
@@ -183,6 +201,7 @@ impl Writer {
             committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), settings.timeout),
             parser_runtime,
             pause: InlinePause::default(),
+            linear_pause: InlinePause::after(LINEAR_TIME_MAX),
             refusals,
             columns: Mutex::new(Vec::new()),
             node,
@@ -278,7 +297,7 @@ impl Writer {
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
-        let parser = body.parser(&self.pause);
+        let parser = body.parser(rules.has_linear_cost, &self.pause);
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let job = move || -> Result<_, WriteFailure> {
@@ -337,7 +356,7 @@ impl Writer {
         body: RawBody,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WriteFailure> {
-        self.run(body.parser(&self.pause), client, job).await
+        self.run(body.parser(false, &self.pause), client, job).await
     }
 
     /// Runs `job` inline, or on a blocking thread with a permit. The job holds the permit until it ends, even if the client
@@ -355,14 +374,23 @@ impl Writer {
                 return Ok(done);
             }
             Parser::Small => &self.small_parsers,
-            Parser::Medium => &self.medium_parsers,
+            Parser::Linear | Parser::Medium => &self.medium_parsers,
             Parser::Large => &self.large_parsers,
         };
-        let parser = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let permit = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
+        let begun = Instant::now();
+        if parser == Parser::Linear && !self.pause.is_on(begun) && !self.linear_pause.is_on(begun) {
+            let (done, took) = timed(job);
+            self.pause.record(begun, Instant::now());
+            self.linear_pause.record(begun, begun + took);
+            // The worker serves whatever else is ready, and polls its sockets, before the permit starts the next such job.
+            tokio::task::yield_now().await;
+            permit.charge(took);
+            return Ok(done);
+        }
         let job = self.parser_runtime.spawn_blocking(move || {
-            let timer = CpuTimer::start();
-            let done = job();
-            parser.charge(timer.elapsed());
+            let (done, took) = timed(job);
+            permit.charge(took);
             done
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
@@ -462,6 +490,15 @@ mod tests {
     fn only_a_small_body_that_declares_its_size_is_parsed_inline() {
         let tiny = RawBody { bytes: vec![0u8; 300].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
         let bodies = [RawBody::staged(300), tiny, RawBody::staged(100 << 10), RawBody::staged(120 << 20)];
-        assert_eq!(bodies.map(|body| body.parser(&InlinePause::default())), [Parser::Inline, Parser::Small, Parser::Medium, Parser::Large]);
+        let parsers = bodies.map(|body| body.parser(false, &InlinePause::default()));
+        assert_eq!(parsers, [Parser::Inline, Parser::Small, Parser::Medium, Parser::Large]);
+    }
+
+    #[test]
+    fn linear_cost_counts_only_with_a_declared_size_that_bounds_it() {
+        let zstd = RawBody { bytes: vec![0u8; 20 << 10].into(), encoding: Some("zstd".to_owned()), ..RawBody::default() };
+        let bodies = [RawBody::staged(300), RawBody::staged(LINEAR_BYTES_MAX), RawBody::staged(LINEAR_BYTES_MAX + 1), zstd];
+        let parsers = bodies.map(|body| body.parser(true, &InlinePause::default()));
+        assert_eq!(parsers, [Parser::Inline, Parser::Linear, Parser::Medium, Parser::Medium]);
     }
 }

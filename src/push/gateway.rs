@@ -37,7 +37,8 @@ const CLOCK_WAIT_MS_MAX: i64 = 1000;
 /// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;
 
-const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: false };
+const RULES: WriteRules =
+    WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: false, has_linear_cost: false };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {

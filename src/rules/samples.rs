@@ -24,7 +24,8 @@ use crate::ingest::write_report::WriteFailure;
 use crate::ingest::writer::{RawBody, WriteRules, Writer};
 
 /// Evaluating an iteration again gives the same samples, or better ones because more data has arrived.
-const RULES: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: false, may_be_ha_pair: false };
+const RULES: WriteRules =
+    WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: false, may_be_ha_pair: false, has_linear_cost: false };
 /// The size of a staged sample without its labels and buckets.
 const SAMPLE_BYTES: usize = 32;
 

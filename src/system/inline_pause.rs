@@ -7,17 +7,28 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Inline work that takes longer than this starts a pause.
+/// By default, inline work that takes longer than this starts a pause.
 const INLINE_TIME_MAX: Duration = Duration::from_millis(20);
 /// A pause lasts this many times as long as the work that started it.
 const PAUSE_FACTOR: u32 = 100;
 
-#[derive(Default)]
 pub struct InlinePause {
+    time_max: Duration,
     until: Mutex<Option<Instant>>,
 }
 
+impl Default for InlinePause {
+    fn default() -> InlinePause {
+        InlinePause::after(INLINE_TIME_MAX)
+    }
+}
+
 impl InlinePause {
+    /// Pauses after work that takes longer than `time_max`.
+    pub fn after(time_max: Duration) -> InlinePause {
+        InlinePause { time_max, until: Mutex::new(None) }
+    }
+
     /// Whether nothing may run inline.
     pub fn is_on(&self, now: Instant) -> bool {
         self.until.lock().is_some_and(|until| now < until)
@@ -26,7 +37,7 @@ impl InlinePause {
     /// Records work that ran inline from `begun` to `ended`.
     pub fn record(&self, begun: Instant, ended: Instant) {
         let took = ended - begun;
-        if took > INLINE_TIME_MAX {
+        if took > self.time_max {
             let mut until = self.until.lock();
             *until = (*until).max(Some(ended + took * PAUSE_FACTOR));
         }

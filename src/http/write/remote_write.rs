@@ -21,6 +21,7 @@ use crate::http::write::log_entries;
 use crate::http::write::request::{FIRST_WINS, write};
 use crate::ingest::refusals::{RefusalCause, is_error};
 use crate::ingest::write_report::WriteReport;
+use crate::ingest::writer::WriteRules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
@@ -92,7 +93,9 @@ pub async fn handle(State(app): State<Arc<App>>, headers: HeaderMap, body: Uploa
 async fn write_as(app: &App, version: Version, headers: &HeaderMap, body: Upload) -> Result<WriteReport, Response> {
     let encoding = encoding_of(headers).map_err(|text| (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response())?;
     let may_get_labels = !body.query.is_empty();
-    let written = write(app, encoding, body, FIRST_WINS, move |body, columns| {
+    // In 2.0, series refer to labels that the request has only once.
+    let rules = WriteRules { has_linear_cost: version == Version::One && !may_get_labels, ..FIRST_WINS };
+    let written = write(app, encoding, body, rules, move |body, columns| {
         version.decode(&body, may_get_labels, columns)?;
         Ok(body)
     });

@@ -16,10 +16,11 @@ use crate::ingest::write_report::WriteReport;
 use crate::ingest::writer::{RawBody, WriteRules};
 
 /// The last write of a sample wins.
-pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, reports_conflicts: true, may_be_ha_pair: true };
+pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, ..FIRST_WINS };
 
 /// A different value for an existing timestamp is rejected.
-pub const FIRST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: true };
+pub const FIRST_WINS: WriteRules =
+    WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: true, has_linear_cost: false };
 
 /// Writes one request. `decode` fills the columns and returns the bytes that they point into. Every series gets the labels of
 /// `extra_label`, with which a proxy keeps tenants apart.

@@ -38,7 +38,8 @@ const STOPPED: &str = "the node stopped before these samples were acknowledged";
 const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
 
 /// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see [`Outbox::record_conflicts`].
-const SAMPLES: WriteRules = WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, may_be_ha_pair: false };
+const SAMPLES: WriteRules =
+    WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, may_be_ha_pair: false, has_linear_cost: false };
 /// If the target sets timestamps, a conflict is its own fault and is reported.
 const TIMESTAMPED: WriteRules = WriteRules { reports_conflicts: true, ..SAMPLES };
 /// A stale marker is never written before a newer sample.
