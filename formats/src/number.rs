@@ -4,8 +4,51 @@
 
 use std::io::Write;
 
+/// The ASCII digit 0 in each of eight bytes.
+const ZEROS: u64 = u64::from_ne_bytes([b'0'; 8]);
+
 /// Appends a sample value: `1.5`, `1e-07`, `1e+21`, `NaN`, `+Inf`, `-Inf`.
+#[inline]
 pub fn push_value(out: &mut Vec<u8>, value: f64) {
+    // Most gauges have a few decimals. Up to 15 digits, only one decimal number reads back as the value, so it is the shortest.
+    let thousandths = (value * 1e3 + 0.5) as u64;
+    if thousandths < 100_000_000_000 && (thousandths as f64 / 1e3).to_bits() == value.to_bits() {
+        push_thousandths(out, thousandths);
+    } else {
+        push_any_value(out, value);
+    }
+}
+
+/// Appends a number below 10^8 that is given in thousandths, without trailing zeros after the point.
+#[inline]
+fn push_thousandths(out: &mut Vec<u8>, thousandths: u64) {
+    let whole = eight_digits((thousandths / 1000) as u32);
+    let leading_zeros = (whole | 1 << 56).trailing_zeros() / 8;
+    push_prefix(out, (whole | ZEROS) >> (8 * leading_zeros), 8 - leading_zeros);
+    let fraction = eight_digits((thousandths % 1000) as u32) >> 32;
+    push_prefix(out, (fraction | ZEROS) & !0xff | u64::from(b'.'), 8 - fraction.leading_zeros() / 8);
+}
+
+/// The decimal digits of a number below 10^8, one in each byte, with the first in the lowest. Each step splits all parts at once.
+#[inline]
+fn eight_digits(number: u32) -> u64 {
+    let fours = u64::from(number / 10_000) | u64::from(number % 10_000) << 32;
+    // x * 5243 >> 19 is x / 100 for x below 10 000, and x * 103 >> 10 is x / 10 for x below 100.
+    let hundreds = ((fours * 5243) >> 19) & 0x7f_0000_007f;
+    let twos = hundreds | (fours - hundreds * 100) << 16;
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    tens | (twos - tens * 10) << 8
+}
+
+/// Appends the lowest `length` bytes of `word`. Copying all eight needs neither a call nor a branch.
+#[inline]
+fn push_prefix(out: &mut Vec<u8>, word: u64, length: u32) {
+    let end = out.len() + length as usize;
+    out.extend_from_slice(&word.to_le_bytes());
+    out.truncate(end);
+}
+
+fn push_any_value(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() {
         out.extend_from_slice(b"NaN");
     } else if value.is_infinite() {
@@ -49,12 +92,14 @@ pub fn push_timestamp(out: &mut Vec<u8>, timestamp_ms: i64) {
         out.push(b'-');
     }
     let magnitude = timestamp_ms.unsigned_abs();
-    let mut buffer = itoa::Buffer::new();
-    let seconds = buffer.format(magnitude / 1000).as_bytes();
-    // From 2001 to 2286 they have ten digits, and a copy of a known length needs no call.
-    match <&[u8; 10]>::try_from(seconds) {
-        Ok(seconds) => out.extend_from_slice(seconds),
-        Err(_) => out.extend_from_slice(seconds),
+    match magnitude / 1000 {
+        // From 2001 to 2286.
+        seconds @ 1_000_000_000..10_000_000_000 => {
+            let last = (seconds % 100) as u8;
+            out.extend_from_slice(&(eight_digits((seconds / 100) as u32) | ZEROS).to_le_bytes());
+            out.extend_from_slice(&[b'0' + last / 10, b'0' + last % 10]);
+        }
+        seconds => push_integer(out, seconds as i64),
     }
     let milliseconds = magnitude % 1000;
     if milliseconds != 0 {
@@ -132,6 +177,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn short_decimals_and_timestamps_look_as_the_standard_library_writes_them(
+            digits in 0u32..15, number in 0u64..1_000_000_000_000_000, decimals in 0i32..5, sign in prop::sample::select(vec![1.0, -1.0])
+        ) {
+            let number = number / 10u64.pow(digits);
+            let value = sign * number as f64 / 10f64.powi(decimals);
+            prop_assert_eq!(value_text(value), value.to_string());
+            let mut out = Vec::new();
+            push_timestamp(&mut out, number as i64 * 1000);
+            prop_assert_eq!(out, number.to_string().into_bytes());
+        }
+
         #[test]
         fn every_value_reads_back_to_the_same_bits(bits: u64) {
             let value = f64::from_bits(bits);

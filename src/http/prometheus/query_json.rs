@@ -106,6 +106,7 @@ fn push_column(out: &mut Vec<u8>, floats: &[(i64, f64)], step_ms: i64) {
     }
 }
 
+#[inline]
 fn push_point(out: &mut Vec<u8>, time_ms: i64, value: f64) {
     out.push(b'[');
     push_timestamp(out, time_ms);
