@@ -52,6 +52,17 @@ pub fn any_pair(left: &[f64], right: &[f64], is_it: impl Fn(f64, f64) -> bool) -
     ) > 0
 }
 
+/// Appends the converted `items`. `Vec::extend` is not always inlined into [`dispatch`], and resizing first would write everything twice.
+#[inline(always)]
+pub fn extend<I: Copy, T>(out: &mut Vec<T>, items: &[I], convert: impl Fn(I) -> T) {
+    out.reserve(items.len());
+    for (free, item) in out.spare_capacity_mut()[..items.len()].iter_mut().zip(items) {
+        free.write(convert(*item));
+    }
+    // SAFETY: the loop has written this many elements after the old ones, within the capacity.
+    unsafe { out.set_len(out.len() + items.len()) };
+}
+
 /// Starts to load the cache line of a value that will be needed soon.
 #[inline(always)]
 pub fn prefetch<T>(value: &T) {

@@ -335,14 +335,11 @@ fn take_plain(cursor: &mut Cursor<'_>, count: usize, needs: Needs, buckets: &mut
 /// Writes decimals into a column, starting at position `from`.
 #[inline(always)]
 fn append_exact(column: &mut Vec<f64>, from: usize, mantissas: &[i64], power: f64) {
-    column.resize(from + mantissas.len(), 0.0);
-    let (pairs, inverse) = (column[from..].iter_mut().zip(mantissas), 1.0 / power);
-    if simd::has_fma() {
-        for (value, mantissa) in pairs {
-            *value = decimal::divide_by_fma(decimal::small_to_double(*mantissa), power, inverse);
-        }
-    } else {
-        pairs.for_each(|(value, mantissa)| *value = decimal::small_to_double(*mantissa) / power);
+    column.resize(from, 0.0);
+    let inverse = 1.0 / power;
+    match simd::has_fma() {
+        true => simd::extend(column, mantissas, |mantissa| decimal::divide_by_fma(decimal::small_to_double(mantissa), power, inverse)),
+        false => simd::extend(column, mantissas, |mantissa| decimal::small_to_double(mantissa) / power),
     }
 }
 

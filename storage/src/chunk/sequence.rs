@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use model::vectorized;
+use model::{simd, vectorized};
 
 use super::exceptions::Remaining;
 use super::residuals::Mapping;
@@ -95,7 +95,7 @@ impl<'a> Sequence<'a> {
     }
 
     /// Appends the elements at `positions`, which lie within the sequence, converted. On an error what was appended is unspecified.
-    pub(super) fn decode<T: Copy + Default>(
+    pub(super) fn decode<T>(
         mut self,
         first: i64,
         positions: Range<usize>,
@@ -111,9 +111,6 @@ impl<'a> Sequence<'a> {
         if let Predictor::Level { .. } = self.predictor {
             self.skip_blocks(wanted.start / BLOCK)?;
         }
-        let from = out.len();
-        out.resize(from + wanted.len(), T::default());
-        let mut out = &mut out[from..];
         vectorized!({
             let (mut numbers, convert) = ([0u64; BLOCK], convert);
             while self.position < wanted.end {
@@ -133,11 +130,7 @@ impl<'a> Sequence<'a> {
                         last = sum_up(last, numbers);
                     }
                 }
-                let filled;
-                (filled, out) = std::mem::take(&mut out).split_at_mut(length - skipped);
-                for (out, element) in filled.iter_mut().zip(&numbers[skipped..]) {
-                    *out = convert(*element as i64);
-                }
+                simd::extend(out, &numbers[skipped..], |element| convert(element as i64));
             }
             let has_more = self.position < self.count - given;
             if has_more || self.exceptions.position == usize::MAX { Ok(()) } else { Err(self.exceptions.damaged()) }
