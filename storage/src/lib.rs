@@ -59,3 +59,4 @@ pub use state_db::EngineOptions;
 pub use state_db::keys;
 pub use state_db::rollups::{DayBytes, RollupRetention};
 pub use state_db::sorted_table::TableInfo;
+pub use state_db::window::NextSeries;

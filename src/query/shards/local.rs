@@ -11,7 +11,7 @@ use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
-use storage::{Reader, Shard, StorageError, SummaryReader};
+use storage::{NextSeries, Reader, Shard, StorageError, SummaryReader};
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
@@ -79,7 +79,17 @@ impl LocalCursor {
         let reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
         let summaries = (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
         let labels_before = Labels::empty();
-        LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics }
+        let mut cursor =
+            LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics };
+        cursor.read_ahead();
+        cursor
+    }
+
+    /// Tells the readers which series are left.
+    fn read_ahead(&mut self) {
+        let next = NextSeries::of(&self.selected, self.left.clone());
+        self.summaries.iter_mut().for_each(|summaries| summaries.read_ahead(&next));
+        self.reader.read_ahead(next);
     }
 
     /// Reads a series, without its labels, into an empty buffer.
@@ -194,6 +204,7 @@ impl SeriesCursor for LocalCursor {
     {
         let middle = self.left.start + count.min(self.left.len());
         let end = std::mem::replace(&mut self.left.end, middle);
+        self.read_ahead();
         let (shard, series) = (Arc::clone(&self.shard), (middle..end, Arc::clone(&self.selected)));
         Some(Box::new(LocalCursor::new(shard, self.options, self.label_names.clone(), series, Arc::clone(&self.metrics))))
     }

@@ -147,7 +147,14 @@ impl ShardState {
                 })?;
                 for ((resolution, rolled), part) in rollups.iter_mut().zip(&mut parts[1..]) {
                     let days = &view.tables.rolled;
-                    rolled.read(self, &view.tables, *id, (part.start_ms, i64::MAX), &view.tables.tombstones.of_series(*id))?;
+                    rolled.read(
+                        self,
+                        self.fetching(false, None),
+                        &view.tables,
+                        *id,
+                        (part.start_ms, i64::MAX),
+                        &view.tables.tombstones.of_series(*id),
+                    )?;
                     let is_kept =
                         |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
                     part.add(*seed, rolled.buckets.iter().map(|bucket| (bucket.first_ms, hash_bucket(&bucket))).filter(is_kept));

@@ -35,7 +35,7 @@ impl ShardState {
         let (mut rolled, mut count) = (RolledSamples::new(Resolution::Hour), 0);
         for of_series in samples.chunk_by(|left, right| left.0 == right.0) {
             let series = of_series[0].0;
-            rolled.read(self, &list, series, (first_ms, last_ms), &list.tombstones.of_series(series))?;
+            rolled.read(self, self.fetching(false, None), &list, series, (first_ms, last_ms), &list.tombstones.of_series(series))?;
             count += of_series.iter().filter(|(_, time_ms)| rolled.covers(*time_ms)).count() as u64;
         }
         Ok(count)

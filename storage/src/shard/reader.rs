@@ -24,7 +24,7 @@ use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, bucket_start};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
-use crate::state_db::window::{TableChunks, Window};
+use crate::state_db::window::{NextSeries, TableChunks, Window};
 use crate::tombstones::DeletedIntervals;
 
 /// The memory of a sample in the columns.
@@ -87,6 +87,7 @@ pub struct Reader {
     state: Arc<ShardState>,
     skips_damage: bool,
     is_cached: bool,
+    next: NextSeries,
     tables: Arc<TableList>,
     /// The range that `sources` was made for.
     range: Option<(i64, i64)>,
@@ -98,7 +99,7 @@ pub struct Reader {
     histograms: Vec<(u32, Histogram)>,
     rolled: Option<RolledSamples>,
     /// See [`Self::read_at`].
-    wanted_times: Option<Vec<i64>>,
+    only_at: Option<Vec<i64>>,
 }
 
 /// Where a table's chunks come from.
@@ -112,21 +113,8 @@ impl Reader {
     /// With `skips_damage`, damaged data is skipped instead of failing the read.
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
-        let (head, found, sealed_histograms, histograms, rolled, wanted_times) = Default::default();
-        Self {
-            state,
-            skips_damage,
-            is_cached: false,
-            tables,
-            range: None,
-            sources: Vec::new(),
-            head,
-            found,
-            sealed_histograms,
-            histograms,
-            rolled,
-            wanted_times,
-        }
+        let (is_cached, next, range, sources, head, found, sealed_histograms, histograms, rolled, only_at) = Default::default();
+        Self { state, skips_damage, is_cached, next, tables, range, sources, head, found, sealed_histograms, histograms, rolled, only_at }
     }
 
     /// For [`Self::read_with_head_copy`].
@@ -175,8 +163,12 @@ impl Reader {
     /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for checks or exports.
     pub fn cached(mut self) -> Self {
         self.is_cached = true;
-        self.rolled.iter_mut().for_each(|rolled| rolled.is_cached = true);
         self
+    }
+
+    /// Reads ahead only the chunks of these series.
+    pub fn read_ahead(&mut self, next: NextSeries) {
+        self.next = next;
     }
 
     /// Changes the limit of [`Self::at_most`].
@@ -188,7 +180,7 @@ impl Reader {
     /// Makes `read` include rollups, in this resolution where it is kept. Rolled-up histograms are returned as samples, with the nearest
     /// ones outside the range; [`Self::buckets`] returns the aggregates of floats.
     pub fn with_rollups(mut self, resolution: Resolution) -> Self {
-        self.rolled.insert(RolledSamples::new(resolution)).is_cached = self.is_cached;
+        self.rolled = Some(RolledSamples::new(resolution));
         self
     }
 
@@ -278,9 +270,9 @@ impl Reader {
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<()> {
-        self.wanted_times = Some(wanted);
+        self.only_at = Some(wanted);
         let read = self.read_with_head_copy(series, &HeadSamples::default(), (start_ms, end_ms), timestamps, values);
-        self.wanted_times = None;
+        self.only_at = None;
         self.state.record_damage(read)
     }
 
@@ -301,7 +293,8 @@ impl Reader {
         }
         let deleted = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
-            let read = rolled.read(&self.state, &self.tables, series, (start_ms, end_ms), &deleted);
+            let from = self.state.fetching(self.is_cached, self.next.after(series));
+            let read = rolled.read(&self.state, from, &self.tables, series, (start_ms, end_ms), &deleted);
             read.or_else(|error| {
                 if self.skips_damage && error.is_damage() { self.state.record_damage(Err(error)).or(Ok(())) } else { Err(error) }
             })?;
@@ -356,8 +349,8 @@ impl Reader {
         values: &mut Vec<f64>,
     ) -> Result<bool> {
         let state = &self.state;
-        let wanted = self.wanted_times.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
-        let (cache, mut metric) = (self.is_cached.then_some(&state.db.chunk_cache), None);
+        let wanted = self.only_at.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
+        let (disk, mut metric) = (state.fetching(self.is_cached, self.next.after(series)), None);
         let sealed_end_ms = self.sources.last().map_or(i64::MIN, |(table, _)| bucket_start(table.key.last_bucket().saturating_add(1)));
         let mut rise = timestamps.is_empty();
         for (table, source) in &mut self.sources {
@@ -375,13 +368,13 @@ impl Reader {
                     let first = ChunkPosition { metric, series, part: 0 };
                     let all_parts = (first, ChunkPosition { part: u16::MAX, ..first });
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
-                    let mut outcome = floats.each((rocks, cache), &chunks, all_parts, |_, chunk| {
+                    let mut outcome = floats.each(disk, &chunks, all_parts, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
                         self.found.check_fits(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
                         let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome = more.each((rocks, cache), &chunks, all_parts, |place, chunk| {
+                        outcome = more.each(disk, &chunks, all_parts, |place, chunk| {
                             let reread = state.reread(histograms, &chunks, place, chunk);
                             wanted.add_histograms(chunk, bucket_start(table.key.bucket), reread, histograms)
                         });
@@ -405,7 +398,7 @@ impl Reader {
                     }
                 }
             }
-            if let Some(wanted) = &self.wanted_times {
+            if let Some(wanted) = &self.only_at {
                 histograms.rows.retain(|row| wanted.binary_search(&row.time_ms).is_ok());
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);

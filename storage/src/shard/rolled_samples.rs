@@ -13,7 +13,7 @@ use crate::state_db::cache::CacheId;
 use crate::state_db::keys::ChunkPosition;
 use crate::state_db::rollups::{RolledDays, RollupKind, RollupMonth, base_of, month_of};
 use crate::state_db::sorted_table::TableList;
-use crate::state_db::window::{MonthRecords, Window};
+use crate::state_db::window::{Fetching, MonthRecords, Window};
 use crate::tombstones::DeletedIntervals;
 
 const WIDTH_MAX_MS: i64 = Resolution::Hour.width_ms();
@@ -23,7 +23,6 @@ pub(super) struct RolledSamples {
     wanted: Resolution,
     /// Which aggregates are decoded.
     pub needs: Needs,
-    pub is_cached: bool,
     /// Histograms this far outside the range are read too.
     pub reach_ms: i64,
     /// The range and the days that `day_ranges` was made for.
@@ -45,21 +44,8 @@ pub(super) struct RolledSamples {
 
 impl RolledSamples {
     pub fn new(wanted: Resolution) -> Self {
-        let (needs, is_cached, made_for, day_ranges, windows, decoder, downsampled, buckets, beside_ms, histograms) = Default::default();
-        Self {
-            wanted,
-            needs,
-            is_cached,
-            reach_ms: WIDTH_MAX_MS,
-            made_for,
-            day_ranges,
-            windows,
-            decoder,
-            downsampled,
-            buckets,
-            beside_ms,
-            histograms,
-        }
+        let (needs, made_for, day_ranges, windows, decoder, downsampled, buckets, beside_ms, histograms) = Default::default();
+        Self { wanted, needs, reach_ms: WIDTH_MAX_MS, made_for, day_ranges, windows, decoder, downsampled, buckets, beside_ms, histograms }
     }
 
     /// The day of the last bucket that was read, even outside the range.
@@ -87,6 +73,7 @@ impl RolledSamples {
     pub fn read(
         &mut self,
         state: &ShardState,
+        disk: Fetching,
         tables: &TableList,
         series: SeriesId,
         range: (i64, i64),
@@ -107,7 +94,6 @@ impl RolledSamples {
             return Ok(());
         }
         let metric = state.series.metric(series);
-        let disk = (&state.db.rocks, self.is_cached.then_some(&state.db.chunk_cache));
         let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
         // A day's first millisecond has a bucket of its own.
         let buckets_of = |(resolution, first, last): &(Resolution, i64, i64)| (last - first + 1) * (DAY_MS / resolution.width_ms() + 1);

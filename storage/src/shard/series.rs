@@ -12,6 +12,7 @@ use crate::series_map::SeriesMap;
 use crate::series_set::SeriesSet;
 use crate::shard::applied::AppliedState;
 use crate::shard::locks::{Held, Rank, Ranked};
+use crate::state_db::window::Metrics;
 
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;
@@ -44,6 +45,13 @@ pub(super) struct SeriesImage {
     /// Those of them that were removed.
     pub removed: SeriesSet,
     pub applied: AppliedState,
+}
+
+impl Metrics for ShardSeries {
+    fn metrics_of(&self, series: &[SeriesId]) -> Vec<MetricId> {
+        let index = self.index();
+        series.iter().map(|&series| index.metrics().get(series as usize).copied().unwrap_or(0)).collect()
+    }
 }
 
 impl ShardSeries {

@@ -30,7 +30,7 @@ use crate::state_db::catalog::{self, CatalogRecord};
 use crate::state_db::keys::{ChunkPosition, FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
 use crate::state_db::rollups::{self, DayBytes, RolledDays};
 use crate::state_db::sorted_table::{SortedTable, TableList};
-use crate::state_db::window::Entries;
+use crate::state_db::window::{Entries, Fetching};
 use crate::tombstones::Tombstones;
 
 /// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
@@ -236,6 +236,11 @@ impl ShardState {
     /// Removes the files of replaced tables that nobody reads any more.
     pub fn remove_retired(&self) -> Result<()> {
         self.tables.remove_retired(&self.db.rocks)
+    }
+
+    /// How a reader fetches from disk. `next` are the series that it will read after the current one, if known.
+    pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
+        Fetching { rocks: &self.db.rocks, cache: is_cached.then_some(&self.db.chunk_cache), next, metrics: &self.series }
     }
 
     /// How to read the record at `place` again, if `samples` should not hold that many more bytes.

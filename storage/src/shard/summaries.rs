@@ -23,6 +23,7 @@ use crate::shard::state::ShardState;
 use crate::state_db::cache::{CacheId, Summary};
 use crate::state_db::keys::{BUCKET_MS, bucket_start};
 use crate::state_db::sorted_table::TableList;
+use crate::state_db::window::NextSeries;
 
 /// Shorter parts are not summarized: decoding them is about as fast as a cache lookup.
 const SUMMARIZED_MS_MIN: i64 = 6 * 3_600_000;
@@ -74,6 +75,11 @@ impl SummaryReader {
             timestamps,
             values,
         })
+    }
+
+    /// See [`Reader::read_ahead`].
+    pub fn read_ahead(&mut self, next: &NextSeries) {
+        self.parts.iter_mut().for_each(|part| part.reader.read_ahead(next.clone()));
     }
 
     /// Replaces the columns and `buckets` with the needed data of a series, and returns how many samples were omitted. Returns `None` if

@@ -2,10 +2,16 @@
 //!
 //! A query over weeks needs an iterator for each of dozens of tables, which costs more than decoding their chunks, even from RocksDB's
 //! block cache. So what queries fetch from tables and rollups is cached.
+//!
+//! A reader that knows its [`NextSeries`] fetches only those, and seeks over the others. Any other reader fetches whatever follows.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::fault::Result;
+use crate::index::MetricId;
+use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::{Cache, CacheId, Cached};
 use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry};
@@ -18,6 +24,10 @@ const AHEAD_MIN: usize = 4;
 const AHEAD_GROWTH: usize = 4;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
+/// The most of the [`NextSeries`] that one fetch reads.
+const NEXT_SERIES_MAX: usize = 1024;
+/// After this many unwanted entries a fetch seeks, which costs about ten steps and skips whole blocks.
+const STEPS_BEFORE_SEEK: usize = 4;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 /// The entries of a series beyond this many bytes are not buffered.
@@ -33,6 +43,8 @@ pub(crate) trait Entries {
     fn place(&self, key: &[u8]) -> Result<Option<ChunkPosition>>;
     /// Identifies the entries in the cache: what they belong to, and which of its entries they are.
     fn name(&self) -> (CacheId, i64);
+    /// Whether a block has the entries of so many series that several fetches will need it. Other blocks would only be cached twice.
+    fn caching(&self) -> Caching;
 }
 
 /// The chunks of one kind in a table.
@@ -64,6 +76,10 @@ impl Entries for TableChunks<'_> {
     fn name(&self) -> (CacheId, i64) {
         (self.table.id, i64::from(self.kind == ChunkKind::Histograms))
     }
+
+    fn caching(&self) -> Caching {
+        if self.table.key.is_day() { Caching::Bypass } else { Caching::Fill }
+    }
 }
 
 /// The rollups of a month. A record's `part` is its day in the month, counted from 0.
@@ -94,12 +110,53 @@ impl Entries for MonthRecords {
     fn name(&self) -> (CacheId, i64) {
         (self.id, self.month.month * 4 + self.month.resolution as i64 * 2 + self.month.kind as i64)
     }
+
+    fn caching(&self) -> Caching {
+        Caching::Bypass
+    }
 }
 
-/// Read-ahead buffers by [`Entries::name`] and the first and last position that were requested.
-pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition), ReadAheadBuffer>;
+/// The series that a reader will be asked for, in that order. Only a hint: it may be asked for others, and skip some.
+#[derive(Clone, Default)]
+pub struct NextSeries {
+    selected: Option<Arc<[SeriesId]>>,
+    left: Range<usize>,
+}
 
-/// The consecutive entries that one fetch read.
+impl NextSeries {
+    /// A part of what `Shard::select` returned.
+    pub fn of(selected: &Arc<[SeriesId]>, left: Range<usize>) -> Self {
+        Self { selected: Some(Arc::clone(selected)), left }
+    }
+
+    /// Those that come after `series`; `None` if it is not among those left.
+    pub(crate) fn after(&mut self, series: SeriesId) -> Option<&[SeriesId]> {
+        let selected = self.selected.as_ref()?;
+        self.left.start += selected.get(self.left.clone())?.iter().position(|next| *next == series)?;
+        Some(&selected[self.left.start + 1..self.left.end])
+    }
+}
+
+/// Knows the metric of each series, which is the first part of its place.
+pub(crate) trait Metrics {
+    /// One for each series; 0 for one that does not exist.
+    fn metrics_of(&self, series: &[SeriesId]) -> Vec<MetricId>;
+}
+
+/// Where a [`Window`] fetches from, and what it reads ahead.
+#[derive(Clone, Copy)]
+pub(crate) struct Fetching<'a> {
+    pub rocks: &'a Rocks,
+    pub cache: Option<&'a ReadAheadCache>,
+    /// See [`NextSeries::after`].
+    pub next: Option<&'a [SeriesId]>,
+    pub metrics: &'a dyn Metrics,
+}
+
+/// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of the next series.
+pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition, u64), ReadAheadBuffer>;
+
+/// The entries that one fetch read.
 pub(crate) struct ReadAheadBuffer {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
@@ -108,47 +165,87 @@ pub(crate) struct ReadAheadBuffer {
     from: ChunkPosition,
     /// The first place that is not covered; `None` if it reaches the last entry.
     until: Option<ChunkPosition>,
+    /// The first places of the only series that are covered, sorted; `None` for all.
+    only: Option<Vec<ChunkPosition>>,
 }
 
 impl Cached for ReadAheadBuffer {
     fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPosition, usize)>()
+        let only = self.only.as_ref().map_or(0, |only| only.capacity() * size_of::<ChunkPosition>());
+        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPosition, usize)>() + only
     }
 }
 
 impl ReadAheadBuffer {
-    fn covers(&self, first: ChunkPosition, last: ChunkPosition) -> bool {
-        self.from <= first && self.until.is_none_or(|until| last < until)
+    /// The position of the first entry at or after `first`. It is probably `guess`.
+    fn position(&self, first: ChunkPosition, guess: usize) -> usize {
+        match self.entries.get(guess.wrapping_sub(1)..guess + 1) {
+            Some([before, at]) if before.0 < first && first <= at.0 => guess,
+            _ => self.entries.partition_point(|(place, _)| *place < first),
+        }
     }
 
-    /// Reads the entries of `first..=last`, and up to `ahead_max` further ones. Keeps only those whose `part` is in
-    /// `first.part..=last.part`.
-    fn fetch(rocks: &Rocks, entries: &impl Entries, (first, last): (ChunkPosition, ChunkPosition), ahead_max: usize) -> Result<Self> {
-        let (mut buffer, mut ahead) = (ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None }, 0);
+    /// [`Self::position`], if the buffer has all entries of `first..=last`.
+    fn position_if_covered(&self, (first, last): (ChunkPosition, ChunkPosition), guess: usize) -> Option<usize> {
+        if first < self.from || self.until.is_some_and(|until| until <= last) {
+            return None;
+        }
+        let position = self.position(first, guess);
+        let has_entry = self.entries.get(position).is_some_and(|(place, _)| *place <= last);
+        (has_entry || self.only.as_ref().is_none_or(|only| only.binary_search(&first).is_ok())).then_some(position)
+    }
+
+    /// Reads the entries of `first..=last`. Then it reads those of the series in `only`, or without that list up to `ahead_max` further
+    /// ones. Keeps only those whose `part` is in `first.part..=last.part`.
+    fn fetch(
+        rocks: &Rocks,
+        entries: &impl Entries,
+        (first, last): (ChunkPosition, ChunkPosition),
+        only: Option<Vec<ChunkPosition>>,
+        ahead_max: usize,
+    ) -> Result<Self> {
+        let mut buffer = ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None, only: None };
         let family = entries.family();
         if !rocks.has_family(&family) {
             return Ok(buffer);
         }
-        let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), Caching::Fill)?;
+        let (mut left, mut ahead, mut unwanted) = (only.as_deref(), 0, 0);
+        let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), entries.caching())?;
         while let Some((key, value)) = scan.item()? {
-            let place = entries.place(key)?;
-            ahead += usize::from(place > Some(last));
-            let bytes_max = if place > Some(last) { WINDOW_BYTES_MAX } else { SERIES_BYTES_MAX };
-            if place.is_some() && (ahead > ahead_max || buffer.bytes.len() >= bytes_max) {
-                buffer.until = place;
+            let Some(place) = entries.place(key)? else {
+                scan.advance();
+                continue;
+            };
+            while let Some([passed, later @ ..]) = left
+                && (ChunkPosition { part: last.part, ..*passed }) < place
+            {
+                left = Some(later);
+            }
+            ahead += usize::from(place > last);
+            let bytes_max = if place > last { WINDOW_BYTES_MAX } else { SERIES_BYTES_MAX };
+            if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.bytes.len() >= bytes_max {
+                buffer.until = Some(place);
                 break;
             }
-            if let Some(place) = place.filter(|place| (first.part..=last.part).contains(&place.part)) {
+            let next_wanted = left.map(|left| left[0]).filter(|next| place < *next);
+            if next_wanted.is_none() && (first.part..=last.part).contains(&place.part) {
                 if buffer.entries.is_empty() {
                     // Neighbours are of about the same size.
-                    buffer.bytes.reserve(value.len().saturating_mul(ahead_max.saturating_add(2)).min(WINDOW_BYTES_MAX));
+                    let expected = left.map_or(ahead_max, <[_]>::len).saturating_add(2);
+                    buffer.bytes.reserve(value.len().saturating_mul(expected).min(WINDOW_BYTES_MAX));
                 }
                 buffer.bytes.extend_from_slice(value);
                 buffer.entries.push((place, buffer.bytes.len()));
             }
-            scan.advance();
+            unwanted = if next_wanted.is_some() { unwanted + 1 } else { 0 };
+            match next_wanted {
+                Some(next) if unwanted > STEPS_BEFORE_SEEK => scan.seek(&entries.key(next)),
+                _ => scan.advance(),
+            }
         }
         buffer.bytes.shrink_to_fit();
+        let is_covered = |place: &ChunkPosition| buffer.until.is_none_or(|until| *place < until);
+        buffer.only = only.map(|only| only[..only.partition_point(is_covered)].to_vec());
         Ok(buffer)
     }
 }
@@ -157,37 +254,48 @@ impl ReadAheadBuffer {
 #[derive(Default)]
 pub(crate) struct Window {
     buffer: Option<Arc<ReadAheadBuffer>>,
-    /// The read-ahead of the last fetch, in entries.
+    /// The read-ahead of the last fetch, in entries or in next series.
     ahead: usize,
     /// Where the next series probably begins in the buffer.
     next: usize,
 }
 
 impl Window {
+    /// A buffer that begins with `first..=last`.
+    fn fetch(&mut self, from: Fetching, entries: &impl Entries, places: (ChunkPosition, ChunkPosition)) -> Result<Arc<ReadAheadBuffer>> {
+        let (first, last) = places;
+        self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX);
+        // A reader without a cache may skip most of its next series: their summaries are cached instead.
+        let count = if from.cache.is_some() { NEXT_SERIES_MAX } else { self.ahead.min(NEXT_SERIES_MAX) };
+        let next = from.next.map(|next| &next[..next.len().min(count)]);
+        let sorted_places = |next: &[SeriesId]| {
+            let places = next.iter().zip(from.metrics.metrics_of(next)).map(|(&series, metric)| ChunkPosition { metric, series, ..first });
+            let mut places = Vec::from_iter(places.chain([first]));
+            places.sort_unstable();
+            places
+        };
+        let fetch = || ReadAheadBuffer::fetch(from.rocks, entries, places, next.map(sorted_places), self.ahead);
+        let Some(cache) = from.cache else { return fetch().map(Arc::new) };
+        // A collision costs only time, because a buffer knows what it covers.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(next);
+        cache.get_or_make((entries.name(), first, last, hash), fetch)
+    }
+
     /// Calls `each` with the entries of one series whose places are in `first..=last`. Every call must ask for the same parts. An expired
     /// family has no entries.
     pub fn each(
         &mut self,
-        (rocks, cache): (&Rocks, Option<&ReadAheadCache>),
+        from: Fetching,
         entries: &impl Entries,
         (first, last): (ChunkPosition, ChunkPosition),
         mut each: impl FnMut(ChunkPosition, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        let buffer = match self.buffer.take().filter(|buffer| buffer.covers(first, last)) {
-            Some(buffer) => buffer,
-            None => {
-                self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX);
-                let fetch = || ReadAheadBuffer::fetch(rocks, entries, (first, last), self.ahead);
-                match cache {
-                    Some(cache) => cache.get_or_make((entries.name(), first, last), fetch)?,
-                    None => Arc::new(fetch()?),
-                }
-            }
+        let covering = self.buffer.take().and_then(|buffer| Some((buffer.position_if_covered((first, last), self.next)?, buffer)));
+        let (position, buffer) = match covering {
+            Some(covering) => covering,
+            None => (0, self.fetch(from, entries, (first, last))?),
         };
         let ReadAheadBuffer { bytes, entries: buffered, until, .. } = &**self.buffer.insert(buffer);
-        let is_next =
-            matches!(buffered.get(self.next.wrapping_sub(1)..self.next + 1), Some([before, at]) if before.0 < first && first <= at.0);
-        let position = if is_next { self.next } else { buffered.partition_point(|(place, _)| *place < first) };
         self.next = position;
         let mut start = if position == 0 { 0 } else { buffered[position - 1].1 };
         for (place, end) in buffered[position..].iter().take_while(|(place, _)| *place <= last) {
@@ -195,7 +303,7 @@ impl Window {
             (start, self.next) = (*end, self.next + 1);
         }
         let Some(rest) = until.filter(|until| *until <= last) else { return Ok(()) };
-        let mut scan = rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
+        let mut scan = from.rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
         while let Some((key, value)) = scan.item()?
             && let Some(place) = entries.place(key)?.filter(|place| *place <= last)
         {
@@ -203,5 +311,102 @@ impl Window {
             scan.advance();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::rocks::memory_disk::MemoryDisk;
+    use crate::rocks::{Batch, Durability, FAMILY_DEFAULT};
+
+    const SERIES: SeriesId = 60;
+
+    /// Keys of three bytes. Every third series has the same metric, and a value repeats its key.
+    struct Plain(CacheId);
+
+    impl Entries for Plain {
+        fn family(&self) -> String {
+            FAMILY_DEFAULT.to_owned()
+        }
+
+        fn key(&self, place: ChunkPosition) -> Vec<u8> {
+            vec![place.metric as u8, place.series as u8, place.part as u8]
+        }
+
+        fn end(&self) -> Vec<u8> {
+            vec![u8::MAX]
+        }
+
+        fn place(&self, key: &[u8]) -> Result<Option<ChunkPosition>> {
+            Ok(Some(place(key[1].into(), key[2].into())))
+        }
+
+        fn name(&self) -> (CacheId, i64) {
+            (self.0, 0)
+        }
+
+        fn caching(&self) -> Caching {
+            Caching::Bypass
+        }
+    }
+
+    impl Metrics for Plain {
+        fn metrics_of(&self, series: &[SeriesId]) -> Vec<MetricId> {
+            series.iter().map(|series| series % 3).collect()
+        }
+    }
+
+    fn place(series: SeriesId, part: u16) -> ChunkPosition {
+        ChunkPosition { metric: series % 3, series, part }
+    }
+
+    fn stored(places: impl IntoIterator<Item = ChunkPosition>, repeats: usize) -> (Rocks, Plain) {
+        let (rocks, plain, mut batch) = (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default()), Batch::default());
+        places.into_iter().for_each(|place| batch.put_default(&plain.key(place), &plain.key(place).repeat(repeats)));
+        rocks.write(batch, Durability::Logged).unwrap();
+        (rocks, plain)
+    }
+
+    #[test]
+    fn only_the_next_series_are_fetched() {
+        let (rocks, plain) = stored((0..SERIES).map(|series| place(series, 0)), 1);
+        let (cache, mut window) = (ReadAheadCache::new(1 << 20, 1 << 10), Window::default());
+        let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain };
+        window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
+        assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_read_does_not_depend_on_the_next_series(
+            places in prop::collection::btree_set((0..SERIES, 0u16..4).prop_map(|(series, part)| place(series, part)), 0..200),
+            // Large values end a buffer early.
+            repeats in prop::sample::select(vec![1, 20_000]),
+            readers in prop::collection::vec((prop::collection::vec(0..SERIES, 0..40), any::<[bool; 2]>(), 0u16..2), 1..5),
+            others in prop::collection::vec(prop::option::weighted(0.1, 0..SERIES), 40),
+        ) {
+            let ((rocks, plain), cache) = (stored(places.iter().copied(), repeats), ReadAheadCache::new(64 << 20, 1 << 20));
+            for (mut selected, [is_sorted, is_cached], first_part) in readers {
+                if is_sorted {
+                    selected = BTreeSet::from_iter(selected.iter().map(|series| place(*series, 0))).iter().map(|it| it.series).collect();
+                }
+                let (mut next, mut window) = (NextSeries::of(&selected.clone().into(), 0..selected.len()), Window::default());
+                for series in selected.iter().zip(&others).map(|(series, other)| other.unwrap_or(*series)) {
+                    let from = Fetching { rocks: &rocks, cache: is_cached.then_some(&cache), next: next.after(series), metrics: &plain };
+                    let (first, last, mut found) = (place(series, first_part), place(series, 2), Vec::new());
+                    let collect = |place, value: &[u8]| {
+                        found.push((place, value == plain.key(place).repeat(repeats)));
+                        Ok(())
+                    };
+                    window.each(from, &plain, (first, last), collect).unwrap();
+                    prop_assert_eq!(found, Vec::from_iter(places.range(first..=last).map(|place| (*place, true))));
+                }
+            }
+        }
     }
 }
