@@ -205,6 +205,7 @@ impl ShardState {
             (None, ConflictPolicy::OnlyNewest) => Some(Filter::new(self, &scratch.columns).only_newest()?),
             (None, _) => None,
         };
+        self.series.measure_tracker(&applied.ha_tracker);
         let filtered = kept.as_ref().map_or(0, |kept| scratch.columns.retain(kept));
         scratch.looked_up |= filtered > 0;
         let placeholders = scratch.columns.values.iter_mut().filter(|value| histogram::is_placeholder(value.to_bits()));

@@ -11,6 +11,7 @@ use crate::labels::{self, HashKey, SeriesHash, SeriesId};
 use crate::series_map::SeriesMap;
 use crate::series_set::SeriesSet;
 use crate::shard::applied::AppliedState;
+use crate::shard::applied::ha_tracker::HaTracker;
 use crate::shard::locks::{Held, Rank, Ranked};
 use crate::state_db::window::Metrics;
 
@@ -32,6 +33,8 @@ pub(super) struct ShardSeries {
     bytes: AtomicUsize,
     /// The size of the labels that were removed since the index was built.
     removed_bytes: AtomicUsize,
+    /// [`HaTracker::memory_bytes`], for writers that must not wait for `apply`.
+    tracker_bytes: AtomicUsize,
 }
 
 /// While a clone exists, the labels of removed series stay in memory, because they may be removed from disk before the export reads them.
@@ -61,6 +64,7 @@ impl ShardSeries {
         Self {
             bytes: index.series_bytes().into(),
             removed_bytes: AtomicUsize::new(0),
+            tracker_bytes: applied.ha_tracker.memory_bytes().into(),
             applied: Ranked::mutex(Rank::Applied, applied),
             index: Ranked::rw_lock(Rank::Index, index),
             ids: Ranked::rw_lock(Rank::Ids, ids),
@@ -92,10 +96,15 @@ impl ShardSeries {
         self.index().live()
     }
 
-    /// See [`Index::series_bytes`]. Removed series count as freed at once, up to the share at which the index is rebuilt.
+    /// [`Index::series_bytes`] and the HA tracker. Removed series count as freed at once, up to the share at which the index is rebuilt.
     pub fn bytes(&self) -> usize {
         let bytes = self.bytes.load(Ordering::Relaxed);
-        bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE)
+        bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE) + self.tracker_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Call it when the tracker has changed.
+    pub fn measure_tracker(&self, tracker: &HaTracker) {
+        self.tracker_bytes.store(tracker.memory_bytes(), Ordering::Relaxed);
     }
 
     /// The metric of a series; 0 when there is no such series.

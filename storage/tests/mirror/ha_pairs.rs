@@ -100,3 +100,19 @@ fn a_series_of_a_single_scrape_ends() {
     }
     assert_eq!(node.samples("x"), [(BASE_MS, 1), (BASE_MS + 15_000, stale)]);
 }
+
+#[test]
+fn the_senders_of_series_count_as_their_memory_until_they_are_forgotten() {
+    let [alone, mut paired] = [0, 1].map(|replica| {
+        let mut node = Replica::new();
+        (0..100).for_each(|number| write(&mut node, &number.to_string(), (replica, 0), 1.0));
+        node
+    });
+    let is_counted = |node: &Replica| node.shard().series_bytes() > alone.shard().series_bytes() + 100 * 100;
+    assert!(is_counted(&paired));
+    paired.seal();
+    paired.restart(|_| 0);
+    assert!(is_counted(&paired), "after a restart");
+    [2, 4].into_iter().for_each(|hours| write(&mut paired, "0", (1, hours * 3_600_000), 1.0));
+    assert!(!is_counted(&paired));
+}

@@ -50,10 +50,16 @@ impl HaTracker {
         if period > self.period {
             self.period = period;
             self.series.retain(|_, senders| std::mem::take(&mut senders.is_active));
+            self.series.shrink_to_fit();
         }
         let senders = self.series.entry(series).or_default();
         senders.is_active = true;
         senders
+    }
+
+    /// Bytes of memory, with the copy that the shard's image keeps.
+    pub fn memory_bytes(&self) -> usize {
+        2 * self.series.allocation_size()
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
