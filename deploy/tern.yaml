@@ -276,7 +276,7 @@ query:
   # long queries by POST), and format_query to 64 KiB.
   text_bytes: 1MiB
   # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit. The labels of
-  # /api/v1/series share a quarter of a node's memory with bulk reads; a request that needs more gets 503.
+  # these endpoints share a quarter of a node's memory with bulk reads; a request that needs more gets 503.
   series_max: 1000000
   # Queries that take longer are logged with their text and stages. 0s: none.
   slow_log: 5s

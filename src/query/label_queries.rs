@@ -3,6 +3,7 @@
 mod series_list;
 
 use std::hash::Hash;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use model::matcher::{MatchOp, Matcher};
@@ -12,10 +13,12 @@ use storage::Shard;
 use storage::index::DAY_MS;
 
 use crate::config::Consistency;
+use crate::fairness::{FairBudget, Lease};
 use crate::query::admission::{Admitted, Cancel};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::matchers_to_wire;
+use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::select_until;
 use crate::query::shards::source::ClusterSource;
 
@@ -23,6 +26,8 @@ pub use series_list::SeriesList;
 
 /// Below this many strings, duplicates are removed only at the end.
 const UNITED_FROM: usize = 100_000;
+/// A list counts three times, for its spare capacity, the part that is being added, and the buffer of a sort.
+const LIST_COPIES: usize = 3;
 
 /// Selects the series that match any selector, or all series if there is none.
 #[derive(Clone, Debug)]
@@ -47,6 +52,26 @@ pub struct Found<T> {
     pub warnings: Vec<String>,
 }
 
+/// Names or values. The list counts against [`LABEL_MEMORY`] until it is dropped.
+pub struct LabelList<T> {
+    items: Vec<T>,
+    memory: Lease,
+}
+
+impl<T> Deref for LabelList<T> {
+    type Target = Vec<T>;
+
+    fn deref(&self) -> &Vec<T> {
+        &self.items
+    }
+}
+
+impl<T> DerefMut for LabelList<T> {
+    fn deref_mut(&mut self) -> &mut Vec<T> {
+        &mut self.items
+    }
+}
+
 impl Scope {
     /// A key that identifies the selectors, independent of the time range.
     fn name(&self) -> Vec<(&str, MatchOp, &str)> {
@@ -68,7 +93,7 @@ impl Runner {
         admitted: &Admitted,
         question: LabelQuery,
         limit: usize,
-    ) -> Result<Found<Vec<Arc<str>>>, QueryFailure> {
+    ) -> Result<Found<LabelList<Arc<str>>>, QueryFailure> {
         let asked = ("labels", question.clone(), limit);
         let answer = move |lookup: &LabelLookup<'_>| lookup.labels(&question, limit);
         self.query_index(scope, admitted, asked, answer).await
@@ -123,7 +148,9 @@ pub struct LabelLookup<'a> {
 
 /// Unites the names or values of several shards. Those of local replicas belong to the index; those that peers sent are limited.
 struct Union<T, M> {
-    items: Vec<T>,
+    items: LabelList<T>,
+    /// The most items that there were; memory is held for them.
+    longest: usize,
     text_of: fn(&T) -> &Arc<str>,
     /// Sorts the items and joins those of the same text.
     merge: M,
@@ -134,11 +161,15 @@ struct Union<T, M> {
 }
 
 impl<T, M: Fn(&mut Vec<T>)> Union<T, M> {
-    fn new(bytes_max: usize, text_of: fn(&T) -> &Arc<str>, merge: M) -> Self {
-        Union { items: Vec::new(), text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
+    fn new(budget: &Arc<FairBudget>, bytes_max: usize, text_of: fn(&T) -> &Arc<str>, merge: M) -> Self {
+        let items = LabelList { items: Vec::new(), memory: budget.share().lease() };
+        Union { items, longest: 0, text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
     }
 
     fn add(&mut self, items: Vec<T>, is_remote: bool) -> Result<(), SourceError> {
+        let more = (self.items.len() + items.len()).saturating_sub(self.longest);
+        hold_labels(&mut self.items.memory, more * LIST_COPIES * size_of::<T>())?;
+        self.longest += more;
         if is_remote {
             self.copied_bytes += self.unshared_bytes(&items);
         }
@@ -174,7 +205,7 @@ impl LabelLookup<'_> {
         &self,
         mut union: Union<T, impl Fn(&mut Vec<T>)>,
         of_shard: impl Fn(&[Matcher], u32) -> Result<Vec<T>, SourceError>,
-    ) -> Result<Vec<T>, SourceError> {
+    ) -> Result<LabelList<T>, SourceError> {
         self.each_shard(|selector, shard| union.add(of_shard(selector, shard)?, self.source.replicas.local(shard).is_none()))?;
         (union.merge)(&mut union.items);
         Ok(union.items)
@@ -203,18 +234,18 @@ impl LabelLookup<'_> {
     }
 
     /// Sorted names of labels.
-    pub fn names(&self) -> Result<Vec<Arc<str>>, SourceError> {
+    pub fn names(&self) -> Result<LabelList<Arc<str>>, SourceError> {
         self.labels(&LabelQuery::Names, usize::MAX)
     }
 
-    fn labels(&self, question: &LabelQuery, limit: usize) -> Result<Vec<Arc<str>>, SourceError> {
-        let union = Union::new(self.bytes_max, |text| text, |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
+    fn labels(&self, question: &LabelQuery, limit: usize) -> Result<LabelList<Arc<str>>, SourceError> {
+        let union = Union::new(&LABEL_MEMORY, self.bytes_max, |text| text, |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
         self.unite(union, |selector, shard| self.labels_of_shard(selector, shard, question, limit))
     }
 
     /// Sorted values of a label, each with how many series have it. Selectors must not overlap.
-    pub fn value_counts(&self, name: &str) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
-        let union = Union::new(self.bytes_max, |count: &(Arc<str>, u64)| &count.0, sum_by_text);
+    pub fn value_counts(&self, name: &str) -> Result<LabelList<(Arc<str>, u64)>, SourceError> {
+        let union = Union::new(&LABEL_MEMORY, self.bytes_max, |count: &(Arc<str>, u64)| &count.0, sum_by_text);
         self.unite(union, |selector, shard| self.value_counts_of_shard(selector, shard, name))
     }
 
@@ -329,9 +360,23 @@ mod tests {
     }
 
     #[test]
+    fn lists_of_all_lookups_share_a_budget_until_they_are_dropped() {
+        let (budget, of_index) = (FairBudget::new(100_000, "test"), vec![Arc::<str>::from("a"); 1000]);
+        let list = || {
+            let mut union = Union::new(&budget, usize::MAX, |text| text, |_: &mut Vec<Arc<str>>| {});
+            union.add(of_index.clone(), false).map(|()| union.items)
+        };
+        let first = list().expect("fits");
+        assert!(matches!(list(), Err(SourceError::Unavailable(_))));
+        drop(first);
+        assert!(list().is_ok());
+    }
+
+    #[test]
     fn distinct_texts_of_peers_are_limited_over_all_shards() {
         let long = |letter: &str| vec![Arc::<str>::from(letter.repeat(1000))];
-        let union = |limit| Union::new(2500, |text| text, move |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
+        let budget = FairBudget::new(1 << 20, "test");
+        let union = |limit| Union::new(&budget, 2500, |text| text, move |texts: &mut Vec<Arc<str>>| keep_first(texts, limit));
         let (mut all, mut first, of_index) = (union(usize::MAX), union(1), long("i"));
         all.add(of_index.clone(), false).expect("shared");
         for letter in ["a", "b", "a", "b", "a"] {

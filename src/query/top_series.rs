@@ -59,18 +59,18 @@ impl TopSeries {
         let top = || Largest::new(limit);
         let (mut metrics, mut labels, mut bytes, mut pairs, mut focused) = (top(), top(), top(), top(), top());
         let mut label_pairs = 0;
-        for name in inquiry.names()? {
-            let values = inquiry.value_counts(&name)?;
+        for name in inquiry.names()?.iter() {
+            let values = inquiry.value_counts(name)?;
             let prefix: Arc<str> = format!("{name}=").into();
             label_pairs += values.len() as u64;
-            labels.push(values.len() as u64, || whole(&name));
-            bytes.push(values.iter().map(|(value, _)| value.len() as u64).sum(), || whole(&name));
-            for (value, series) in &values {
+            labels.push(values.len() as u64, || whole(name));
+            bytes.push(values.iter().map(|(value, _)| value.len() as u64).sum(), || whole(name));
+            for (value, series) in values.iter() {
                 pairs.push(*series, || [Arc::clone(&prefix), Arc::clone(value)]);
-                if &*name == METRIC_NAME {
+                if &**name == METRIC_NAME {
                     metrics.push(*series, || whole(value));
                 }
-                if focus == Some(&*name) {
+                if focus == Some(&**name) {
                     focused.push(*series, || whole(value));
                 }
             }

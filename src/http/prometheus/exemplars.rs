@@ -135,7 +135,7 @@ fn with_suffixes(found: &MetadataByMetric) -> Vec<(String, Vec<Arc<Metadata>>)> 
 async fn metric_names(app: &App, read: &Read, scope: Scope) -> Result<BTreeSet<Arc<str>>, Failure> {
     let question = LabelQuery::Values(METRIC_NAME.to_string());
     let names = app.queries.labels(scope, &read.admitted, question, usize::MAX).await?;
-    Ok(names.answer.into_iter().collect())
+    Ok(names.answer.iter().cloned().collect())
 }
 
 fn metadata_json(entry: &Metadata) -> Value {

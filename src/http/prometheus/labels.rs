@@ -68,7 +68,7 @@ async fn texts(app: &App, read: Read, headers: &HeaderMap, params: &Params, ques
     let values = texts.len();
     let write = move |out: &mut dyn Write| {
         let mut json = JsonWriter::new(out);
-        json.list(&texts, |json, text| json.text(text))?;
+        json.list(texts.iter(), |json, text| json.text(text))?;
         json.finish()
     };
     envelope::success(read, annotations, values, write).await

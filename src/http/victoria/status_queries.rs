@@ -88,7 +88,7 @@ pub async fn metric_names(State(app): State<Arc<App>>, read: Read, params: Param
     let selectors = pattern.into_iter().map(|pattern| vec![pattern]).collect();
     let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
     let found = app.queries.labels(scope, &read.admitted, LabelQuery::Values("__name__".to_string()), usize::MAX).await?;
-    let mut records: Vec<_> = found.answer.into_iter().map(|name| (app.queries.names().of(&name), name)).collect();
+    let mut records: Vec<_> = found.answer.iter().map(|name| (app.queries.names().of(name), Arc::clone(name))).collect();
     records.retain(|(uses, _)| requests_max.is_none_or(|most| uses.requests <= most));
     records.sort_by(|left, right| left.0.requests.cmp(&right.0.requests).then_with(|| left.1.cmp(&right.1)));
     let total = records.len();
