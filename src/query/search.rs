@@ -2,6 +2,8 @@
 //!
 //! A score is 1 for the best match and falls towards 0. Several terms are alternatives; the best of their scores counts.
 
+use promql::source::SourceError;
+
 /// Only this much of a value is searched: scoring is quadratic in the length.
 const SEARCHED_BYTES_MAX: usize = 4 << 10;
 
@@ -54,10 +56,10 @@ impl Filter {
         self.terms.is_empty()
     }
 
-    /// `None`: not found.
-    pub fn score(&self, value: &str) -> Option<f64> {
+    /// `None`: not found. Calls `check` before each term, which can take milliseconds, and stops at its error.
+    pub fn score(&self, value: &str, check: impl Fn() -> Result<(), SourceError>) -> Result<Option<f64>, SourceError> {
         if self.finds_everything() {
-            return Some(1.0);
+            return Ok(Some(1.0));
         }
         let value = &value[..value.floor_char_boundary(SEARCHED_BYTES_MAX)];
         let lower;
@@ -68,8 +70,12 @@ impl Filter {
             value
         };
         let characters: Vec<char> = value.chars().collect();
-        let scores = self.terms.iter().filter_map(|term| self.score_of(term, value, &characters));
-        scores.max_by(f64::total_cmp)
+        let mut best: Option<f64> = None;
+        for term in &self.terms {
+            check()?;
+            best = best.into_iter().chain(self.score_of(term, value, &characters)).max_by(f64::total_cmp);
+        }
+        Ok(best)
     }
 
     fn score_of(&self, term: &Term, value: &str, characters: &[char]) -> Option<f64> {
@@ -168,7 +174,7 @@ mod tests {
     use super::*;
 
     fn score(terms: &[&str], fuzziness: Fuzziness, score_min: f64, value: &str) -> Option<f64> {
-        Filter::new(terms.iter().copied(), fuzziness, score_min, false).score(value)
+        Filter::new(terms.iter().copied(), fuzziness, score_min, false).score(value, || Ok(())).expect("no deadline")
     }
 
     fn near(left: Option<f64>, right: f64) -> bool {
@@ -226,9 +232,17 @@ mod tests {
     }
 
     #[test]
+    fn the_deadline_is_checked_between_the_terms_of_one_value() {
+        let filter = Filter::new(["a", "b"].into_iter(), Fuzziness::Subsequence, 0.0, false);
+        let is_late = std::cell::Cell::new(false);
+        let check = || if is_late.replace(true) { Err(SourceError::Timeout(String::new())) } else { Ok(()) };
+        assert!(filter.score("ab", check).is_err());
+    }
+
+    #[test]
     fn case_counts_unless_told_otherwise() {
         let filter = Filter::new(["Node"].into_iter(), Fuzziness::Subsequence, 0.0, true);
-        assert_eq!(filter.score("NODE_CPU"), Some(1.0));
+        assert_eq!(filter.score("NODE_CPU", || Ok(())).expect("no deadline"), Some(1.0));
         assert_eq!(score(&["Node"], Fuzziness::Subsequence, 0.0, "NODE_CPU"), None);
         assert!(Filter::new(["", ""].into_iter(), Fuzziness::Subsequence, 1.0, false).finds_everything());
     }

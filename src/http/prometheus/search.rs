@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use promql::source::SourceError;
 use serde_json::{Value, json};
 
 use crate::clock;
@@ -125,27 +126,32 @@ impl Search {
         let Read { admitted, delivery } = read;
         let written = answer::respond(delivery, head, move |out| {
             let deadline = QueryDeadline { at: admitted.deadline(), ..out.deadline.clone() };
-            let results = self.choose(found.answer, || deadline.check("searching").is_ok());
-            deadline.check("searching")?;
+            let results = self.choose(&found.answer, || deadline.check("searching"))?;
+            drop(found.answer);
             Ok(self.write(out, &results, &found.warnings, field)?)
         });
         Ok(written.await?)
     }
 
-    /// The matching items with their scores, in order, at most one more than the limit. `items` must be sorted. Scoring stops once
-    /// `should_continue` returns false.
-    fn choose(&self, items: Vec<Arc<str>>, should_continue: impl Fn() -> bool) -> Vec<(Arc<str>, f64)> {
-        let scored = |item: Arc<str>| should_continue().then(|| self.filter.score(&item))?.map(|score| (item, score));
+    /// The matching items with their scores, in order, at most one more than the limit. `items` must be sorted. Stops when `check` fails.
+    fn choose(&self, items: &[Arc<str>], check: impl Fn() -> Result<(), SourceError>) -> Result<Vec<(Arc<str>, f64)>, SourceError> {
+        let scored =
+            |item: &Arc<str>| self.filter.score(item, &check).map(|found| found.map(|score| (Arc::clone(item), score))).transpose();
         let wanted = self.limit.saturating_add(1);
         match self.order {
-            Order::Rising => items.into_iter().filter_map(scored).take(wanted).collect(),
-            Order::Falling => items.into_iter().rev().filter_map(scored).take(wanted).collect(),
+            Order::Rising => items.iter().filter_map(scored).take(wanted).collect(),
+            Order::Falling => items.iter().rev().filter_map(scored).take(wanted).collect(),
             Order::ByScore => {
-                let mut results: Vec<_> = items.into_iter().filter_map(scored).collect();
-                // Stable: equal scores stay in alphabetical order. Scores are not negative, so their bits sort as they do.
-                results.sort_by_key(|(_, score)| Reverse(score.to_bits()));
-                results.truncate(wanted);
-                results
+                let mut results: Vec<(Arc<str>, f64)> = Vec::new();
+                for part in items.chunks(wanted) {
+                    for result in part.iter().filter_map(scored) {
+                        results.push(result?);
+                    }
+                    // Stable: equal scores stay in alphabetical order. Scores are not negative, so their bits sort as they do.
+                    results.sort_by_key(|(_, score)| Reverse(score.to_bits()));
+                    results.truncate(wanted);
+                }
+                Ok(results)
             }
         }
     }
@@ -244,7 +250,8 @@ mod tests {
 
     fn lines(query: &str, texts: &[&str]) -> Vec<Value> {
         let search = search(query).expect(query);
-        let results = search.choose(texts.iter().map(|text| Arc::from(*text)).collect(), || true);
+        let items: Vec<Arc<str>> = texts.iter().map(|text| Arc::from(*text)).collect();
+        let results = search.choose(&items, || Ok(())).expect("no deadline");
         let mut out = Vec::new();
         search.write(&mut out, &results, &["careful".to_string()], "value").expect("in memory");
         let text = String::from_utf8(out).expect("UTF-8");
@@ -277,6 +284,15 @@ mod tests {
         assert_eq!(texts("search[]=cpu&sort_by=score"), Some(vec![json!("node_cpu"), json!("process_cpu")]));
         let scored = lines("search[]=up&include_score=true", &["up"]);
         assert_eq!(scored[0]["results"], json!([{"value": "up", "score": 1.0}]));
+    }
+
+    #[test]
+    fn only_the_best_scores_are_kept_in_memory() {
+        let items: Vec<Arc<str>> = (1000..2000).map(|number| format!("{number}x")).chain(["x".to_string()]).map(Arc::from).collect();
+        let search = search("search[]=x&sort_by=score&limit=2").expect("valid");
+        let results = search.choose(&items, || Ok(())).expect("no deadline");
+        assert_eq!(results.iter().map(|(text, _)| &**text).collect::<Vec<_>>(), ["x", "1000x", "1001x"]);
+        assert!(results.capacity() < 100);
     }
 
     #[test]
