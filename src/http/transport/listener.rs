@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{StatusCode, Version, header};
+use axum::http::{Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -171,10 +171,12 @@ where
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
         let counted_for =
             has_streams.then(|| (Arc::clone(&own_responses), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
-        let request = request.map(|body| match &counted_for {
+        let (parts, body) = request.into_parts();
+        let (body, open_body) = match &counted_for {
             Some((_, address)) => bodies.lock().add(Body::new(body), *address),
-            None => Body::new(body),
-        });
+            None => (Body::new(body), None),
+        };
+        let request = Request::from_parts(parts, body);
         // HTTP/2 only: an HTTP/1 request runs when its connection is polled, which could wait for the permit that the request holds.
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
@@ -186,7 +188,7 @@ where
             }
             let mut response = answer(&web, peer, activity, request, rest).await;
             let counted = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
-            counted.map(|counted| response.map(|body| RunningBody::new(body, (running, counted))))
+            counted.map(|counted| response.map(|body| RunningBody::new(body, (running, (counted, open_body)))))
         })
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
@@ -217,6 +219,10 @@ async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: R
 }
 
 async fn route(web: &Web, request: Request) -> Response {
+    // Without a body, so that an HTTP/2 stream ends at once: `UnreadBodies` does not see what arrives for a tunnel.
+    if request.method() == Method::CONNECT {
+        return StatusCode::METHOD_NOT_ALLOWED.into_response();
+    }
     if let Some(refusal) = oversized(&web.settings, &request) {
         return refusal.into_response();
     }
@@ -262,6 +268,7 @@ fn builder(settings: &WebSettings) -> Builder<StreamExecutor> {
 mod tests {
     use std::io::Write;
 
+    use axum::body::HttpBody;
     use axum::routing::get;
     use futures::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -290,6 +297,14 @@ mod tests {
         }
         assert!(!serving.is_finished());
         assert!(turns.acquire(peer.ip()).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_tunnel_is_refused_without_a_body() {
+        let request = Request::builder().method(Method::CONNECT).uri("host:80").body(Body::empty()).unwrap();
+        let response = route(&web(Router::new().fallback(|| std::future::ready("answer"))), request).await;
+        assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
+        assert!(response.body().is_end_stream());
     }
 
     /// Skips HTTP/2 frames up to the first one of this type and with these flags, and returns the low byte of its stream id.

@@ -3,6 +3,8 @@
 //! Flow control limits their length, not their memory: a frame of one byte keeps a whole receive buffer alive, with whatever else arrived
 //! in it. So all that a connection receives is counted while it has an unread body, and at intervals the waiting frames are copied, which
 //! frees the buffers.
+//!
+//! A stream outlives its handler while its response is unsent. What arrives for it then, trailers included, is discarded at once.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -52,8 +54,15 @@ struct Unread {
     copied: VecDeque<Result<Bytes, axum::Error>>,
     /// `None` after its end or an error.
     source: Option<Body>,
+    /// False once the handler has dropped the body, or the body has failed.
+    is_wanted: bool,
     /// The handler's waker. Polling `source` with another one would replace it.
     waker: Waker,
+}
+
+/// Keep it until the response is sent: without it, nothing discards the rest of a body that its handler has dropped.
+pub struct OpenBody {
+    _unread: Arc<Mutex<Unread>>,
 }
 
 impl UnreadBodies {
@@ -63,20 +72,28 @@ impl UnreadBodies {
     }
 
     /// Returns the body for the handler, without trailers. Its copies are charged to `address`.
-    pub fn add(&mut self, source: Body, address: IpAddr) -> Body {
+    pub fn add(&mut self, source: Body, address: IpAddr) -> (Body, Option<OpenBody>) {
         if source.is_end_stream() {
-            return source;
+            return (source, None);
         }
         let client = Client::Remote { address, account: None };
-        let unread = Arc::new(Mutex::new(Unread { client, copied: VecDeque::new(), source: Some(source), waker: Waker::noop().clone() }));
+        let unread = Unread { client, copied: VecDeque::new(), source: Some(source), is_wanted: true, waker: Waker::noop().clone() };
+        let unread = Arc::new(Mutex::new(unread));
         self.bodies.push(Arc::downgrade(&unread));
-        Body::new(SharedBody(unread))
+        (Body::new(SharedBody(Arc::clone(&unread))), Some(OpenBody { _unread: unread }))
     }
 
     /// To be called after each poll of the connection, with the number of bytes that it has read.
     pub fn received(&mut self, bytes: usize) {
-        self.bodies.retain(|body| body.upgrade().is_some_and(|body| body.lock().source.is_some()));
-        if !self.bodies.is_empty() && self.buffers.bytes() < BUFFER_BYTES_MAX && self.buffers.grow(BUFFER_FACTOR * bytes).is_ok() {
+        let mut has_unread = false;
+        self.bodies.retain(|body| {
+            let Some(body) = body.upgrade() else { return false };
+            let mut body = body.lock();
+            body.discard_if_unwanted();
+            has_unread |= body.is_wanted && body.source.is_some();
+            body.source.is_some()
+        });
+        if has_unread && self.buffers.bytes() < BUFFER_BYTES_MAX && self.buffers.grow(BUFFER_FACTOR * bytes).is_ok() {
             return;
         }
         for body in self.bodies.iter().filter_map(Weak::upgrade) {
@@ -99,6 +116,16 @@ impl Unread {
         polled
     }
 
+    fn discard_if_unwanted(&mut self) {
+        while !self.is_wanted && matches!(self.poll_source(), Poll::Ready(Some(_))) {}
+    }
+
+    fn give_up(&mut self) {
+        self.is_wanted = false;
+        self.copied.clear();
+        self.discard_if_unwanted();
+    }
+
     fn copy_waiting_frames(&mut self) {
         let (mut frames, mut failure) = (Vec::new(), None);
         while let Poll::Ready(Some(frame)) = self.poll_source() {
@@ -112,8 +139,7 @@ impl Unread {
             if reservation.grow(COPY_BYTES + frames.iter().map(Bytes::len).sum::<usize>()).is_ok() {
                 self.copied.push_back(Ok(on_release(frames.concat(), move || drop(reservation))));
             } else {
-                self.copied.clear();
-                self.source = None;
+                self.give_up();
                 failure = Some(axum::Error::new(TooMuchUnread));
             }
         }
@@ -132,8 +158,15 @@ impl HttpBody for SharedBody {
         unread.waker.clone_from(context.waker());
         match unread.copied.pop_front() {
             Some(piece) => Poll::Ready(Some(piece.map(Frame::data))),
-            None => unread.poll_source().map_ok(Frame::data),
+            None if unread.is_wanted => unread.poll_source().map_ok(Frame::data),
+            None => Poll::Ready(None),
         }
+    }
+}
+
+impl Drop for SharedBody {
+    fn drop(&mut self) {
+        self.0.lock().give_up();
     }
 }
 
@@ -141,8 +174,9 @@ impl HttpBody for SharedBody {
 mod tests {
     use std::convert::Infallible;
 
+    use axum::http::{HeaderMap, HeaderValue, header};
     use futures::channel::mpsc::{UnboundedSender, unbounded};
-    use http_body_util::BodyExt;
+    use http_body_util::{BodyExt, StreamBody};
 
     use super::*;
     use crate::http::transport::paced_body::cause;
@@ -150,7 +184,7 @@ mod tests {
     fn connection(host: u8) -> (UnreadBodies, UnboundedSender<Result<Bytes, Infallible>>, Body) {
         let (address, (sender, frames)) = (IpAddr::from([192, 0, 2, host]), unbounded());
         let mut bodies = UnreadBodies::new(address);
-        let body = bodies.add(Body::from_stream(frames), address);
+        let (body, _) = bodies.add(Body::from_stream(frames), address);
         (bodies, sender, body)
     }
 
@@ -168,6 +202,25 @@ mod tests {
         assert_eq!(body.collect().await.unwrap().to_bytes(), Vec::from_iter(0..=255_u8));
         bodies.received(0);
         assert_eq!(bodies.buffers.bytes(), 0);
+    }
+
+    #[test]
+    fn what_arrives_for_a_dropped_body_is_discarded() {
+        let (address, (sender, frames)) = (IpAddr::from([192, 0, 2, 3]), unbounded::<Result<Frame<Bytes>, Infallible>>());
+        let mut bodies = UnreadBodies::new(address);
+        let (body, _open) = bodies.add(Body::new(StreamBody::new(frames)), address);
+        let buffer = Bytes::from(b"text".to_vec());
+        sender.unbounded_send(Ok(Frame::data(buffer.clone()))).unwrap();
+        drop(body);
+        assert!(buffer.is_unique());
+
+        let trailers = HeaderMap::from_iter([(header::ETAG, HeaderValue::from_maybe_shared(buffer.clone()).unwrap())]);
+        for frame in [Frame::data(buffer.clone()), Frame::trailers(trailers)] {
+            sender.unbounded_send(Ok(frame)).expect("the body is still read");
+            bodies.received(buffer.len());
+            assert_eq!(bodies.buffers.bytes(), 0);
+        }
+        assert!(buffer.is_unique() && bodies.bodies.is_empty());
     }
 
     #[tokio::test]

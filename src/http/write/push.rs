@@ -43,6 +43,8 @@ pub async fn change(
     };
     let request = Request { origin: Arc::clone(&upload.origin), method, grouping: grouping.clone(), expire: expire(&params)? };
     if method == Method::Delete {
+        // So that its body is not kept while the deletion waits.
+        drop(upload);
         app.pushes.change(request, None).await.map_err(failure)?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
