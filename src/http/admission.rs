@@ -26,7 +26,7 @@ use crate::http::params::{Params, has_form};
 use crate::http::transport::answer::{Delivery, deliver};
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
-use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget};
+use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
 
@@ -34,6 +34,8 @@ use crate::system::blocking::spawn_blocking;
 const QUICK_BYTES_MAX: usize = 4 << 10;
 /// Memory overhead of a parsed parameter.
 const PARAMETER_BYTES: usize = 128;
+/// Memory overhead of a header: its entry, and the copy that a handler gets.
+const HEADER_BYTES: usize = 192;
 /// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 /// A query that has been queued this long gets one attempt ahead of the queue.
@@ -199,7 +201,7 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
 
 /// The memory that a request uses before its body is read.
 fn head_bytes(request: &Request) -> usize {
-    let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let headers = header_bytes(request) + HEADER_BYTES * request.headers().len();
     let target = request.uri().path_and_query().map_or("", |target| target.as_str());
     REQUEST_BYTES + headers + 2 * target.len() + PARAMETER_BYTES * target.matches('&').count()
 }

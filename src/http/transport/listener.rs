@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{Method, StatusCode, Version, header};
+use axum::http::{Method, StatusCode, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -38,6 +38,7 @@ use crate::http::transport::grpc;
 use crate::http::transport::long_target::{self, LongTargets, Rest};
 use crate::http::transport::paced_body::{Pace, PacedBody};
 use crate::http::transport::raw_target::EscapedTargets;
+use crate::http::transport::read_budget::header_bytes;
 use crate::http::transport::running_body::{RunningBody, StreamExecutor};
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{TimedStream, Timeouts};
@@ -218,13 +219,16 @@ async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: R
     grpc::answer(route(web, request).await).await
 }
 
-async fn route(web: &Web, request: Request) -> Response {
+async fn route(web: &Web, mut request: Request) -> Response {
     // Without a body, so that an HTTP/2 stream ends at once: `UnreadBodies` does not see what arrives for a tunnel.
     if request.method() == Method::CONNECT {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
     }
     if let Some(refusal) = oversized(&web.settings, &request) {
         return refusal.into_response();
+    }
+    if request.version() == Version::HTTP_2 {
+        detach(request.uri_mut());
     }
     match Router::clone(&web.router.load()).oneshot(request).await {
         Ok(response) if response.headers().values().any(|value| value.len() > HEADER_VALUE_BYTES_MAX) => {
@@ -235,9 +239,18 @@ async fn route(web: &Web, request: Request) -> Response {
     }
 }
 
+/// Replaces a URI with a copy. As received, it keeps whole buffers of its connection alive, and only its own length is counted.
+fn detach(uri: &mut Uri) {
+    let mut parts = uri.clone().into_parts();
+    parts.authority = parts.authority.map(|authority| authority.as_str().parse().unwrap_or(authority));
+    parts.path_and_query = parts.path_and_query.map(|target| target.as_str().parse().unwrap_or(target));
+    if let Ok(copy) = Uri::from_parts(parts) {
+        *uri = copy;
+    }
+}
+
 fn oversized(settings: &WebSettings, request: &Request) -> Option<PlainFailure> {
-    let headers = request.headers();
-    let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let (headers, bytes) = (request.headers(), header_bytes(request));
     let (bytes_max, headers_max) = (settings.header_bytes, settings.headers_max);
     let text = match (bytes > bytes_max, headers.len() > headers_max) {
         (true, _) => format!("the request's headers are larger than {bytes_max} bytes (web.header_bytes)"),
@@ -297,6 +310,30 @@ mod tests {
         }
         assert!(!serving.is_finished());
         assert!(turns.acquire(peer.ip()).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn the_authority_counts_as_a_header() {
+        let web = web(Router::new());
+        for (bytes, status) in [(100, StatusCode::NOT_FOUND), (web.settings.header_bytes + 1, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)]
+        {
+            let request = Request::builder().uri(format!("http://{}/x", "a".repeat(bytes))).body(Body::empty()).unwrap();
+            assert_eq!(route(&web, request).await.status(), status);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiting_request_keeps_no_buffer_of_its_connection() {
+        let buffer = bytes::Bytes::from(b"http://host:80/x?a=b".to_vec());
+        let uri = Uri::from_maybe_shared(buffer.clone()).unwrap();
+        let request = Request::builder().version(Version::HTTP_2).uri(uri).body(Body::empty()).unwrap();
+        let buffer = Arc::new(buffer);
+        let handler = move |uri: Uri| {
+            assert_eq!(uri, "http://host:80/x?a=b");
+            assert!(buffer.is_unique());
+            std::future::ready(())
+        };
+        assert_eq!(route(&web(Router::new().route("/x", get(handler))), request).await.status(), StatusCode::OK);
     }
 
     #[tokio::test]

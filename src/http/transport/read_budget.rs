@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use axum::extract::Request;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
@@ -26,6 +27,12 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// How often a writer that waits for memory looks for stalled clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The length of a request's headers. HTTP/2 has the host in the URI, so that counts as one.
+pub fn header_bytes(request: &Request) -> usize {
+    let host_bytes = request.uri().authority().map_or(0, |authority| authority.as_str().len());
+    host_bytes + request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
+}
 
 /// The budget; one per node.
 pub struct ReadBudget {
