@@ -302,6 +302,14 @@ mod tests {
     }
 
     #[test]
+    fn a_reference_costs_the_same_however_many_groups_have_names() {
+        let regex = AnchoredRegex::new(&format!("(?<b>x)(?:{}){{0}}", "(?<a>)".repeat(40_000))).unwrap();
+        let began = std::time::Instant::now();
+        assert_eq!(regex.replace("x", &format!("{}$b", "$a$c".repeat(100_000))).as_deref(), Some("x"));
+        assert!(began.elapsed() < Duration::from_secs(10));
+    }
+
+    #[test]
     fn templates_name_groups() {
         let regex = AnchoredRegex::new("(a)(?P<second>b)?(.*)").expect("valid pattern");
         let replace = |template| regex.replace("abc", template);

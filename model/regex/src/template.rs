@@ -1,5 +1,9 @@
 //! Replacement templates as Go's `regexp.Expand` reads them.
 
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use regex_automata::Span;
 use regex_automata::util::captures::Captures;
 
 /// Expands `template` with the groups of a match of `value`. `reserve` is called with the length in bytes before allocating.
@@ -10,16 +14,34 @@ pub(super) fn expand<E>(
     names: &[(String, usize)],
     reserve: impl FnOnce(usize) -> Result<(), E>,
 ) -> Result<String, E> {
+    let by_name = OnceCell::new();
+    let group = |name: &str| {
+        let span = match group_number(name) {
+            Some(index) => groups.get_group(index),
+            None => by_name.get_or_init(|| matched_by_name(groups, names)).get(name).copied(),
+        };
+        span.and_then(|span| value.get(span.range())).unwrap_or("")
+    };
     let mut length = 0usize;
-    for_each_piece(template, value, groups, names, |piece| length = length.saturating_add(piece.len()));
+    for_each_piece(template, &group, |piece| length = length.saturating_add(piece.len()));
     reserve(length)?;
     let mut expanded = String::with_capacity(length);
-    for_each_piece(template, value, groups, names, |piece| expanded.push_str(piece));
+    for_each_piece(template, &group, |piece| expanded.push_str(piece));
     Ok(expanded)
 }
 
 /// Of groups that share a name, the first that matched is used.
-fn for_each_piece(template: &str, value: &str, groups: &Captures, names: &[(String, usize)], mut each: impl FnMut(&str)) {
+fn matched_by_name<'n>(groups: &Captures, names: &'n [(String, usize)]) -> BTreeMap<&'n str, Span> {
+    let mut matched = BTreeMap::new();
+    for (name, index) in names {
+        if let Some(span) = groups.get_group(*index) {
+            matched.entry(name.as_str()).or_insert(span);
+        }
+    }
+    matched
+}
+
+fn for_each_piece<'v>(template: &str, group: &impl Fn(&str) -> &'v str, mut each: impl FnMut(&str)) {
     let mut rest = template;
     while let Some((before, behind)) = rest.split_once('$') {
         each(before);
@@ -28,12 +50,7 @@ fn for_each_piece(template: &str, value: &str, groups: &Captures, names: &[(Stri
             each("$");
             rest = behind;
         } else if let Some((name, behind)) = group_name(rest) {
-            let of_name = || {
-                let mut candidates = names.iter().filter(|(known, _)| known == name);
-                candidates.find_map(|&(_, index)| groups.get_group(index))
-            };
-            let span = group_number(name).map_or_else(of_name, |index| groups.get_group(index));
-            each(span.and_then(|span| value.get(span.range())).unwrap_or(""));
+            each(group(name));
             rest = behind;
         } else {
             // No name follows: the dollar sign is a literal.
