@@ -26,6 +26,8 @@ const AHEAD_GROWTH: usize = 4;
 const AHEAD_MAX: usize = 1 << 16;
 /// The most of the [`NextSeries`] that one fetch reads.
 const NEXT_SERIES_MAX: usize = 1024;
+/// This many of them are part of a buffer's key in the cache. With all of them, each new series would make a query fetch all others again.
+const NEXT_SERIES_IN_KEY: usize = 8;
 /// After this many unwanted entries a fetch seeks, which costs about ten steps and skips whole blocks.
 const STEPS_BEFORE_SEEK: usize = 4;
 /// Reading ahead ends at this many bytes.
@@ -153,7 +155,7 @@ pub(crate) struct Fetching<'a> {
     pub metrics: &'a dyn Metrics,
 }
 
-/// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of the next series.
+/// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of some next series.
 pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition, u64), ReadAheadBuffer>;
 
 /// The entries that one fetch read.
@@ -210,7 +212,9 @@ impl ReadAheadBuffer {
             return Ok(buffer);
         }
         let (mut left, mut ahead, mut unwanted) = (only.as_deref(), 0, 0);
-        let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), entries.caching())?;
+        // A reader that does not know its next series may come back to a block.
+        let caching = if only.is_some() { entries.caching() } else { Caching::Fill };
+        let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), caching)?;
         while let Some((key, value)) = scan.item()? {
             let Some(place) = entries.place(key)? else {
                 scan.advance();
@@ -276,8 +280,8 @@ impl Window {
         };
         let fetch = || ReadAheadBuffer::fetch(from.rocks, entries, places, next.map(sorted_places), self.ahead);
         let Some(cache) = from.cache else { return fetch().map(Arc::new) };
-        // A collision costs only time, because a buffer knows what it covers.
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(next);
+        // The buffer may be of another selection that begins alike. It knows what it covers.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(next.map(|next| &next[..next.len().min(NEXT_SERIES_IN_KEY)]));
         cache.get_or_make((entries.name(), first, last, hash), fetch)
     }
 
@@ -379,6 +383,18 @@ mod tests {
         let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain };
         window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
         assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
+    }
+
+    #[test]
+    fn a_new_series_does_not_make_the_others_be_fetched_again() {
+        let ((rocks, plain), cache) = (stored((0..SERIES).map(|series| place(series, 0)), 1), ReadAheadCache::new(1 << 20, 1 << 10));
+        let [before, after] = [15, 16].map(|count| {
+            let (next, mut window) = (Vec::from_iter((1..count).map(|number| 3 * number)), Window::default());
+            let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&next), metrics: &plain };
+            window.each(from, &plain, (place(0, 0), place(0, 9)), |_, _| Ok(())).unwrap();
+            window.buffer.unwrap()
+        });
+        assert!(Arc::ptr_eq(&before, &after));
     }
 
     proptest! {
