@@ -17,10 +17,12 @@ endif
 
 # How we compile while we work, see .config/quick.toml.
 QUICK := --config .config/quick.toml
+# How the released binary is compiled, see .config/lto.toml.
+LTO := --config .config/lto.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build install cluster cluster-down clean-cluster tidy check test verify bench bench-alerts flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets dashboards package image hosts
+.PHONY: help build build-lto install cluster cluster-down clean-cluster tidy check test verify bench bench-alerts flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets dashboards package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -78,14 +80,17 @@ dashboards:
 build:
 	$(CARGO) build --release --locked --workspace --bin tern
 
+build-lto:
+	$(CARGO) build $(LTO) --release --locked --workspace --bin tern
+
 # Into target/package. TERN=FILE packs a binary that is there already.
 package:
-	@[ -n "$(TERN)" ] || $(MAKE) build
+	@[ -n "$(TERN)" ] || $(MAKE) build-lto
 	@TERN=$(TERN) deploy/package/build.sh
 
 # Without a container engine. Needs root and Debian's buildah.
 image:
-	@[ -n "$(TERN)" ] || $(MAKE) build
+	@[ -n "$(TERN)" ] || $(MAKE) build-lto
 	@TERN=$(TERN) deploy/package/image.sh
 
 # The packages on four Debian hosts with systemd (in containers): cluster up, node replaced, upgraded, backed up, destroyed, restored. Needs root.
@@ -138,7 +143,7 @@ verify:
 # Without BENCH_ARGUMENTS: an hour, two weeks and a year.
 BENCH = PATH="$(CARGO_TARGET_DIR)/peers/usr/bin:$$PATH" $(CARGO_TARGET_DIR)/release/tern-bench
 bench:
-	cargo build --release --locked --workspace --bin tern --bin tern-bench
+	cargo build $(LTO) --release --locked --workspace --bin tern --bin tern-bench
 	bench/peers.sh $(CARGO_TARGET_DIR)/peers
 	$(BENCH) $(BENCH_ARGUMENTS) --tern $(CARGO_TARGET_DIR)/release/tern
 ifndef BENCH_ARGUMENTS

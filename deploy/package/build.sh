@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs the binary that `make build` made: a .deb, a tarball that runs on any x86-64 Linux, debug information apart, a bill of materials and
+# Packs the binary that `make build-lto` made: a .deb, a tarball that runs on any x86-64 Linux, debug information apart, a bill of materials and
 # checksums. The same binary and commit give the same bytes. Result: target/package/.
 #
 # TERN=FILE packs another binary.
