@@ -54,16 +54,20 @@ pub struct RegexError(pub String);
 
 impl AnchoredRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        Self::with_captures(pattern, WhichCaptures::All)
+        Self::with_captures(pattern, syntax::parse(pattern)?.with_repetitions()?, WhichCaptures::All)
     }
 
     /// For [`Self::is_match`] alone: groups capture nothing, so there may be any number of them.
     pub fn for_matching(pattern: &str) -> Result<Self, RegexError> {
-        Self::with_captures(pattern, WhichCaptures::Implicit)
+        Self::with_captures(pattern, syntax::parse(pattern)?.with_repetitions()?, WhichCaptures::Implicit)
     }
 
-    fn with_captures(pattern: &str, captures: WhichCaptures) -> Result<Self, RegexError> {
-        let parsed = syntax::parse(pattern)?;
+    /// [`Self::for_matching`] without the limit on the work of repetitions: every version must apply a log entry alike.
+    pub fn of_log(pattern: &str) -> Result<Self, RegexError> {
+        Self::with_captures(pattern, syntax::parse(pattern)?, WhichCaptures::Implicit)
+    }
+
+    fn with_captures(pattern: &str, parsed: syntax::Parsed, captures: WhichCaptures) -> Result<Self, RegexError> {
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
         let compiled = compile(&anchored, captures, pattern.len())?;
         Ok(Self {
@@ -88,6 +92,11 @@ impl AnchoredRegex {
     /// The approximate memory of the compiled pattern and of a search with it.
     pub fn memory_bytes(&self) -> usize {
         self.pattern.len() + search_bytes(&self.compiled)
+    }
+
+    /// The work of parsing and compiling it that neither its length nor its memory shows, in steps of about ten nanoseconds.
+    pub fn parse_steps(&self) -> usize {
+        self.parse_steps
     }
 
     /// What to charge a request for this pattern: its memory, a byte for each step of parsing it, and a quarter of the memory to which
@@ -299,6 +308,15 @@ mod tests {
         assert!(steps(&classes.join("|")) > 200 * 200);
         assert!(steps(&format!("{}{}{}", "(?:".repeat(20), "a?".repeat(100), ")".repeat(20))) > 20 * 100);
         assert_eq!(steps("first|second"), 0);
+    }
+
+    #[test]
+    fn every_round_of_a_repetition_counts_as_work() {
+        let steps = |pattern: &str| AnchoredRegex::for_matching(pattern).unwrap().parse_steps;
+        assert!((99 * 11..2 * 99 * 11).contains(&steps("(?:(?:first|second){10}){10}")));
+        assert_eq!(steps("(?:first|second)+"), 0);
+        let long = syntax::parse(&format!("(?:{}){{1000}}", "a".repeat(20_000))).unwrap();
+        assert!(long.with_repetitions().is_err(), "refused before it is compiled");
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub struct SearchRegex {
 
 impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        let parsed = syntax::parse_plain(pattern)?;
+        let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
             parse_steps: parsed.steps,

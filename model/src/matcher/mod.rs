@@ -91,10 +91,23 @@ impl PartialEq for Matcher {
 impl Matcher {
     /// Fails only on a bad regular expression.
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
-        let value = value.into();
-        let regex = op.is_regex().then(|| AnchoredRegex::for_matching(&value)).transpose()?;
+        Self::compiled(op, name.into(), value.into(), AnchoredRegex::for_matching)
+    }
+
+    /// Like [`Self::new`], for a matcher in a log entry; see [`AnchoredRegex::of_log`].
+    pub fn of_log(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
+        Self::compiled(op, name.into(), value.into(), AnchoredRegex::of_log)
+    }
+
+    fn compiled(
+        op: MatchOp,
+        name: Arc<str>,
+        value: Arc<str>,
+        compile: fn(&str) -> Result<AnchoredRegex, RegexError>,
+    ) -> Result<Self, RegexError> {
+        let regex = op.is_regex().then(|| compile(&value)).transpose()?;
         let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: OnceLock::new(), cost: OnceLock::new() }));
-        Ok(Self { name: name.into(), op, value, pattern, deadline: None })
+        Ok(Self { name, op, value, pattern, deadline: None })
     }
 
     /// `name = value`.

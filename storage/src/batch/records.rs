@@ -291,7 +291,7 @@ fn read_matcher(cursor: &mut Cursor<'_>) -> Result<Matcher> {
         _ => return Err(cursor.corrupt("an unknown comparison")),
     };
     let (name, value) = (read_text(cursor)?, read_text(cursor)?);
-    Matcher::new(op, name, value).map_err(|_| cursor.corrupt("a matcher's value is no regular expression"))
+    Matcher::of_log(op, name, value).map_err(|_| cursor.corrupt("a matcher's value is no regular expression"))
 }
 
 fn read_all<T>(body: &[u8], mut read: impl FnMut(&mut Cursor<'_>) -> Result<T>) -> Result<Vec<T>> {

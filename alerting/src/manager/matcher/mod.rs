@@ -20,6 +20,8 @@ use self::work::compile_bytes;
 /// The cost of checking one label, in steps of [`Work`].
 const MATCHER_STEPS: usize = 16;
 
+/// So many steps of parsing a pattern take as long as compiling one byte; see [`compile_bytes`].
+const PARSE_STEPS_PER_BYTE: usize = 4;
 /// Memory for the patterns of one request.
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 
@@ -82,7 +84,7 @@ pub fn new_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher
 
 /// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
 pub fn pattern_bytes(matcher: &Matcher) -> usize {
-    matcher.regex().map_or(0, |regex| regex.memory_bytes() + compile_bytes(&matcher.value))
+    matcher.regex().map_or(0, |regex| regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps() / PARSE_STEPS_PER_BYTE))
 }
 
 /// The steps per byte of a value for its regular expression; 0 without one.
@@ -197,9 +199,10 @@ pub struct PatternBudget(usize);
 impl PatternBudget {
     /// Compiles a matcher with `make` and charges it to the budget. Fails if there are too many patterns or they are too large.
     pub fn compile(&mut self, text: &str, make: impl FnOnce() -> Result<Matcher, String>) -> Result<Matcher, String> {
-        self.spend(compile_bytes(text))?;
+        let estimate = compile_bytes(text);
+        self.spend(estimate)?;
         let matcher = make()?;
-        self.spend(matcher.regex().map_or(0, |regex| regex.memory_bytes()))?;
+        self.spend(pattern_bytes(&matcher).saturating_sub(estimate))?;
         Ok(matcher)
     }
 
@@ -268,6 +271,15 @@ mod tests {
         );
         assert_eq!(take_all("instance=~(?i)[a-z]+-db"), Ok(()));
         assert_eq!(take_all("instance=~host-(1|2|3)"), Ok(()));
+    }
+
+    #[test]
+    fn the_work_of_parsing_a_pattern_is_charged() {
+        let class = format!("[{}]{{0}}", String::from_iter(('\u{1000}'..).step_by(2).take(1000)));
+        let mut budget = PatternBudget::default();
+        let matcher = budget.compile(&class, || new_matcher("a", MatchOp::Regex, &class)).unwrap();
+        assert!(pattern_bytes(&matcher) > 4 * compile_bytes(&class));
+        assert_eq!(budget.0, pattern_bytes(&matcher));
     }
 
     #[test]

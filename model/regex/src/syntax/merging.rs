@@ -1,4 +1,4 @@
-//! What the library's constructors cost beyond the length of a pattern, in the steps of [`super::STEPS_MAX`].
+//! What the library's constructors and its compiler cost beyond the length of a pattern, in the steps of [`super::STEPS_MAX`].
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,17 @@ pub(super) fn steps(alternatives: &[Hir]) -> usize {
     let mut ranges = BTreeSet::new();
     let united: usize = if alternatives.len() > 1 { alternatives.iter().map(|tree| union_steps(tree, &mut ranges)).sum() } else { 0 };
     PART_STEPS * moved + united
+}
+
+/// For compiling a `tree` that is repeated so many `rounds`. It is visited once a round, which its compiled size does not always show.
+pub(super) fn repeated_steps(tree: &Hir, rounds: usize) -> usize {
+    let (size, inner_rounds) = match tree.kind() {
+        HirKind::Literal(literal) => (literal.0.len(), rounds),
+        HirKind::Class(Class::Unicode(class)) => (class.ranges().len(), rounds),
+        HirKind::Repetition(repetition) => (0, rounds * repetition.max.unwrap_or(repetition.min).max(1) as usize),
+        _ => (0, rounds),
+    };
+    (rounds - 1) * (1 + size) + tree.kind().subs().iter().map(|part| repeated_steps(part, inner_rounds)).sum::<usize>()
 }
 
 /// The classes at the ends of alternatives are united one after the other, and each union sorts all `ranges` so far.
