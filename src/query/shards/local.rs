@@ -22,6 +22,9 @@ const HOURS_SUFFICE_MS: i64 = 12 * 3_600_000;
 /// The memory limit for one series within a query's range: 16 million samples. The engine accounts for a series only after it was read.
 pub const SERIES_BYTES_MAX: usize = 256 << 20;
 
+/// Callers check the deadline after each series that they get. A cursor checks it after skipping this many that have no samples.
+const SKIPPED_BETWEEN_CHECKS: usize = 64;
+
 /// Reads the selected series in disk order.
 pub struct LocalCursor {
     shard: Arc<Shard>,
@@ -42,13 +45,14 @@ pub struct LocalCursor {
 }
 
 /// What a cursor has in common with those that are split off.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct ReadOptions {
     range: (i64, i64),
     resolution: Resolution,
     needs: Needs,
     is_one_window: bool,
     bytes_max: usize,
+    deadline: QueryDeadline,
 }
 
 impl LocalCursor {
@@ -64,7 +68,14 @@ impl LocalCursor {
     ) -> Result<LocalCursor, SourceError> {
         let series = select_until(matchers, deadline, |matchers| shard.select(matchers, range.0, range.1))?.map_err(read_failed)?;
         let (resolution, bytes_max) = (resolution_for(hints), bytes_max.min(SERIES_BYTES_MAX));
-        let options = ReadOptions { range, resolution, needs: hints.needs, is_one_window: hints.is_one_window, bytes_max };
+        let options = ReadOptions {
+            range,
+            resolution,
+            needs: hints.needs,
+            is_one_window: hints.is_one_window,
+            bytes_max,
+            deadline: deadline.clone(),
+        };
         Ok(LocalCursor::new(shard, options, hints.labels.clone(), (0..series.len(), series.into()), metrics))
     }
 
@@ -75,7 +86,7 @@ impl LocalCursor {
         (left, selected): (Range<usize>, Arc<[SeriesId]>),
         metrics: Arc<SelfMetrics>,
     ) -> LocalCursor {
-        let ReadOptions { range, resolution, needs, is_one_window, bytes_max } = options;
+        let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
         let reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
         let summaries = (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
         let labels_before = Labels::empty();
@@ -90,6 +101,15 @@ impl LocalCursor {
         let next = NextSeries::of(&self.selected, self.left.clone());
         self.summaries.iter_mut().for_each(|summaries| summaries.read_ahead(&next));
         self.reader.read_ahead(next);
+    }
+
+    /// The next series to read. `tried` counts those of one call.
+    fn next_id(&mut self, tried: &mut usize) -> Result<Option<SeriesId>, SourceError> {
+        *tried += 1;
+        if tried.is_multiple_of(SKIPPED_BETWEEN_CHECKS) {
+            self.options.deadline.check("reading samples")?;
+        }
+        Ok(self.left.next().map(|at| self.selected[at]))
     }
 
     /// Reads a series, without its labels, into an empty buffer.
@@ -109,8 +129,8 @@ impl LocalCursor {
 
     /// The next series that has samples or rollups in the range; its samples replace those in the two columns.
     pub fn next_into(&mut self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<Option<SeriesId>, SourceError> {
-        for at in self.left.by_ref() {
-            let id = self.selected[at];
+        let mut tried = 0;
+        while let Some(id) = self.next_id(&mut tried)? {
             timestamps.clear();
             values.clear();
             self.reader.read(id, self.options.range.0, self.options.range.1, timestamps, values).map_err(read_failed)?;
@@ -178,7 +198,8 @@ impl Drop for LocalCursor {
 impl SeriesCursor for LocalCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
         self.reader.set_bytes_max(buffer.bytes_max.unwrap_or(usize::MAX).min(self.options.bytes_max));
-        while let Some(id) = self.left.next().map(|at| self.selected[at]) {
+        let mut tried = 0;
+        while let Some(id) = self.next_id(&mut tried)? {
             buffer.clear();
             self.read(id, buffer).map_err(read_failed)?;
             self.samples_read += (buffer.timestamps.len() + buffer.buckets.len()) as u64 + buffer.omitted;
@@ -206,7 +227,7 @@ impl SeriesCursor for LocalCursor {
         let end = std::mem::replace(&mut self.left.end, middle);
         self.read_ahead();
         let (shard, series) = (Arc::clone(&self.shard), (middle..end, Arc::clone(&self.selected)));
-        Some(Box::new(LocalCursor::new(shard, self.options, self.label_names.clone(), series, Arc::clone(&self.metrics))))
+        Some(Box::new(LocalCursor::new(shard, self.options.clone(), self.label_names.clone(), series, Arc::clone(&self.metrics))))
     }
 }
 
@@ -242,4 +263,39 @@ fn selection_stopped(deadline: &QueryDeadline) -> SourceError {
 pub fn read_failed(error: StorageError) -> SourceError {
     let text = format!("read samples: {error}");
     if matches!(error, StorageError::SeriesTooLarge(_)) { SourceError::TooLarge(text) } else { SourceError::Failed(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use storage::batch::{self, BatchBuilder, ConflictPolicy};
+    use storage::index::DAY_MS;
+    use storage::{Engine, EngineOptions, HashKey, MemoryDisk};
+
+    use super::*;
+    use crate::query::admission::Cancel;
+
+    #[test]
+    fn skipping_series_without_samples_stops_with_the_query() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, day_ms, mut samples) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS, BatchBuilder::new(ConflictPolicy::Reject));
+        for number in 0..2 * SKIPPED_BETWEEN_CHECKS {
+            let mut labels = Vec::new();
+            storage::labels::canonicalize(&mut vec![("__name__", "x"), ("n", &number.to_string())], &mut labels).unwrap();
+            let series = samples.define(&labels);
+            [1000, 9000].into_iter().for_each(|time_ms| samples.push_defined(series, day_ms + time_ms, 1.0));
+        }
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+
+        let (cancel, hints, between) = (Cancel::default(), SelectHints::default(), (day_ms + 2000, day_ms + 3000));
+        let (deadline, matchers) = (cancel.deadline(Instant::now() + Duration::from_secs(3600)), [Matcher::equal("__name__", "x")]);
+        let open = || LocalCursor::open(Arc::clone(&shard), &matchers, between, (&hints, usize::MAX), &deadline, Arc::default()).unwrap();
+        let [mut whole, mut for_engine, mut for_peer] = [open(), open(), open()];
+        assert!(matches!(whole.next(&mut SeriesBuffer::default()), Ok(false)));
+        drop(cancel);
+        assert!(matches!(for_engine.next(&mut SeriesBuffer::default()), Err(SourceError::Canceled(_))));
+        assert!(matches!(for_peer.next_into(&mut Vec::new(), &mut Vec::new()), Err(SourceError::Canceled(_))));
+    }
 }
