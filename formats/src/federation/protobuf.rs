@@ -24,8 +24,14 @@ fn type_number(kind: Kind) -> u64 {
 /// Writes the samples of one family:
 /// `MetricFamily { string name = 1; MetricType type = 3; repeated Metric metric = 4; }`
 ///
-/// The length comes first and a family can be huge, so each sample is encoded twice instead of all being held.
-pub fn write_family(out: &mut impl Write, samples: &[Newest], escaping: Escaping) -> io::Result<()> {
+/// The length comes first and a family can be huge, so each sample is encoded twice instead of all being held. Nothing is written
+/// the first time, so `check` is called before each sample, and its error ends the work.
+pub fn write_family<E: From<io::Error>>(
+    out: &mut impl Write,
+    samples: &[Newest],
+    escaping: Escaping,
+    check: impl Fn() -> Result<(), E>,
+) -> Result<(), E> {
     let Some(first) = samples.first() else { return Ok(()) };
     let (mut head, mut piece) = (Vec::new(), Vec::new());
     put_bytes(&mut head, 1, escaped(&first.name, escaping).as_bytes());
@@ -35,7 +41,7 @@ pub fn write_family(out: &mut impl Write, samples: &[Newest], escaping: Escaping
         put_message(piece, 4, |out| put_metric(out, sample, escaping));
         piece.len()
     };
-    let length = head.len() + samples.iter().map(|sample| encode(&mut piece, sample)).sum::<usize>();
+    let length = head.len() + samples.iter().map(|sample| check().map(|()| encode(&mut piece, sample))).sum::<Result<usize, E>>()?;
     piece.clear();
     varint::put(&mut piece, length as u64);
     piece.extend_from_slice(&head);
@@ -111,18 +117,27 @@ mod tests {
     fn a_family_is_the_bytes_of_its_message() {
         let sample = Newest { name: "up".into(), labels: vec![Label::new("a", "b")], timestamp_ms: 300, value: NewestValue::Float(1.0) };
         let mut out = Vec::new();
-        write_family(&mut out, &[sample], Escaping::Underscores).expect("memory");
+        write_family(&mut out, &[sample], Escaping::Underscores, || io::Result::Ok(())).expect("memory");
         let mut expected = vec![30, 0x0a, 2, b'u', b'p', 0x18, 3, 0x22, 22, 0x0a, 6, 0x0a, 1, b'a', 0x12, 1, b'b', 0x2a, 9, 0x09];
         expected.extend(1.0f64.to_le_bytes());
         expected.extend([0x30, 0xac, 0x02]);
         assert_eq!(out, expected);
     }
 
+    #[test]
+    fn measuring_a_family_can_be_stopped() {
+        let (sample, mut out) = (Newest { name: "up".into(), labels: vec![], timestamp_ms: 0, value: NewestValue::Float(1.0) }, Vec::new());
+        assert!(write_family(&mut out, &[sample], Escaping::Underscores, || Err(io::Error::other("late"))).is_err());
+        assert!(out.is_empty());
+    }
+
     fn family_of(histogram: Histogram) -> Vec<u8> {
         let value = NewestValue::Histogram(Box::new(histogram));
         let mut out = Vec::new();
-        write_family(&mut out, &[Newest { name: "h".into(), labels: vec![], timestamp_ms: 0, value }], Escaping::Underscores)
-            .expect("memory");
+        write_family(&mut out, &[Newest { name: "h".into(), labels: vec![], timestamp_ms: 0, value }], Escaping::Underscores, || {
+            io::Result::Ok(())
+        })
+        .expect("memory");
         out
     }
 

@@ -96,11 +96,13 @@ fn write(out: &mut AnswerWriter, samples: &[Newest], format: Format) -> Result<(
         Page::OpenMetrics(_) => Some(TextFormat::OpenMetrics),
         Page::Protobuf => None,
     };
+    let deadline = out.deadline.clone();
+    let check = || deadline.check("federating").map_err(QueryFailure::from);
     let mut out = BufWriter::new(out);
     for family in families(samples) {
         match as_text {
             Some(text_format) => text::write_family(&mut out, family, text_format, format.escaping)?,
-            None => protobuf::write_family(&mut out, family, format.escaping)?,
+            None => protobuf::write_family(&mut out, family, format.escaping, check)?,
         }
     }
     let mut end = Vec::new();
@@ -182,7 +184,7 @@ mod tests {
         let family = vec![Newest { name: "h_bucket".into(), labels, timestamp_ms: 0, value: NewestValue::Float(1.0) }; 100];
         let mut longest = Longest(0);
         text::write_family(&mut longest, &family, TextFormat::Prometheus, Escaping::AllowUtf8).expect("no errors");
-        protobuf::write_family(&mut longest, &family, Escaping::AllowUtf8).expect("no errors");
+        protobuf::write_family(&mut longest, &family, Escaping::AllowUtf8, || std::io::Result::Ok(())).expect("no errors");
         assert!((1000..1100).contains(&longest.0), "{}", longest.0);
     }
 }
