@@ -1,8 +1,11 @@
-//! What the library's constructors and its compiler cost beyond the length of a pattern, in the steps of [`super::STEPS_MAX`].
+//! What the library's constructors and its compiler cost beyond the length of a pattern, in the steps of [`STEPS_MAX`].
 
 use std::collections::BTreeSet;
 
 use regex_syntax::hir::{Class, ClassUnicodeRange, Hir, HirKind};
+
+use super::{Parsed, STEPS_MAX};
+use crate::RegexError;
 
 /// Moving one part into a new sequence or alternation.
 const PART_STEPS: usize = 4;
@@ -15,8 +18,16 @@ pub(super) fn steps(alternatives: &[Hir]) -> usize {
     PART_STEPS * moved + united
 }
 
+impl Parsed {
+    /// Adds the steps of compiling its counted repetitions, and fails if they are too many.
+    pub(crate) fn with_repetitions(self) -> Result<Parsed, RegexError> {
+        let steps = self.steps + repeated_steps(&self.hir, 1);
+        if steps > STEPS_MAX { Err(RegexError::too_large()) } else { Ok(Parsed { steps, ..self }) }
+    }
+}
+
 /// For compiling a `tree` that is repeated so many `rounds`. It is visited once a round, which its compiled size does not always show.
-pub(super) fn repeated_steps(tree: &Hir, rounds: usize) -> usize {
+fn repeated_steps(tree: &Hir, rounds: usize) -> usize {
     let (size, inner_rounds) = match tree.kind() {
         HirKind::Literal(literal) => (literal.0.len(), rounds),
         HirKind::Class(Class::Unicode(class)) => (class.ranges().len(), rounds),

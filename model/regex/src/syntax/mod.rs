@@ -31,14 +31,6 @@ pub(super) struct Parsed {
     pub(super) steps: usize,
 }
 
-impl Parsed {
-    /// Adds the steps of compiling its counted repetitions, and fails if they are too many.
-    pub(super) fn with_repetitions(self) -> Result<Parsed, RegexError> {
-        let steps = self.steps + merging::repeated_steps(&self.hir, 1);
-        if steps > STEPS_MAX { Err(RegexError::too_large()) } else { Ok(Parsed { steps, ..self }) }
-    }
-}
-
 /// Reads `pattern`; the dot matches newlines unless the pattern switches that off.
 pub(super) fn parse(pattern: &str) -> Result<Parsed, RegexError> {
     parse_with(pattern, Flags { fold_case: false, multi_line: false, dot_newline: true, ungreedy: false })
