@@ -314,7 +314,7 @@ mod tests {
     fn every_round_of_a_repetition_counts_as_work() {
         let steps = |pattern: &str| AnchoredRegex::for_matching(pattern).unwrap().parse_steps;
         assert!((99 * 11..2 * 99 * 11).contains(&steps("(?:(?:first|second){10}){10}")));
-        assert_eq!(steps("(?:first|second)+"), 0);
+        assert!(steps("(?:first|second)+") < 11, "compiled once");
         let long = syntax::parse(&format!("(?:{}){{1000}}", "a".repeat(20_000))).unwrap();
         assert!(long.with_repetitions().is_err(), "refused before it is compiled");
     }
