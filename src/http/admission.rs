@@ -36,6 +36,8 @@ const QUICK_BYTES_MAX: usize = 4 << 10;
 const PARAMETER_BYTES: usize = 128;
 /// Memory overhead of a header: its entry, and the copy that a handler gets.
 const HEADER_BYTES: usize = 192;
+/// What a request in a queue takes beyond [`REQUEST_BYTES`]: over HTTP/2 it was measured at about 25 KiB in all.
+const QUEUED_BYTES: usize = 18 << 10;
 /// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 /// A query that has been queued this long gets one attempt ahead of the queue.
@@ -173,7 +175,9 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
 
 async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request, next: Next) -> Result<Response, Failure> {
     let mut held = delivery.budget.held(&delivery.client);
-    held.grow(head_bytes(&request)).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
+    // A client's only request is exempt, so that it fits into the minimum share even among a thousand clients.
+    let queued_bytes = if app.lanes.of(lane).is_some() && delivery.budget.used_by(&delivery.client) > 0 { QUEUED_BYTES } else { 0 };
+    held.grow(head_bytes(&request) + queued_bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
     let Some(admission) = app.lanes.of(lane) else { return Ok(write(delivery, request, next).await) };
     // Read the body first, so that a stalled upload holds no slot.
     let (mut parts, body) = request.into_parts();

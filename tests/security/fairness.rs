@@ -86,6 +86,20 @@ async fn requests_that_hold_all_connections_give_one_up() -> TestResult {
     Ok(())
 }
 
+/// Over HTTP/2 each takes about 25 KiB, and one connection can have a hundred.
+#[tokio::test]
+async fn queued_requests_count_for_the_memory_that_they_take() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--query-concurrency", "1", "--query-timeout", "1h"]).await?;
+    let _queued = hold(&cluster, 40, &format!("GET /api/v1/query?query={ENDLESS} HTTP/1.1\r\nhost: x\r\n\r\n"))?;
+    wait::until("the queue to count", LIMIT, || async {
+        let page = cluster.client(1).get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        let bytes = page.lines().find_map(|line| line.strip_prefix("tern_query_bytes_in_flight ")?.parse::<usize>().ok());
+        if bytes >= Some(39 * (25 << 10)) { Ok(()) } else { Err(format!("{bytes:?} bytes")) }
+    })
+    .await?;
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn bodies_that_never_end_take_only_their_clients_share() -> TestResult {
     let flags = ["--query-bytes-in-flight-max", "4MiB", "--ingest-bytes-in-flight-max", "4MiB", "--web-body-timeout", "1h"];

@@ -92,6 +92,11 @@ impl ReadBudget {
         self.state.lock().shares.used()
     }
 
+    /// Bytes that `client` holds now.
+    pub fn used_by(&self, client: &Client) -> usize {
+        self.state.lock().shares.of(client)
+    }
+
     /// An empty reservation; enlarge it with [`HeldBytes::grow`].
     pub fn held(self: &Arc<Self>, client: &Client) -> HeldBytes {
         HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
