@@ -183,6 +183,11 @@ impl<K: Hash + Eq + Clone> Permit<K> {
 }
 
 impl<K: Hash + Eq> Permit<K> {
+    /// Who holds it.
+    pub fn client(&self) -> &K {
+        &self.client
+    }
+
     /// Equal for permits of the same client of the same semaphore, so that another node can queue its work by client too.
     pub fn queue_id(&self) -> u64 {
         BuildHasherDefault::<DefaultHasher>::new().hash_one((Arc::as_ptr(&self.semaphore), &self.client))

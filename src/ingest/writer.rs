@@ -111,9 +111,9 @@ impl RawBody {
         if is_tiny { SizeClass::Small } else { SizeClass::of(self.claimed_bytes) }
     }
 
-    fn parser(&self, has_linear_cost: bool, pause: &InlinePause) -> Parser {
+    fn parser(&self, has_linear_cost: bool, is_paused: bool) -> Parser {
         match self.size_class() {
-            SizeClass::Small if self.claimed_bytes.is_some() && !pause.is_on(Instant::now()) => Parser::Inline,
+            SizeClass::Small if self.claimed_bytes.is_some() && !is_paused => Parser::Inline,
             SizeClass::Small => Parser::Small,
             SizeClass::Large if has_linear_cost && self.claimed_bytes.is_some_and(|bytes| bytes <= LINEAR_BYTES_MAX) => Parser::Linear,
             SizeClass::Large if self.is_at_most_medium() => Parser::Medium,
@@ -297,7 +297,7 @@ impl Writer {
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
-        let parser = body.parser(rules.has_linear_cost, &self.pause);
+        let parser = body.parser(rules.has_linear_cost, self.pause.is_on(client, Instant::now()));
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let job = move || -> Result<_, WriteFailure> {
@@ -356,7 +356,7 @@ impl Writer {
         body: RawBody,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WriteFailure> {
-        self.run(body.parser(false, &self.pause), client, job).await
+        self.run(body.parser(false, self.pause.is_on(client, Instant::now())), client, job).await
     }
 
     /// Runs `job` inline, or on a blocking thread with a permit. The job holds the permit until it ends, even if the client
@@ -370,7 +370,7 @@ impl Writer {
         let parsers = match parser {
             Parser::Inline => {
                 let (begun, done) = (Instant::now(), job());
-                self.pause.record(begun, Instant::now());
+                self.pause.record(client, begun, Instant::now());
                 return Ok(done);
             }
             Parser::Small => &self.small_parsers,
@@ -379,10 +379,10 @@ impl Writer {
         };
         let permit = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
         let begun = Instant::now();
-        if parser == Parser::Linear && !self.pause.is_on(begun) && !self.linear_pause.is_on(begun) {
+        if parser == Parser::Linear && !self.pause.is_on(client, begun) && !self.linear_pause.is_on(client, begun) {
             let (done, took) = timed(job);
-            self.pause.record(begun, Instant::now());
-            self.linear_pause.record(begun, begun + took);
+            self.pause.record(client, begun, Instant::now());
+            self.linear_pause.record(client, begun, begun + took);
             // The worker serves whatever else is ready, and polls its sockets, before the permit starts the next such job.
             tokio::task::yield_now().await;
             permit.charge(took);
@@ -490,7 +490,7 @@ mod tests {
     fn only_a_small_body_that_declares_its_size_is_parsed_inline() {
         let tiny = RawBody { bytes: vec![0u8; 300].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
         let bodies = [RawBody::staged(300), tiny, RawBody::staged(100 << 10), RawBody::staged(120 << 20)];
-        let parsers = bodies.map(|body| body.parser(false, &InlinePause::default()));
+        let parsers = bodies.map(|body| body.parser(false, false));
         assert_eq!(parsers, [Parser::Inline, Parser::Small, Parser::Medium, Parser::Large]);
     }
 
@@ -498,7 +498,7 @@ mod tests {
     fn linear_cost_counts_only_with_a_declared_size_that_bounds_it() {
         let zstd = RawBody { bytes: vec![0u8; 20 << 10].into(), encoding: Some("zstd".to_owned()), ..RawBody::default() };
         let bodies = [RawBody::staged(300), RawBody::staged(LINEAR_BYTES_MAX), RawBody::staged(LINEAR_BYTES_MAX + 1), zstd];
-        let parsers = bodies.map(|body| body.parser(true, &InlinePause::default()));
+        let parsers = bodies.map(|body| body.parser(true, false));
         assert_eq!(parsers, [Parser::Inline, Parser::Linear, Parser::Medium, Parser::Medium]);
     }
 }

@@ -161,7 +161,7 @@ impl Gateway {
             let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;
             let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
             let shared = Arc::clone(&pushed);
-            let mut prepared = match work(Some(bytes), move || change.prepare(&shared)).await {
+            let mut prepared = match work(&request.origin.client, Some(bytes), move || change.prepare(&shared)).await {
                 // There is no room even for the failure timestamp. The writer still counts the rejected samples.
                 Err(failure @ PushFailure::Invalid(_)) => {
                     let mut columns = SampleColumns::new();
@@ -288,16 +288,17 @@ impl Change {
 
 /// Runs a job inline if `bytes` is small, and on a blocking thread if it is large or unknown.
 pub(super) async fn work<T: Send + 'static>(
+    client: &Client,
     bytes: Option<usize>,
     job: impl FnOnce() -> Result<T, PushFailure> + Send + 'static,
 ) -> Result<T, PushFailure> {
     static PAUSE: LazyLock<InlinePause> = LazyLock::new(InlinePause::default);
     let begun = std::time::Instant::now();
-    if SizeClass::of(bytes) == SizeClass::Large || PAUSE.is_on(begun) {
+    if SizeClass::of(bytes) == SizeClass::Large || PAUSE.is_on(client, begun) {
         return spawn_blocking(job).await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?;
     }
     let result = job();
-    PAUSE.record(begun, std::time::Instant::now());
+    PAUSE.record(client, begun, std::time::Instant::now());
     result
 }
 

@@ -74,18 +74,19 @@ async fn write_round(gateway: &Gateway, scope: Scope) -> Result<(), PushFailure>
     let at_ms = now_ms.max(keys::round_ms(&kv, now_ms) + 1);
     let mut epoch = Epoch::of(&kv, keys::ROUND);
     let bytes = Some(kv.len() * HEAD_BYTES);
-    if !work(bytes, move || Ok(kv.list(keys::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)))).await? {
+    let has_groups = move || Ok(kv.list(keys::GROUPS).any(|(_, entry)| scope.covers(&Head::of(&entry.value), at_ms)));
+    if !work(&Client::Node, bytes, has_groups).await? {
         return Ok(());
     }
     let deadline = Instant::now() + gateway.timeout;
     epoch.advance(&gateway.node, &at_ms, Vec::new(), deadline).await?;
     let kv = gateway.current(deadline).await?;
-    let mut round = work(bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
+    let mut round = work(&Client::Node, bytes, move || Ok(Round::new(&kv, scope, at_ms))).await?;
     let origin = Arc::new(Origin::new(Protocol::Push, Client::Node, "the groups of the push gateway".to_owned()));
     let mut result = Ok(());
     while !round.groups.is_empty() {
         let part;
-        (part, round) = work(Some(round.bytes), move || Ok((round.next_part(), round))).await?;
+        (part, round) = work(&Client::Node, Some(round.bytes), move || Ok((round.next_part(), round))).await?;
         // A shard without a leader affects only its own series.
         match gateway.write((&origin).into(), part.columns).await {
             Ok(_) => {

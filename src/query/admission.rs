@@ -101,6 +101,11 @@ impl Admission {
 }
 
 impl Admitted {
+    /// Who asks.
+    pub fn client(&self) -> &Client {
+        self.slot.client()
+    }
+
     /// See [`Permit::queue_id`].
     pub fn queue_id(&self) -> u64 {
         self.slot.queue_id()

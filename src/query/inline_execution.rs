@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::fairness::Client;
 use crate::query::failure::QueryFailure;
 use crate::system::blocking::spawn_blocking;
 use crate::system::inline_pause::InlinePause;
@@ -44,17 +45,17 @@ impl InlineExecution {
 
     /// Runs `work` inline if `may` is set and work with this hash was quick the last time, otherwise on a blocking thread. `work` receives
     /// the time at which it must fail with [`QueryFailure::Timeout`], and whether it runs inline. After an inline error it is retried on a
-    /// blocking thread, if time remains.
-    pub async fn run<T, F>(&self, hash: u64, may: bool, deadline: Instant, mut work: F) -> Result<T, QueryFailure>
+    /// blocking thread, if time remains. `client` is who asks, see [`InlinePause`].
+    pub async fn run<T, F>(&self, hash: u64, client: &Client, may: bool, deadline: Instant, mut work: F) -> Result<T, QueryFailure>
     where
         T: Send + 'static,
         F: FnMut(Instant, bool) -> Result<T, QueryFailure> + Send + 'static,
     {
         let begun = Instant::now();
-        if may && self.was_quick(hash) && !self.pause.is_on(begun) {
+        if may && self.was_quick(hash) && !self.pause.is_on(client, begun) {
             let answer = work(deadline.min(begun + INLINE_TIME_MAX), true);
             self.learn(hash, answer.is_ok() && begun.elapsed() <= QUICK);
-            self.pause.record(begun, Instant::now());
+            self.pause.record(client, begun, Instant::now());
             let is_cut_short = answer.is_err() && Instant::now() < deadline;
             if !is_cut_short {
                 return answer;
@@ -92,9 +93,10 @@ mod tests {
     use std::thread::{self, ThreadId};
 
     const LONG: Duration = Duration::from_secs(60);
+    const CLIENT: &Client = &Client::Node;
 
     async fn thread_of(inline: &InlineExecution, name: &str, may: bool) -> ThreadId {
-        inline.run(inline.hash(name), may, Instant::now() + LONG, |_, _| Ok(thread::current().id())).await.expect("no failure")
+        inline.run(inline.hash(name), CLIENT, may, Instant::now() + LONG, |_, _| Ok(thread::current().id())).await.expect("no failure")
     }
 
     #[tokio::test]
@@ -114,8 +116,24 @@ mod tests {
             thread::sleep(QUICK * 2);
             Ok(thread::current().id())
         };
-        assert_eq!(inline.run(inline.hash("a"), true, Instant::now() + LONG, slow).await, Ok(here));
+        assert_eq!(inline.run(inline.hash("a"), CLIENT, true, Instant::now() + LONG, slow).await, Ok(here));
         assert_ne!(thread_of(&inline, "a", true).await, here);
+    }
+
+    #[tokio::test]
+    async fn slow_work_pauses_its_own_client_only() {
+        let (inline, other) = (InlineExecution::default(), Client::numbered(1));
+        let runs_inline = |client| {
+            inline.learn(inline.hash("a"), true);
+            inline.run(inline.hash("a"), client, true, Instant::now() + LONG, |_, is_inline| Ok(is_inline))
+        };
+        inline.learn(inline.hash("slow"), true);
+        let slow = |_, is_inline| {
+            thread::sleep(INLINE_TIME_MAX * 10);
+            Ok(is_inline)
+        };
+        assert_eq!(inline.run(inline.hash("slow"), CLIENT, true, Instant::now() + LONG, slow).await, Ok(true));
+        assert_eq!((runs_inline(CLIENT).await, runs_inline(&other).await), (Ok(false), Ok(true)));
     }
 
     #[tokio::test]
@@ -127,7 +145,7 @@ mod tests {
             true => Err(QueryFailure::Timeout("here".to_owned())),
             false => Ok(thread::current().id()),
         };
-        assert_ne!(inline.run(inline.hash("a"), true, deadline, patient).await.expect("done"), here);
+        assert_ne!(inline.run(inline.hash("a"), CLIENT, true, deadline, patient).await.expect("done"), here);
     }
 
     #[tokio::test]
@@ -135,7 +153,7 @@ mod tests {
         let inline = InlineExecution::default();
         thread_of(&inline, "a", true).await;
         let answer: Result<(), _> =
-            inline.run(inline.hash("a"), true, Instant::now(), |_, _| Err(QueryFailure::Timeout("late".to_owned()))).await;
+            inline.run(inline.hash("a"), CLIENT, true, Instant::now(), |_, _| Err(QueryFailure::Timeout("late".to_owned()))).await;
         assert_eq!(answer, Err(QueryFailure::Timeout("late".to_owned())));
     }
 
@@ -143,7 +161,7 @@ mod tests {
     async fn failing_at_once_is_not_being_quick() {
         let inline = InlineExecution::default();
         let failed =
-            inline.run(inline.hash("a"), true, Instant::now(), |_, _| Err::<(), _>(QueryFailure::Timeout("late".to_owned()))).await;
+            inline.run(inline.hash("a"), CLIENT, true, Instant::now(), |_, _| Err::<(), _>(QueryFailure::Timeout("late".to_owned()))).await;
         assert!(failed.is_err() && !inline.was_quick(inline.hash("a")));
     }
 }

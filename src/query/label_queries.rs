@@ -127,14 +127,14 @@ impl Runner {
         }
         // The index selects by whole days.
         let name = self.inline().hash((asked, scope.name(), scope.start_ms / DAY_MS, scope.end_ms / DAY_MS));
-        let is_local = source.replicas.are_all_local();
+        let (client, is_local) = (admitted.client(), source.replicas.are_all_local());
         let (admitted, bytes_max) = (admitted.clone(), self.memory_bytes_max());
         let work = move |deadline, _| {
             let _held = &admitted;
             source.deadline.at = deadline;
             Ok(answer(&LabelLookup { source: &source, scope: &scope, bytes_max })?)
         };
-        Ok(Found { answer: self.inline().run(name, is_local, deadline, work).await?, warnings })
+        Ok(Found { answer: self.inline().run(name, client, is_local, deadline, work).await?, warnings })
     }
 }
 

@@ -294,7 +294,7 @@ impl Runner {
         let (engine, inline_engine) = (Arc::clone(&self.engine), Arc::clone(&self.inline_engine));
         let name = self.inline.hash((&query.text, times.lengths_ms()));
         let may_be_inline = source.replicas.are_all_local() && stops_at_deadline(&query.expression);
-        let (deadline, work) = (work.deadline.at, Arc::clone(work));
+        let (client, deadline, work) = (work.admitted.client(), work.deadline.at, Arc::clone(work));
         let attempt = move |until, is_inline| {
             let engine = if is_inline { &inline_engine } else { &engine };
             source.series_bytes_max = if is_inline { INLINE_SERIES_BYTES_MAX } else { usize::MAX };
@@ -307,7 +307,7 @@ impl Runner {
                 }
             })
         };
-        self.inline.run(name, may_be_inline, deadline, attempt).await
+        self.inline.run(name, client, may_be_inline, deadline, attempt).await
     }
 
     /// Calls [`Replicas::read_barrier`], limited by the query's deadline.

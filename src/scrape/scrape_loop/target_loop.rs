@@ -349,11 +349,11 @@ impl TargetLoop {
         {
             let (pause, start, timer) = (&self.context.inline_pause, Instant::now(), CpuTimer::start());
             let is_inline = self.cache.lock().expects_quick_parse(&assignment.job, answer.is_ok())
-                && !pause.is_on(start)
+                && !pause.is_on(assignment.target.hash, start)
                 && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
             if is_inline {
                 let parsed = self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE);
-                pause.record(start, start + timer.elapsed());
+                pause.record(assignment.target.hash, start, start + timer.elapsed());
                 if let Some(parsed) = parsed? {
                     return Ok(parsed);
                 }
