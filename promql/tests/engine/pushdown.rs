@@ -1,4 +1,4 @@
-//! Pushdown must not change the result: not a bit of a value, the order of series, an annotation or a sample count.
+//! Pushdown must not change the result: not a bit of a number, the order of series, an annotation or a sample count.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use promql::value::Value;
 use promql::{ParserOptions, parse};
 use proptest::prelude::*;
 
+use crate::naive::canonical;
 use crate::random::{range_function, range_selector, value};
 use crate::shards::{Place, Shards};
 
@@ -48,9 +49,15 @@ fn run(engine: &Engine, source: &Shards, query: &str, (start_ms, end_ms, step_ms
     Ok(format!("{}\n{warnings:?}\n{infos:?}\n{} {:?}", bits(&value), stats.total_samples, stats.samples_per_step))
 }
 
+/// Which NaN arithmetic returns is unspecified (see "NaN bit patterns" in the documentation of `f32`), and every one is printed as `NaN`.
+/// Only the stale marker has a meaning of its own.
+fn float_bits(value: f64) -> u64 {
+    if value.to_bits() == STALE_MARKER.to_bits() { value.to_bits() } else { canonical(value) }
+}
+
 fn bits(value: &Value) -> String {
     let of = |value: &SampleValue| match value {
-        SampleValue::Float(float) => format!("{:x}", float.to_bits()),
+        SampleValue::Float(float) => format!("{:x}", float_bits(*float)),
         SampleValue::Histogram(histogram) => format!("{histogram:?}"),
     };
     match value {
@@ -58,7 +65,7 @@ fn bits(value: &Value) -> String {
         Value::Matrix(series) => series
             .iter()
             .map(|series| {
-                let floats: Vec<_> = series.floats.iter().map(|(time, float)| format!("{time}:{:x}", float.to_bits())).collect();
+                let floats: Vec<_> = series.floats.iter().map(|(time, float)| format!("{time}:{:x}", float_bits(*float))).collect();
                 format!("{}={floats:?} {:?}\n", series.labels, series.histograms)
             })
             .collect(),
