@@ -1,9 +1,9 @@
 //! The node's active notifications for users: `/api/v1/notifications` and its live stream.
 
-use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::clock;
+use crate::system::mutex::Mutex;
 
 /// Changes that a slow listener may be behind before it misses some.
 const CHANGES_WAITING: usize = 16;

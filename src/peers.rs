@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use proto::query as wire;
 use proto::query::query_client::QueryClient;
 use raft::{Node, PeerChannel};
@@ -18,6 +17,7 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Response, Status};
 
 use crate::system::blocking::run_in_slot;
+use crate::system::mutex::Mutex;
 
 /// A frame holds about 256 KiB of series, but never splits one.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, Outcome, Snapshot};
-use parking_lot::Mutex;
 use raft::Node;
 use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -30,6 +29,7 @@ use crate::clock;
 use crate::coordination::ownership::{Epoch, leadership_lost};
 use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// The maximum sleep, so that a stepped clock is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,9 +6,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
 use proto::alerting::ApiAnswer;
 use tokio::sync::{OnceCell, Semaphore};
+
+use crate::system::mutex::Mutex;
 
 /// Lists that are built or fetched concurrently.
 pub const LISTINGS_MAX: usize = 2;

@@ -7,10 +7,10 @@ use alerting::manager::api::VERSION;
 use alerting::manager::config::Config;
 use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, CounterIncrements, Outcome};
-use parking_lot::Mutex;
 
 use crate::coordination::publish::Reload;
 use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
+use crate::system::mutex::Mutex;
 use crate::version;
 
 /// The values of Alertmanager's label `reason`.

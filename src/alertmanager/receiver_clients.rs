@@ -6,10 +6,10 @@ use std::time::Duration;
 use alerting::manager::receivers::exchange::{self, HttpResponse, IDEMPOTENCY_HEADER, ReceiverResponse};
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
-use parking_lot::Mutex;
 use scraping::prometheus_config::HttpConfig;
 
 use super::secret_files::SecretFiles;
+use crate::system::mutex::Mutex;
 use crate::web_client::answer::{Response, is_redirected, read_beginning};
 use crate::web_client::destinations::Destinations;
 use crate::web_client::request::{Request, header_map};

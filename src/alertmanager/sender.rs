@@ -9,7 +9,6 @@ use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
-use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::mail_client;
@@ -19,6 +18,7 @@ use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 use crate::web_client::destinations::Destinations;
 
 /// The limit for cached access tokens (WeChat).

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
 use argon2::{ARGON2ID_IDENT, Argon2, Params};
-use parking_lot::Mutex;
 use ring::hmac;
 
 use crate::fairness::{Client, FairSemaphore, QueueFull};
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// The limits of one check, 256 MiB and this many passes, so that a mistake in the file cannot stop the node.
 const MEMORY_KIB_MAX: u32 = 256 << 10;

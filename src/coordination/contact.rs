@@ -5,10 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use raft::Node;
 
 use super::members::FAILURE_TIMEOUT;
+use crate::system::mutex::Mutex;
 
 /// After a gap, changes to the list reach this node up to this much later than the first probe.
 const CATCH_UP: Duration = Duration::from_secs(1);

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raft::meta::kv::{Kv, KvChange};
 use raft::{Node, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
@@ -18,6 +17,7 @@ use super::ownership::Epoch;
 use super::store::{self, StoreError};
 use crate::clock;
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// Nodes that start together publish at the same time, and all but one must retry.
 const ATTEMPTS: usize = 20;

@@ -12,8 +12,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
+
+use crate::system::mutex::Mutex;
 
 /// One permit is reserved per this many, rounded up.
 const PERMITS_PER_RESERVED: usize = 4;
@@ -134,7 +135,8 @@ impl<K: Hash + Eq> FairSemaphore<K> {
     }
 
     fn release(&self, client: &K, arrival: u64) {
-        let state = &mut *self.state.lock();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
         let Some(queue) = state.clients.get_mut(client) else { return };
         if queue.waiters.remove(&arrival).is_some() {
             state.waiting -= 1;
@@ -145,29 +147,34 @@ impl<K: Hash + Eq> FairSemaphore<K> {
         if queue.held == 0 && queue.waiters.is_empty() {
             state.clients.remove(client);
         }
-        while state.waiting > 0 && self.grant(state) {}
+        let granted = Vec::from_iter(std::iter::from_fn(|| self.grant(state)));
+        // Unlock first: a woken thread may preempt this one, and would then block on the lock.
+        drop(guard);
+        // A waiter that has just left gives the permit back when it is dropped.
+        granted.into_iter().for_each(|waiter| waiter.send(()).unwrap_or(()));
     }
 
-    /// Serves one waiter; false when none can be served.
-    fn grant(&self, state: &mut State<K>) -> bool {
+    /// Gives a permit to one waiter, if any can have one. The caller wakes it.
+    fn grant(&self, state: &mut State<K>) -> Option<oneshot::Sender<()>> {
+        if state.waiting == 0 {
+            return None;
+        }
         state.forget_past();
         let waiting = state.clients.iter_mut().filter(|(_, queue)| !queue.waiters.is_empty());
         let waiting = waiting.map(|(client, queue)| (queue, state.giving_way.get(client)));
         let ready = waiting.filter(|(queue, until)| self.has_permit(state.held, queue.held == 0 && until.is_none()));
-        let Some((queue, _)) = ready.min_by_key(|(queue, until)| (queue.held, *until, queue.turn)) else { return false };
+        let (queue, _) = ready.min_by_key(|(queue, until)| (queue.held, *until, queue.turn))?;
         let next = match self.order {
             Order::OldestFirst => queue.waiters.pop_first(),
             Order::NewestFirst => queue.waiters.pop_last(),
         };
-        let Some((_, waiter)) = next else { return false };
+        let (_, waiter) = next?;
         state.sequence += 1;
         queue.turn = state.sequence;
         queue.held += 1;
         state.held += 1;
         state.waiting -= 1;
-        // A waiter that has just left gives the permit back when it is dropped.
-        let _ = waiter.send(());
-        true
+        Some(waiter)
     }
 }
 
@@ -217,6 +224,16 @@ mod tests {
 
     fn take(semaphore: &Arc<FairSemaphore<u8>>, client: u8) -> Permit<u8> {
         ask(semaphore, client).now_or_never().expect("no wait").expect("a permit")
+    }
+
+    #[test]
+    fn a_waiter_is_woken_after_unlocking() {
+        let semaphore = FairSemaphore::new(1, 1);
+        let (held, mut waiter) = (take(&semaphore, 1), ask(&semaphore, 1));
+        let (waker, was_locked) = crate::system::mutex::watching_waker(move || semaphore.state.is_locked());
+        assert!(waiter.poll_unpin(&mut std::task::Context::from_waker(&waker)).is_pending());
+        drop(held);
+        assert_eq!(*was_locked.lock(), Some(false));
     }
 
     fn queue(semaphore: &Arc<FairSemaphore<u8>>, client: u8) -> Waiter {

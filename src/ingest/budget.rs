@@ -6,9 +6,9 @@
 use std::sync::{Arc, OnceLock};
 
 use formats::columns::MemoryBudget;
-use parking_lot::Mutex;
 
 use crate::fairness::{Client, Shares};
+use crate::system::mutex::Mutex;
 
 #[derive(Debug)]
 pub struct ByteBudget {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use raft::{Node, Written};
 use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
@@ -19,6 +18,7 @@ use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
+use crate::system::mutex::Mutex;
 
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use proto::ingest as wire;
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::ingest_server::{Ingest, IngestServer};
@@ -20,6 +19,7 @@ use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::{RefusalCause, RefusalSummary, Refusals};
 use crate::self_metrics::{Page, SelfMetrics};
+use crate::system::mutex::Mutex;
 
 /// Beyond this, the client with the most entries loses its oldest one.
 const ENTRIES_MAX: usize = 1000;

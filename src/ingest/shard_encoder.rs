@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use formats::columns::Staged;
-use parking_lot::Mutex;
 use storage::batch::{BatchBuilder, ConflictPolicy, NewSeries};
 use storage::labels::{SeriesId, ShardId};
 use storage::{Exemplar, Metadata};
+
+use crate::system::mutex::Mutex;
 
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
 const BATCH_SAMPLES_MAX: usize = 64 << 10;

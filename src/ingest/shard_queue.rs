@@ -10,10 +10,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::fairness::{Client, FairSemaphore, Permit};
+use crate::system::mutex::Mutex;
 
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;

@@ -13,7 +13,6 @@ use formats::compression;
 use formats::decode_error::DecodeError;
 use formats::stream_decompression::StreamDecompressor;
 use futures::future::join_all;
-use parking_lot::Mutex;
 use raft::{Node, Space};
 use storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use tokio::runtime::Handle;
@@ -33,6 +32,7 @@ use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavai
 use crate::self_metrics::SelfMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
+use crate::system::mutex::Mutex;
 use crate::system::uncancellable::Uncancellable;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.

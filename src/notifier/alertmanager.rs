@@ -7,12 +7,12 @@ use alerting::manager::routing;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use model::time_text::rfc3339;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::queue::{Queue, Queued};
 use crate::self_metrics::{Counter, DurationHistogram};
+use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 

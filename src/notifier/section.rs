@@ -6,7 +6,6 @@ use std::sync::Arc;
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use scraping::alertmanagers::alertmanager_urls;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::relabel::{Rule, relabel};
@@ -16,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::alertmanager::{Alertmanager, queued};
 use super::queue::{Queue, Queued};
 use crate::scrape::{Discoverer, Provider, providers};
+use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 
 /// One running section. Dropping it stops its tasks and discards its queues.

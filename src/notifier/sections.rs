@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use alerting::manager::alert::PostedAlert;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::prometheus_config::scrape_config::Scheme;
 use scraping::prometheus_config::{Config, HttpConfig, ServiceDiscovery};
@@ -20,6 +19,7 @@ use super::section::{Section, relabelled};
 use crate::config::{AlertmanagerAddress, RuleSettings};
 use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page, label_pair};
+use crate::system::mutex::Mutex;
 use crate::web_client::read_http_config;
 
 /// How often the results of discovery are checked.

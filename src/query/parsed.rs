@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::matcher::Matcher;
-use parking_lot::Mutex;
 use promql::ast::Expr;
+
+use crate::system::mutex::Mutex;
 
 /// The cache is cleared when it exceeds this size.
 const BYTES_MAX: usize = 32 << 20;
@@ -40,9 +41,11 @@ impl ParsedQueries {
         tree.selectors().iter().for_each(|selector| Matcher::analyze(&selector.matchers));
         let bytes = bytes_of(text, &tree);
         if bytes <= BYTES_MAX {
+            // Freed after unlocking, because HTTP threads wait for the lock.
+            let _evicted;
             let mut known = self.known.lock();
             if known.bytes + bytes > BYTES_MAX {
-                *known = Known::default();
+                _evicted = std::mem::take(&mut *known);
             }
             if known.trees.insert(text.to_owned(), Arc::clone(&tree)).is_none() {
                 known.bytes += bytes;

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use promql::ast::Expr;
 use promql::engine::QueryOutput;
 use promql::value::{Series, Value};
@@ -17,6 +16,7 @@ use storage::ChangeMark;
 use crate::query::replicas::Replicas;
 use crate::query::split::{self, bytes_of};
 use crate::query::tracking::times::Times;
+use crate::system::mutex::Mutex;
 
 /// One result may use at most one part in this many of the cache.
 const SHARE_MAX: usize = 8;
@@ -157,6 +157,8 @@ impl ResultsCache {
             return;
         }
         let result = Arc::new(CachedResult { start_ms, end_ms, marks, series: series.to_vec(), bytes });
+        // Freed after unlocking, because HTTP threads wait for the lock.
+        let mut evicted = Vec::new();
         let mut entries = self.entries.lock();
         let Entries { results, by_use, bytes: all_bytes, uses } = &mut *entries;
         *uses += 1;
@@ -165,11 +167,13 @@ impl ResultsCache {
         if let Some((replaced, used)) = results.insert(key, (result, *uses)) {
             by_use.remove(&used);
             *all_bytes -= replaced.bytes;
+            evicted.push(replaced);
         }
         while *all_bytes > self.bytes_max
-            && let Some((_, key)) = by_use.pop_first()
+            && let Some((result, _)) = by_use.pop_first().and_then(|(_, key)| results.remove(&key))
         {
-            *all_bytes -= results.remove(&key).map_or(0, |(result, _)| result.bytes);
+            *all_bytes -= result.bytes;
+            evicted.push(result);
         }
     }
 }

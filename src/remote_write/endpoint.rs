@@ -10,7 +10,6 @@ use formats::write_request;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use model::histogram::Histogram;
 use model::labels::Labels;
-use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use scraping::prometheus_config::remote::RemoteWrite;
 use storage::Metadata;
@@ -18,6 +17,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::self_metrics::Counter;
+use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
 

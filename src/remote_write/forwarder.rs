@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use raft::{Node, ShardId, group_of};
 use scraping::prometheus_config::Config;
 use tokio::time::Instant;
@@ -18,6 +17,7 @@ use super::entries::Relabeling;
 use super::sender::Sender;
 use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page, SelfMetrics, label_pair};
+use crate::system::mutex::Mutex;
 
 /// How often the configuration and the checkpoints are checked.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, read_group};
 use model::labels::LabelSet;
-use parking_lot::Mutex;
 use raft::MetaState;
 use raft::meta::kv::KvEntry;
 
 use super::keys::{RULES, RuleGroupId, Source};
 use super::native_rule::NativeRule;
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// A parsed rule group.
 #[derive(Debug)]

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use alerting::rules::{Group, GroupState};
-use parking_lot::Mutex;
 use raft::meta::kv::KvEntry;
 use tokio::sync::Semaphore;
 
@@ -17,6 +16,7 @@ use crate::clock;
 use crate::coordination::ownership::Epoch;
 use crate::fairness::Lease;
 use crate::system::blocking::run_in_slot;
+use crate::system::mutex::Mutex;
 
 /// How often an unchanged state is committed.
 pub const WRITE_INTERVAL_MS: i64 = 60_000;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use super::catalog::RuleGroup;
 use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
+use crate::system::mutex::Mutex;
 
 #[derive(Default)]
 pub struct RuleMetrics {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use scraping::duration;
 use scraping::scrape_target::{Failure, Report};
 
 use crate::self_metrics::{Counter, DurationHistogram, Page, label_pair};
+use crate::system::mutex::Mutex;
 
 /// How many scrape intervals get a histogram. Service discovery can give each target its own.
 const INTERVALS_MAX: usize = 64;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use prost::Message;
 use proto::scrape as wire;
 use raft::Node;
@@ -33,6 +32,7 @@ use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// A node stops adding targets to a metadata response once it has this size.
 pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;

@@ -8,7 +8,7 @@
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use super::mutex::Mutex;
 
 /// By default, inline work that takes longer than this starts a pause.
 const INLINE_TIME_MAX: Duration = Duration::from_millis(20);

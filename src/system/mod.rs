@@ -5,6 +5,7 @@ pub mod open_files;
 pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
+pub mod mutex;
 pub mod stack;
 pub mod supervision;
 pub mod cpu_time;

@@ -9,8 +9,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::system::mutex::Mutex;
 
 const KEPT_BYTES: usize = 80;
 /// `HTTP/1.1` and a blank.

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-
 use super::address::Origin;
 use super::connection::Connection;
 use super::destinations::Destinations;
+use crate::system::mutex::Mutex;
 
 /// How long an unused connection stays open, as in Prometheus.
 const IDLE: Duration = Duration::from_secs(300);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::HeaderMap;
-use parking_lot::Mutex;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -13,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::WebClient;
 use super::answer::read_whole;
 use super::tunnel::Stream;
+use crate::system::mutex::Mutex;
 
 const PAGE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\npage";
 

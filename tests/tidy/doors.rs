@@ -10,7 +10,7 @@ struct Door {
     mend: &'static str,
 }
 
-const DOORS: [Door; 10] = [
+const DOORS: [Door; 11] = [
     Door { signs: &["rocksdb::"], allowed: &["storage/src/rocks/"], mend: "Give storage/src/rocks the operation, and call that." },
     Door { signs: &["croaring::"], allowed: &["storage/src/series_set.rs"], mend: "Use SeriesSet; only its own file knows the library." },
     Door {
@@ -38,6 +38,11 @@ const DOORS: [Door; 10] = [
         signs: &["task::spawn_blocking"],
         allowed: &["src/system/blocking.rs", "raft/", "tests/", "jepsen/", "bench/"],
         mend: "Call system::blocking::spawn_blocking, so that no thread that answers HTTP waits for the pool.",
+    },
+    Door {
+        signs: &["parking_lot::Mutex", "parking_lot::{"],
+        allowed: &["storage/", "raft/", "tls/", "tests/"],
+        mend: "Use system::mutex::Mutex, so that no thread that answers HTTP queues behind threads of low priority.",
     },
     Door { signs: &["axum::"], allowed: &["src/http/", "src/http.rs"], mend: "Answer with a plain value; src/http turns it into HTTP." },
     Door {
@@ -127,6 +132,14 @@ mod tests {
 
     fn check(path: &str, text: &str) -> usize {
         breaches(&SourceFile { path: path.into(), text: text.into() }).len()
+    }
+
+    /// Any dependency can turn the feature on again, as `tokio/full` does. See src/system/mutex.rs.
+    #[test]
+    fn tokio_is_built_without_parking_lot() {
+        let mut packages = include_str!("../../Cargo.lock").split("[[package]]\n");
+        let tokio = packages.find(|package| package.starts_with("name = \"tokio\"\n")).expect("tokio is locked");
+        assert!(!tokio.contains("parking_lot"), "`cargo tree -e features -i tokio` shows who asks for it");
     }
 
     #[test]

@@ -9,7 +9,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use parking_lot::Mutex;
 use raft::MetaState;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,6 +19,7 @@ use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::http::App;
 use crate::http::transport::answer;
 use crate::rules::keys::RULES;
+use crate::system::mutex::Mutex;
 
 /// Limit on concurrent listeners. A further page polls instead, and tries to connect again later.
 const LISTENERS_MAX: usize = 256;

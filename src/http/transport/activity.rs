@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::http::transport::release::on_release;
+use crate::system::mutex::Mutex;
 
 /// The parameters of a longer target can take too long to parse for a request that has no permit.
 const SHORT_TARGET_BYTES_MAX: usize = 2 << 10;

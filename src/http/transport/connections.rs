@@ -10,12 +10,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::transport::activity::{Activity, Phase};
+use crate::system::mutex::Mutex;
 
 /// One slot in this many is freed at a time, because choosing scans all connections.
 const FREED_AT_ONCE: usize = 16;

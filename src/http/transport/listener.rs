@@ -19,7 +19,6 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use tls::WebTls;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
@@ -43,6 +42,7 @@ use crate::http::transport::running_body::{RunningBody, StreamExecutor};
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
+use crate::system::mutex::Mutex;
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);

@@ -10,11 +10,11 @@ use std::sync::{Arc, LazyLock};
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
-use parking_lot::Mutex;
 
 use crate::fairness::Client;
 use crate::http::failure::plain::PlainFailure;
 use crate::ingest::budget::{ByteBudget, Reservation};
+use crate::system::mutex::Mutex;
 
 /// A target is cut after this many bytes; `Uri` holds 65 534.
 pub const SHOWN_BYTES: usize = 65_000;

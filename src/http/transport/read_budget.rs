@@ -3,19 +3,22 @@
 //!
 //! The queues of unsent responses are kept here so that one can be dropped when a client needs memory: the one that has stalled longest,
 //! among those of that client and of clients that use more. So clients that do not read their responses cannot block others.
+//!
+//! HTTP threads share the lock with writers of low priority. So no thread is woken and no response is freed while it is held.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
 
 use crate::fairness::{Client, Shares};
 use crate::http::transport::release::on_release;
 use crate::query::failure::QueryFailure;
+use crate::system::mutex::Mutex;
 
 /// Memory overhead of a request or response: its task and its stream state.
 pub const REQUEST_BYTES: usize = 8 << 10;
@@ -25,8 +28,10 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// A response whose client reads nothing for this long is dropped when others need the memory. The kernel accepts 64 KiB at a time
 /// (`listener::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// How often a writer that waits for memory looks for stalled clients.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A waiting writer is woken only when a piece of its own response is sent. It also looks for free memory and for stalled clients, after as
+/// long as it has already waited, within these bounds.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// The length of a request's headers. HTTP/2 has the host in the URI, so that counts as one.
 pub fn header_bytes(request: &Request) -> usize {
@@ -37,8 +42,6 @@ pub fn header_bytes(request: &Request) -> usize {
 /// The budget; one per node.
 pub struct ReadBudget {
     state: Mutex<State>,
-    /// Signalled when bytes were sent or a response was dropped.
-    released: Condvar,
 }
 
 struct State {
@@ -61,6 +64,18 @@ struct Unsent {
     taken: Instant,
     end: Option<Result<(), QueryFailure>>,
     reader: Option<Waker>,
+    /// The thread that waits to queue a piece.
+    writer: Option<Thread>,
+}
+
+/// A response that was removed from the budget. Drop it after unlocking: that frees its pieces and wakes both ends.
+struct Removed(Unsent);
+
+impl Drop for Removed {
+    fn drop(&mut self) {
+        self.0.reader.take().into_iter().for_each(Waker::wake);
+        self.0.writer.iter().for_each(Thread::unpark);
+    }
 }
 
 /// The budget is used up by other requests; retry later.
@@ -84,7 +99,7 @@ pub struct HeldBytes {
 impl ReadBudget {
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
         let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
-        Arc::new(ReadBudget { state: Mutex::new(state), released: Condvar::new() })
+        Arc::new(ReadBudget { state: Mutex::new(state) })
     }
 
     /// Bytes held now.
@@ -129,6 +144,7 @@ impl ReadBudget {
             taken: Instant::now(),
             end: None,
             reader: None,
+            writer: None,
         };
         state.answers.insert(id, unsent);
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
@@ -136,46 +152,41 @@ impl ReadBudget {
 
     /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one.
     pub fn give_up_stalled_writer(&self, slot_pool: &'static str) {
-        if self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.slot_pool == slot_pool) {
-            self.released.notify_all();
-        }
+        let _removed = self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.slot_pool == slot_pool);
     }
 
     fn sent(&self, id: u64, client: &Client, bytes: usize) {
         let mut state = self.state.lock();
         state.shares.remove(client, bytes);
-        if let Some(answer) = state.answers.get_mut(&id) {
-            answer.bytes -= bytes;
-            answer.taken = Instant::now();
-        }
+        let Some(answer) = state.answers.get_mut(&id) else { return };
+        answer.bytes -= bytes;
+        answer.taken = Instant::now();
+        let writer = answer.writer.take();
         drop(state);
-        self.released.notify_all();
+        writer.iter().for_each(Thread::unpark);
     }
 }
 
 impl State {
     /// Drops a stalled response of this client, or of a client that uses more.
-    fn evict_stalled_for(&mut self, client: &Client) -> bool {
+    fn evict_stalled_for(&mut self, client: &Client) -> Option<Removed> {
         let own = self.shares.of(client);
         self.give_up_stalled(|answer, shares| shares.of(&answer.client) >= own)
     }
 
-    fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &Shares) -> bool) -> bool {
+    fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &Shares) -> bool) -> Option<Removed> {
         let now = Instant::now();
         let is_stalled = |answer: &Unsent| answer.bytes > 0 && now - answer.taken >= STALLED_AFTER;
         let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer, &self.shares));
-        let Some((&id, _)) = stalled.min_by_key(|(_, answer)| answer.taken) else { return false };
-        self.remove(id);
-        true
+        let (&id, _) = stalled.min_by_key(|(_, answer)| answer.taken)?;
+        self.remove(id)
     }
 
     /// Drops a response. Pieces that the connection has already taken stay counted until they are sent.
-    fn remove(&mut self, id: u64) {
-        let Some(answer) = self.answers.remove(&id) else { return };
+    fn remove(&mut self, id: u64) -> Option<Removed> {
+        let answer = self.answers.remove(&id)?;
         self.shares.remove(&answer.client, answer.pieces.iter().map(Bytes::len).sum());
-        if let Some(reader) = answer.reader {
-            reader.wake();
-        }
+        Some(Removed(answer))
     }
 }
 
@@ -188,9 +199,9 @@ pub struct AnswerSender {
 impl AnswerSender {
     /// Queues a piece. Blocks until there is room or the deadline passes.
     pub fn send(&self, piece: Vec<u8>, deadline: Instant) -> Result<(), QueryFailure> {
-        let (length, budget) = (piece.len(), &self.budget);
-        let (mut state, since) = (budget.state.lock(), Instant::now());
+        let (length, piece, since) = (piece.len(), Bytes::from(piece), Instant::now());
         loop {
+            let mut state = self.budget.state.lock();
             let State { shares, answers, .. } = &mut *state;
             let Some(answer) = answers.get_mut(&self.id).filter(|answer| answer.end.is_none()) else { return Err(gone()) };
             let is_full = shares.used() > 0 && !shares.fits(&answer.client, answer.bytes, length);
@@ -202,10 +213,9 @@ impl AnswerSender {
                 }
                 answer.has_begun = true;
                 answer.bytes += length;
-                answer.pieces.push_back(Bytes::from(piece));
+                answer.pieces.push_back(piece);
                 shares.add(&answer.client, length);
                 let reader = answer.reader.take();
-                // Unlock first: the woken thread may preempt this one, and would then block on the lock.
                 drop(state);
                 reader.into_iter().for_each(Waker::wake);
                 return Ok(());
@@ -217,12 +227,14 @@ impl AnswerSender {
             if !answer.has_begun && since.elapsed() > 2 * STALLED_AFTER {
                 return Err(OverReadBudget(shares.capacity()).into());
             }
+            answer.writer = Some(thread::current());
             let client = answer.client.clone();
-            if is_full && state.evict_stalled_for(&client) {
-                budget.released.notify_all();
-                continue;
+            let removed = if is_full { state.evict_stalled_for(&client) } else { None };
+            drop(state);
+            if removed.is_none() {
+                let interval = since.elapsed().clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
+                thread::park_timeout(interval.min(deadline.saturating_duration_since(Instant::now())));
             }
-            budget.released.wait_until(&mut state, deadline.min(Instant::now() + POLL_INTERVAL));
         }
     }
 
@@ -257,6 +269,7 @@ impl AnswerReceiver {
         let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(Some(Err(gone()))) };
         if let Some(piece) = answer.pieces.pop_front() {
             let (budget, id, client, bytes) = (Arc::clone(&self.budget), self.id, answer.client.clone(), piece.len());
+            drop(state);
             return Poll::Ready(Some(Ok(on_release(piece, move || budget.sent(id, &client, bytes)))));
         }
         match answer.end.take() {
@@ -282,7 +295,11 @@ impl AnswerReceiver {
         let waiting: usize = answer.pieces.iter().map(Bytes::len).sum();
         match &answer.end {
             _ if waiting > bytes_max => Poll::Ready(None),
-            Some(Ok(())) => Poll::Ready(Some(answer.pieces.make_contiguous().concat())),
+            Some(Ok(())) => {
+                let pieces = Vec::from_iter(answer.pieces.iter().cloned());
+                drop(state);
+                Poll::Ready(Some(pieces.concat()))
+            }
             Some(Err(_)) => Poll::Ready(None),
             None => {
                 answer.reader = Some(context.waker().clone());
@@ -294,30 +311,28 @@ impl AnswerReceiver {
 
 impl Drop for AnswerReceiver {
     fn drop(&mut self) {
-        self.budget.state.lock().remove(self.id);
-        self.budget.released.notify_all();
+        let _removed = self.budget.state.lock().remove(self.id);
     }
 }
 
 impl HeldBytes {
     /// Fails if the budget is exhausted. A request that is the budget's only user always succeeds, so that it is not rejected forever.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
-        let mut state = self.budget.state.lock();
-        while !state.shares.fits(&self.client, self.bytes, bytes) && state.shares.used() > self.bytes {
-            if !state.evict_stalled_for(&self.client) {
-                return Err(OverReadBudget(state.shares.capacity()));
+        loop {
+            let mut state = self.budget.state.lock();
+            if state.shares.fits(&self.client, self.bytes, bytes) || state.shares.used() <= self.bytes {
+                state.shares.add(&self.client, bytes);
+                self.bytes += bytes;
+                return Ok(());
             }
-            self.budget.released.notify_all();
+            let _removed = state.evict_stalled_for(&self.client).ok_or(OverReadBudget(state.shares.capacity()))?;
+            drop(state);
         }
-        state.shares.add(&self.client, bytes);
-        self.bytes += bytes;
-        Ok(())
     }
 }
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        // Waiting writers are not notified, or every request would wake them all. They check again after `POLL_INTERVAL`.
         self.budget.state.lock().shares.remove(&self.client, self.bytes);
     }
 }
@@ -374,6 +389,34 @@ mod tests {
         other.send(vec![1; 50], soon()).expect("fits");
         assert_eq!(stalled.send(vec![1], soon()), Err(gone()));
         assert_eq!(budget.used(), 55);
+    }
+
+    #[test]
+    fn the_reader_of_a_dropped_response_is_woken_after_unlocking() {
+        let (budget, client) = (ReadBudget::new(100), Client::Node);
+        let evictions: [&dyn Fn(); 2] = [&|| budget.give_up_stalled_writer("queries"), &|| drop(budget.held(&client).grow(50))];
+        for evict in evictions {
+            let (watched, (sender, mut receiver)) = (Arc::clone(&budget), budget.answer(&client, "queries"));
+            let (waker, was_locked) = crate::system::mutex::watching_waker(move || watched.state.is_locked());
+            sender.send(vec![1; 90], soon()).expect("fits");
+            let _unsent = receiver.poll_piece(&mut Context::from_waker(&waker));
+            assert!(receiver.poll_piece(&mut Context::from_waker(&waker)).is_pending());
+            budget.state.lock().answers.values_mut().for_each(|answer| answer.taken -= STALLED_AFTER);
+            evict();
+            assert_eq!(*was_locked.lock(), Some(false));
+        }
+    }
+
+    /// Only one piece fits at a time. Waiting out `POLL_INTERVAL_MIN` for each, the writer would miss its deadline.
+    #[tokio::test]
+    async fn a_client_that_reads_wakes_its_writer() {
+        let (sender, mut receiver) = ReadBudget::new(100).answer(&Client::Node, "queries");
+        let deadline = soon();
+        thread::spawn(move || sender.end((0..15_000).try_for_each(|_| sender.send(vec![1; 90], deadline))));
+        while let Some(piece) = next(&mut receiver).await {
+            let _unsent = piece.expect("in time");
+            thread::sleep(Duration::from_micros(100));
+        }
     }
 
     #[test]

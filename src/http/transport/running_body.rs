@@ -13,11 +13,11 @@ use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use hyper::body::{Frame, SizeHint};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::http::transport::activity::Running;
 use crate::http::transport::release::on_release;
+use crate::system::mutex::Mutex;
 
 /// Keeps a very short timeout from causing a busy loop.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);

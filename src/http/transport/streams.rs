@@ -14,7 +14,6 @@ use std::task::Poll;
 
 use axum::http::{HeaderMap, HeaderValue};
 use futures::future::Either;
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -23,6 +22,7 @@ use crate::http::transport::activity::Activity;
 use crate::http::transport::read_budget::REQUEST_BYTES;
 use crate::http::transport::release::on_release;
 use crate::ingest::budget::{ByteBudget, OverBudget, Reservation};
+use crate::system::mutex::Mutex;
 
 /// Enough for 4 096 responses.
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));

@@ -15,11 +15,11 @@ use std::task::{Context, Poll, Waker};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::Frame;
-use parking_lot::Mutex;
 
 use crate::fairness::Client;
 use crate::http::transport::release::on_release;
 use crate::ingest::budget::{ByteBudget, Reservation};
+use crate::system::mutex::Mutex;
 
 /// When this is used up, frames are copied sooner.
 static BUFFERS: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(128 << 20));

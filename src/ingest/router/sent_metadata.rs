@@ -7,8 +7,9 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use storage::Metadata;
+
+use crate::system::mutex::Mutex;
 
 /// Entries of one generation.
 const GENERATION_MAX: usize = 64 * 1024;

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
+
+use crate::system::mutex::Mutex;
 
 /// Slots of a fresh table.
 const SLOTS_AT_FIRST: usize = 1 << 14;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use parking_lot::Mutex;
 use promql::source::SourceError;
 use proto::query as wire;
 use storage::labels::SeriesId;
@@ -20,6 +19,7 @@ use crate::peers::check_label_bytes;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::{cut_short, status};
+use crate::system::mutex::Mutex;
 use crate::system::throttle;
 
 /// How many series' labels are read under one index lock, which blocks ingestion.

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use parking_lot::Mutex;
-
 use crate::query::tracking::times::Times;
+use crate::system::mutex::Mutex;
 
 /// One query, waiting or being evaluated.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use crate::system::mutex::Mutex;
 
 /// Longer query texts are truncated.
 const TEXT_BYTES_MAX: usize = 1024;

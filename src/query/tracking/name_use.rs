@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
 use model::matcher::MatchOp;
-use parking_lot::Mutex;
 use promql::ast::{Expr, VectorSelector};
+
+use crate::system::mutex::Mutex;
 
 /// Names beyond this many are not counted: queries may name metrics that do not exist.
 const NAMES_MAX: usize = 100_000;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::header::HeaderMap;
-use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
@@ -16,6 +15,7 @@ use tokio::task::JoinSet;
 use super::kubernetes_access::Access;
 use super::results::{DiscoveryResults, Refresh};
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 use crate::web_client::answer::{ReadFailure, next_piece};
 

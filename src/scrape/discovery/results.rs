@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raft::RateLimitedLog;
 use scraping::discovery::fair_groups::FairGroups;
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
 
 use crate::scrape::metrics::ScrapeMetrics;
+use crate::system::mutex::Mutex;
 
 /// How long a source may take to answer, whatever its refresh interval.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use scraping::prometheus_config::Setting;
 use scraping::prometheus_config::setting::Context;
 use scraping::target_group::TargetGroup;
@@ -12,6 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::{Discoverer, Provider};
+use crate::system::mutex::Mutex;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

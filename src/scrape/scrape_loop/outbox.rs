@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
-use parking_lot::Mutex;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -25,6 +24,7 @@ use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::{WriteFailure, WriteReport};
 use crate::ingest::writer::{RawBody, WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
+use crate::system::mutex::Mutex;
 
 /// How long scrapes are batched.
 const BATCH_WINDOW: Duration = Duration::from_millis(400);

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use proto::scrape as wire;
 use proto::scrape::scrape_client::ScrapeClient;
 use raft::{Node, NodeId};
@@ -17,6 +16,7 @@ use scraping::scrape_target::{Failure, Target};
 
 use super::request::{Job, RawResponse, ScrapeError};
 use crate::fairness::{FairBudget, Lease};
+use crate::system::mutex::Mutex;
 
 /// Peers are asked after this time, well before the scrape timeout, so that the targets can move before their next scrape.
 const PEER_CHECK_DELAY: Duration = Duration::from_millis(1500);

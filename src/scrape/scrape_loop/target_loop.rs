@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::labels::LabelSet;
-use parking_lot::Mutex;
 use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, ScrapeState, Target};
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
@@ -27,6 +26,7 @@ use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
+use crate::system::mutex::Mutex;
 use crate::system::supervision::restart_after_panics;
 use formats::columns::SampleColumns;
 
