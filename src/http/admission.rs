@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Settings;
-use crate::fairness::Client;
+use crate::fairness::{Client, FairSemaphore};
 use crate::http::App;
 use crate::http::failure::native::NativeFailure;
 use crate::http::failure::{Failure, Kind, add_retry_after, is_native};
@@ -26,7 +26,7 @@ use crate::http::params::{Params, has_form};
 use crate::http::transport::answer::{Delivery, deliver};
 use crate::http::transport::body::Received;
 use crate::http::transport::encoding::Encoding;
-use crate::http::transport::read_budget::{REQUEST_BYTES, ReadBudget, header_bytes};
+use crate::http::transport::read_budget::{HeldBytes, REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
 
@@ -107,6 +107,8 @@ pub struct Lanes {
     change: Admission,
     /// A separate budget for the headers and responses of writes, so that reads cannot cause writes to be rejected.
     write_budget: Arc<ReadBudget>,
+    /// Held from waking a blocking thread until it runs. When cores are scarce, requests wait here by client, not as runnable threads.
+    starting: Arc<FairSemaphore<Client>>,
 }
 
 impl Lanes {
@@ -122,6 +124,7 @@ impl Lanes {
             // These mostly wait for a commit.
             change: Admission::new("changes", 32, query.timeout),
             write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
+            starting: FairSemaphore::new(settings.web.threads, usize::MAX),
         }
     }
 
@@ -174,10 +177,7 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
 }
 
 async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request, next: Next) -> Result<Response, Failure> {
-    let mut held = delivery.budget.held(&delivery.client);
-    // A client's only request is exempt, so that it fits into the minimum share even among a thousand clients.
-    let queued_bytes = if app.lanes.of(lane).is_some() && delivery.budget.used_by(&delivery.client) > 0 { QUEUED_BYTES } else { 0 };
-    held.grow(head_bytes(&request) + queued_bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
+    let held = reserve(&delivery.budget, &delivery.client, lane, &request)?;
     let Some(admission) = app.lanes.of(lane) else { return Ok(write(delivery, request, next).await) };
     // Read the body first, so that a stalled upload holds no slot.
     let (mut parts, body) = request.into_parts();
@@ -201,6 +201,15 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
         return response;
     }
     Box::pin(call.run(app, turn.await?)).await
+}
+
+/// Charges a request to its client's share of the budget.
+fn reserve(budget: &Arc<ReadBudget>, client: &Client, lane: Lane, request: &Request) -> Result<HeldBytes, Failure> {
+    let mut held = budget.held(client);
+    // A client's only request is exempt, so that it fits into the minimum share even among a thousand clients.
+    let queued_bytes = if lane != Lane::Write && budget.used_by(client) > 0 { QUEUED_BYTES } else { 0 };
+    held.grow(head_bytes(request) + queued_bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
+    Ok(held)
 }
 
 /// The memory that a request uses before its body is read.
@@ -255,6 +264,7 @@ impl Call {
         let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());
+        let client = delivery.client.clone();
         let answer = async move {
             let response = next.run(Request::from_parts(parts, Body::empty())).await;
             drop(body);
@@ -265,8 +275,12 @@ impl Call {
         }
         let gone = CancellationToken::new();
         let _gone_when_dropped = lane.is_cancellable().then(|| gone.clone().drop_guard());
-        let runtime = Handle::current();
-        match spawn_blocking(move || runtime.block_on(gone.run_until_cancelled(answer))).await {
+        let (runtime, starting) = (Handle::current(), app.lanes.starting.acquire(client).await);
+        let job = spawn_blocking(move || {
+            drop(starting);
+            runtime.block_on(gone.run_until_cancelled(answer))
+        });
+        match job.await {
             Ok(response) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
             // An outer middleware reports panics.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -278,6 +292,16 @@ impl Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_client_is_admitted_among_a_thousand_that_take_all_they_can() {
+        let (budget, request, mut held) = (ReadBudget::new(256 << 20), Request::new(Body::empty()), Vec::new());
+        for number in 0..1000 {
+            let (client, before) = (Client::Remote { address: std::net::Ipv4Addr::from_bits(number).into(), account: None }, held.len());
+            held.extend(std::iter::from_fn(|| reserve(&budget, &client, Lane::Query, &request).ok()));
+            assert!(held.len() > before, "client {number}");
+        }
+    }
 
     impl Read {
         pub async fn of_test() -> Read {

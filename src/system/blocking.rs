@@ -43,10 +43,7 @@ where
     let (runtime, (started, job)) = (Handle::current(), oneshot::channel());
     // The caller waits for the result and not for the start, so that it is woken once.
     let (finished, result) = oneshot::channel();
-    let work = move || {
-        throttle::begin_work();
-        drop(finished.send(work()));
-    };
+    let work = move || drop(finished.send(throttle::run(work)));
     let start: Start = Box::new(move || drop(started.send(runtime.spawn_blocking(work))));
     match HANDS_OVER.get().then(|| STARTER.as_ref()).flatten() {
         Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
