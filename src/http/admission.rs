@@ -50,7 +50,7 @@ const ATTEMPT_DELIVERY_TIME: Duration = Duration::from_secs(5);
 
 /// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
 /// wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Sample writes. The writer assigns their slots once it knows their size.
     Write,
@@ -107,8 +107,8 @@ pub struct Lanes {
     change: Admission,
     /// A separate budget for the headers and responses of writes, so that reads cannot cause writes to be rejected.
     write_budget: Arc<ReadBudget>,
-    /// Held from waking a blocking thread until it runs. When cores are scarce, requests wait here by client, not as runnable threads.
-    starting: Arc<FairSemaphore<Client>>,
+    /// Held from waking a blocking thread until it runs. When cores are scarce, requests wait here and not as runnable threads.
+    starting: Arc<FairSemaphore<(Client, Lane)>>,
 }
 
 impl Lanes {
@@ -275,7 +275,7 @@ impl Call {
         }
         let gone = CancellationToken::new();
         let _gone_when_dropped = lane.is_cancellable().then(|| gone.clone().drop_guard());
-        let (runtime, starting) = (Handle::current(), app.lanes.starting.acquire(client).await);
+        let (runtime, starting) = (Handle::current(), app.lanes.starting.acquire((client, lane)).await);
         let job = spawn_blocking(move || {
             drop(starting);
             runtime.block_on(gone.run_until_cancelled(answer))

@@ -8,7 +8,7 @@
 //! if turns ended by the clock, more threads would become runnable just when the cores are scarce.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -39,7 +39,8 @@ thread_local! {
     static STEPS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// The turns of all threads: a semaphore that serves in the order of arrival.
+/// The turns of all threads: a semaphore that shares out CPU time by self-clocked fair queueing (Golestani, 1994). A thread that overran
+/// its slice waits longer for the next.
 struct Turns {
     /// How many may run at once.
     threads: usize,
@@ -48,32 +49,47 @@ struct Turns {
 
 #[derive(Default)]
 struct State {
-    /// The kernel's thread IDs, and when each turn began.
-    running: Vec<(libc::pid_t, Instant)>,
-    waiting: VecDeque<(libc::pid_t, Thread)>,
+    /// When each turn began.
+    running: Vec<(ThreadId, Instant)>,
+    /// By the virtual time of their arrival, plus the CPU time of their last slice.
+    waiting: BTreeMap<(Duration, ThreadId), Thread>,
+    /// The key of the last thread that got a turn.
+    virtual_time: Duration,
+    next_poll: Option<Instant>,
 }
+
+/// The kernel's ID of a thread.
+type ThreadId = libc::pid_t;
 
 impl Turns {
     fn new(threads: usize) -> Turns {
         Turns { threads, state: Mutex::default() }
     }
 
-    /// Ends the turn of the calling thread, if it has one, and waits for its next.
-    fn take(&self) {
+    /// Ends the turn of the calling thread, if it has one, and waits for its next. `computed` is the CPU time of its last slice.
+    fn take(&self, computed: Duration) {
         let own = thread_id();
-        self.change(|state| {
+        let key = self.change(|state| {
+            let key = (state.virtual_time + computed, own);
             state.running.retain(|(id, _)| *id != own);
-            state.waiting.push_back((own, thread::current()));
+            state.waiting.insert(key, thread::current());
+            key
         });
-        let position = || self.state.lock().waiting.iter().position(|(id, _)| *id == own);
-        while let Some(ahead) = position() {
-            if ahead > 0 {
-                thread::park();
-                continue;
+        loop {
+            let (mut state, now) = (self.state.lock(), Instant::now());
+            if !state.waiting.contains_key(&key) {
+                return;
             }
-            thread::park_timeout(POLL_INTERVAL);
-            if position().is_some() {
-                self.end_overdue(Instant::now());
+            if state.waiting.keys().next() != Some(&key) {
+                drop(state);
+                thread::park();
+            } else if let Some(due) = state.next_poll.filter(|due| *due > now) {
+                drop(state);
+                thread::park_timeout(due - now);
+            } else {
+                state.next_poll = Some(now + POLL_INTERVAL);
+                drop(state);
+                self.end_overdue(now);
             }
         }
     }
@@ -93,28 +109,30 @@ impl Turns {
     }
 
     /// Applies `change`, hands out the free turns, and wakes who has got one or has become the first in the queue.
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (mut state, mut woken) = (self.state.lock(), Vec::new());
-        change(&mut state);
+        let result = change(&mut state);
         while state.running.len() < self.threads
-            && let Some((id, thread)) = state.waiting.pop_front()
+            && let Some(((virtual_time, id), thread)) = state.waiting.pop_first()
         {
+            state.virtual_time = virtual_time;
             state.running.push((id, Instant::now()));
             woken.push(thread);
         }
-        woken.extend(state.waiting.front().filter(|_| !woken.is_empty()).map(|(_, thread)| thread.clone()));
+        woken.extend(state.waiting.values().next().filter(|_| !woken.is_empty()).cloned());
         drop(state);
         woken.iter().for_each(Thread::unpark);
+        result
     }
 }
 
-fn thread_id() -> libc::pid_t {
+fn thread_id() -> ThreadId {
     // SAFETY: the call takes nothing and cannot fail.
     unsafe { libc::gettid() }
 }
 
 /// Whether a thread of this process runs or waits for a core (proc_pid_stat(5)). False if that cannot be read.
-fn is_runnable(thread: libc::pid_t) -> bool {
+fn is_runnable(thread: ThreadId) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
 }
@@ -153,11 +171,12 @@ pub fn run<T>(work: impl FnOnce() -> T) -> T {
 pub fn checkpoint(now: Instant) {
     CURRENT.with_borrow_mut(|slice| {
         let Some(slice) = slice.as_mut().filter(|slice| now >= slice.end) else { return };
-        if slice.computed.elapsed() < COMPUTED_MIN {
+        let computed = slice.computed.elapsed();
+        if computed < COMPUTED_MIN {
             slice.end = now + COMPUTED_MIN;
             return;
         }
-        TURNS.take();
+        TURNS.take(computed);
         (slice.end, slice.computed, slice.has_turn) = (Instant::now() + TURN, CpuTimer::start(), true);
     });
 }
@@ -173,25 +192,7 @@ pub fn step() {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-    use std::sync::{Arc, mpsc};
-
     use super::*;
-
-    /// Runs `check` while another thread has the only turn and repeats `meanwhile`.
-    fn while_another_holds_the_turn(meanwhile: fn(), check: impl FnOnce(&Turns, libc::pid_t)) {
-        let (turns, is_over, (sender, holder)) = (Arc::new(Turns::new(1)), Arc::new(AtomicBool::new(false)), mpsc::channel());
-        let (shared, stop) = (Arc::clone(&turns), Arc::clone(&is_over));
-        thread::spawn(move || {
-            shared.take();
-            sender.send(thread_id()).unwrap();
-            while !stop.load(Ordering::Relaxed) {
-                meanwhile();
-            }
-        });
-        check(&turns, holder.recv().unwrap());
-        is_over.store(true, Ordering::Relaxed);
-    }
 
     /// Whether the only turn has ended if somebody looks at it `after` its start.
     fn has_ended(turns: &Turns, after: Duration) -> bool {
@@ -200,40 +201,80 @@ mod tests {
         turns.state.lock().running.is_empty()
     }
 
+    fn wait_until(condition: impl Fn() -> bool) {
+        while !condition() {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
     #[test]
     fn a_runnable_thread_keeps_its_turn_up_to_the_limit() {
-        while_another_holds_the_turn(std::hint::spin_loop, |turns, _| {
-            assert!(!has_ended(turns, TURN_MAX));
-            assert!(has_ended(turns, TURN_MAX + TURN));
-        });
+        let turns = Turns::new(1);
+        turns.take(TURN);
+        assert!(!has_ended(&turns, TURN_MAX));
+        assert!(has_ended(&turns, TURN_MAX + TURN));
     }
 
     #[test]
     fn a_sleeping_thread_loses_its_turn_when_it_is_due() {
-        while_another_holds_the_turn(thread::park, |turns, holder| {
-            while is_runnable(holder) {
-                thread::yield_now();
-            }
-            assert!(!has_ended(turns, TURN));
-            assert!(has_ended(turns, TURN * 2));
-        });
+        let turns = Turns::new(1);
+        turns.take(TURN);
+        let sleeper = thread_id();
+        let check = || {
+            wait_until(|| !is_runnable(sleeper));
+            assert!(!has_ended(&turns, TURN));
+            wait_until(|| has_ended(&turns, TURN * 2));
+        };
+        thread::scope(|scope| drop(scope.spawn(check)));
     }
 
-    /// Some threads end with their turn, as after a panic. A lost wakeup would hang this test.
     #[test]
-    fn every_thread_gets_its_turns_and_no_more_run_than_allowed() {
-        let turns = Turns::new(2);
-        let work = |leaves| {
-            for _ in 0..100 {
-                turns.take();
-                assert!(turns.state.lock().running.len() <= 2);
+    fn a_thread_that_overran_its_slice_waits_for_those_that_did_not() {
+        let (turns, order) = (&Turns::new(1), &Mutex::new(Vec::new()));
+        turns.take(TURN);
+        // Nobody polls, so that only `leave` ends a turn.
+        turns.state.lock().next_poll = Some(Instant::now() + Duration::from_secs(3600));
+        thread::scope(|scope| {
+            for (ahead, computed) in [TURN_MAX, TURN, TURN * 2].into_iter().enumerate() {
+                scope.spawn(move || {
+                    turns.take(computed);
+                    order.lock().push(computed);
+                    turns.leave();
+                });
+                wait_until(|| turns.state.lock().waiting.len() > ahead);
             }
-            if leaves {
+            turns.leave();
+        });
+        assert_eq!(*order.lock(), [TURN, TURN * 2, TURN_MAX]);
+    }
+
+    /// Half of the threads end without leaving, so the queue must find their turns. A lost wakeup would hang this test.
+    #[test]
+    fn every_thread_gets_its_turns() {
+        let turns = &Turns::new(2);
+        let work = move |number: u32| {
+            (0..100).for_each(|round| turns.take(TURN * ((number + round) % 5)));
+            if number < 6 {
                 turns.leave();
             }
         };
-        thread::scope(|scope| (0..12).for_each(|number| drop(scope.spawn(move || work(number % 2 == 0)))));
+        thread::scope(|scope| (0..12).for_each(|number| drop(scope.spawn(move || work(number)))));
         assert!(turns.state.lock().waiting.is_empty());
+    }
+
+    #[test]
+    fn long_work_takes_a_turn_and_leaves_none_behind() {
+        let holds_turn = || TURNS.state.lock().running.iter().any(|(id, _)| *id == thread_id());
+        let lowered = thread::spawn(move || {
+            priority::lower_this_thread();
+            run(|| {
+                while !holds_turn() {
+                    step();
+                }
+            });
+            holds_turn()
+        });
+        assert!(!lowered.join().unwrap());
     }
 
     #[test]
