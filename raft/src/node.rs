@@ -403,7 +403,7 @@ impl Node {
         status::node_status(&self.context)
     }
 
-    /// Moves what every local replica holds in memory to disk now, and purges the logs as usual.
+    /// Moves what every local replica holds in memory to disk now, except a meta store above 1 MiB, and purges the logs as usual.
     pub async fn seal_all(&self) -> Result<(), NodeError> {
         sealing::seal_all(&self.context).await
     }

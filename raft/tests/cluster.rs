@@ -296,6 +296,24 @@ fn without_a_majority_writes_and_strong_reads_fail() {
     });
 }
 
+#[test]
+fn a_request_to_seal_does_not_rewrite_a_large_meta_store() {
+    support::run(async {
+        let cluster = Cluster::found(21_130, 3, settings()).await;
+        let sealed = || cluster.status(1).groups.iter().find(|group| group.group == raft::META_GROUP).unwrap().durable_index;
+        cluster.put("small", 100).await;
+        let before = sealed();
+        cluster.seal().await;
+        let small = sealed();
+        assert!(small > before);
+        cluster.put("large", 600_000).await;
+        cluster.put("larger", 700_000).await;
+        cluster.seal().await;
+        assert_eq!(sealed(), small);
+        cluster.stop().await;
+    });
+}
+
 /// Calls node 1 with this certificate, with a stamp that names `from`, `to` and this cluster.
 async fn call(tls: &Arc<NodeTls>, address: String, (from, to, cluster): (u64, u64, &str)) -> Result<(), tonic::Status> {
     let dial = Arc::clone(tls);

@@ -27,6 +27,9 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// At most this much log is kept for consumers such as `remote_write`.
 const READERS_BYTES_MAX: u64 = 2 << 30;
 const SEAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The largest meta store that is sealed on request. It changes all the time and is rewritten whole, so a flood of empty requests would
+/// keep the disk from syncing writes.
+const META_ON_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Writes count as paused while the log grows by less than its unsealed size divided by this.
 const QUIET_SHARE: u64 = 256;
 /// Writes count as a backfill from this much unsealed log and this many samples per series, enough for well-filled chunks.
@@ -50,10 +53,11 @@ struct History {
     grown: (Instant, u64),
 }
 
-/// Seals every group now and purges its log as after a scheduled seal.
+/// Seals every group now and purges its log as after a scheduled seal. A large meta store is left to its schedule.
 pub async fn seal_all(context: &NodeContext) -> Result<(), NodeError> {
     for group in context.groups.all() {
-        if group.applied() > group.durable.index() {
+        let is_large_meta = group.id == META_GROUP && context.meta.borrow().kv.bytes() > META_ON_REQUEST_BYTES_MAX;
+        if group.applied() > group.durable.index() && !is_large_meta {
             let mut history = History::begin(&group);
             seal(context, &group, &mut history).await?;
         }

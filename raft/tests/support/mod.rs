@@ -160,6 +160,13 @@ impl Cluster {
         self.nodes.insert(id, running);
     }
 
+    /// Stores a value of this size in the meta store, through node 1.
+    pub async fn put(&self, key: &str, bytes: usize) {
+        let (node, deadline) = (&self.nodes[&1].node, Instant::now() + PATIENCE);
+        node.meta_write(&MetaCommand::put(key, vec![b'x'; bytes]), deadline).await.unwrap();
+        node.meta_barrier(deadline).await.unwrap();
+    }
+
     pub async fn replace(&self, old: NodeId, new: NodeId) {
         let command = MetaCommand::Drain { node: old, replacement: Some(new) };
         let answer = self.any().meta_write(&command, Instant::now() + PATIENCE).await.unwrap();
