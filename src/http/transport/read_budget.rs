@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn the_reader_of_a_dropped_response_is_woken_after_unlocking() {
         let (budget, client) = (ReadBudget::new(100), Client::Node);
-        let evictions: [&dyn Fn(); 2] = [&|| budget.give_up_stalled_writer("queries"), &|| drop(budget.held(&client).grow(50))];
+        let evictions: [&dyn Fn(); 2] = [&|| budget.give_up_stalled_writer("queries"), &|| assert!(budget.held(&client).grow(50).is_err())];
         for evict in evictions {
             let (watched, (sender, mut receiver)) = (Arc::clone(&budget), budget.answer(&client, "queries"));
             let (waker, was_locked) = crate::system::mutex::watching_waker(move || watched.state.is_locked());
