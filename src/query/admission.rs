@@ -155,8 +155,11 @@ impl QueryDeadline {
     /// Fails if the work must stop. `doing` completes "query timed out while …". It may sleep, see [`throttle::checkpoint`].
     pub fn check(&self, doing: &str) -> Result<(), SourceError> {
         let now = Instant::now();
+        if self.is_canceled.load(Ordering::Relaxed) || now >= self.at {
+            return Err(self.error(doing));
+        }
         throttle::checkpoint(now);
-        if self.is_canceled.load(Ordering::Relaxed) || now >= self.at { Err(self.error(doing)) } else { Ok(()) }
+        Ok(())
     }
 
     /// Waits for `work`, and drops it as soon as the read must stop.

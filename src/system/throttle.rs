@@ -51,7 +51,7 @@ struct Turns {
 struct State {
     /// When each turn began.
     running: Vec<(ThreadId, Instant)>,
-    /// By the virtual time of their arrival, plus the CPU time of their last slice.
+    /// By the virtual time of their arrival, plus the CPU time of their last slice up to [`TURN_MAX`], which bounds the wait.
     waiting: BTreeMap<(Duration, ThreadId), Thread>,
     /// The key of the last thread that got a turn.
     virtual_time: Duration,
@@ -70,7 +70,7 @@ impl Turns {
     fn take(&self, computed: Duration) {
         let own = thread_id();
         let key = self.change(|state| {
-            let key = (state.virtual_time + computed, own);
+            let key = (state.virtual_time + computed.min(TURN_MAX), own);
             state.running.retain(|(id, _)| *id != own);
             state.waiting.insert(key, thread::current());
             key
@@ -235,7 +235,7 @@ mod tests {
         // Nobody polls, so that only `leave` ends a turn.
         turns.state.lock().next_poll = Some(Instant::now() + Duration::from_secs(3600));
         thread::scope(|scope| {
-            for (ahead, computed) in [TURN_MAX, TURN, TURN * 2].into_iter().enumerate() {
+            for (ahead, computed) in [TURN_MAX * 100, TURN, TURN * 2].into_iter().enumerate() {
                 scope.spawn(move || {
                     turns.take(computed);
                     order.lock().push(computed);
@@ -245,7 +245,8 @@ mod tests {
             }
             turns.leave();
         });
-        assert_eq!(*order.lock(), [TURN, TURN * 2, TURN_MAX]);
+        assert_eq!(*order.lock(), [TURN, TURN * 2, TURN_MAX * 100]);
+        assert_eq!(turns.state.lock().virtual_time, TURN + TURN_MAX, "a long slice counts as the longest turn");
     }
 
     /// Half of the threads end without leaving, so the queue must find their turns. A lost wakeup would hang this test.
@@ -267,6 +268,7 @@ mod tests {
         let holds_turn = || TURNS.state.lock().running.iter().any(|(id, _)| *id == thread_id());
         let lowered = thread::spawn(move || {
             priority::lower_this_thread();
+            assert!(priority::is_lowered());
             run(|| {
                 while !holds_turn() {
                     step();

@@ -128,7 +128,7 @@ pub async fn log(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAdd
     Ok(answer::json(json!({"group": group, "entries": entries})))
 }
 
-/// `POST /debug/flush`: seals all data in memory now instead of waiting for the sealer.
+/// `POST /debug/flush`: seals all samples in memory now instead of waiting for the sealer.
 pub async fn flush(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<StatusCode, Failure> {
     allow(&app, peer)?;
     app.node.seal_all().await.map_err(Failure::internal)?;

@@ -407,16 +407,16 @@ mod tests {
         }
     }
 
-    /// Only one piece fits at a time. Waiting out `POLL_INTERVAL_MIN` for each, the writer would miss its deadline.
     #[tokio::test]
     async fn a_client_that_reads_wakes_its_writer() {
-        let (sender, mut receiver) = ReadBudget::new(100).answer(&Client::Node, "queries");
-        let deadline = soon();
-        thread::spawn(move || sender.end((0..15_000).try_for_each(|_| sender.send(vec![1; 90], deadline))));
-        while let Some(piece) = next(&mut receiver).await {
-            let _unsent = piece.expect("in time");
-            thread::sleep(Duration::from_micros(100));
-        }
+        let budget = ReadBudget::new(100);
+        let (sender, mut receiver) = budget.answer(&Client::Node, "queries");
+        sender.send(vec![1; 90], soon()).expect("fits");
+        // Unlike a real writer this one does not poll, so a lost wakeup would hang the test.
+        let writer = thread::spawn(thread::park);
+        budget.state.lock().answers.values_mut().for_each(|answer| answer.writer = Some(writer.thread().clone()));
+        drop(next(&mut receiver).await);
+        writer.join().expect("woken");
     }
 
     #[test]
