@@ -137,7 +137,7 @@ async fn every_write_gets_the_proxys_label() -> TestResult {
     let counted = client.get("/api/v1/query", &asked).await?.data()?;
     assert_eq!(counted["result"], json!([{"metric": {"team": "own"}, "value": [at, "6"]}]));
     expect_status(&client.get("/api/v1/saved/query", &[("extra_label", "team=own")]).await?, 400);
-    Ok(())
+    cluster.finish()
 }
 
 #[tokio::test]

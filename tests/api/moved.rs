@@ -34,7 +34,7 @@ async fn planted_changes_are_named_with_the_labels_that_they_share() -> TestResu
 
     let restricted = client.get("/api/v1/series/moved", &[&window[..], &[("extra_label", "zone=a")]].concat()).await?.data()?;
     assert_eq!((&restricted["compared"], &restricted["moved"]), (&json!(45), &json!(1)), "{restricted}");
-    Ok(())
+    cluster.finish()
 }
 
 #[tokio::test]
@@ -47,5 +47,5 @@ async fn a_series_is_read_only_within_the_memory_of_a_query() -> TestResult {
         let answer = client.get("/api/v1/series/moved", &[("start", times[0].as_str()), ("time", &times[1]), ("end", &times[2])]).await?;
         assert_eq!(answer.data().is_ok(), fits, "{seconds} s");
     }
-    Ok(())
+    cluster.finish()
 }
