@@ -178,6 +178,11 @@ impl Matcher {
         self.deadline.as_ref().is_some_and(|deadline| deadline.is_too_late_for(Duration::ZERO))
     }
 
+    /// Calls the deadline's checkpoint, which may sleep. For long work, and never under a lock.
+    pub fn checkpoint(&self) {
+        self.deadline.iter().for_each(|deadline| (deadline.checkpoint)(Instant::now()));
+    }
+
     /// Whether a value was skipped because of the deadline.
     pub fn has_missed_deadline(&self) -> bool {
         self.deadline.as_ref().is_some_and(|deadline| deadline.is_missed())
@@ -201,8 +206,8 @@ impl Matcher {
             let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
             let tried = values.into_iter().chain([Arc::default()]).take_while(|_| !group[0].is_overdue());
             let tried = tried.enumerate().map(|(number, value)| {
-                if let Some(deadline) = group[0].deadline.as_ref().filter(|_| number % 16 == 0) {
-                    (deadline.checkpoint)(Instant::now());
+                if number % 16 == 0 {
+                    group[0].checkpoint();
                 }
                 value
             });

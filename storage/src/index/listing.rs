@@ -2,10 +2,9 @@
 //!
 //! A name or value is listed when its postings intersect the selected series; without a restricting selection not even that is checked.
 //! Series are visited one by one only when they are fewer than the label's values. Samples are never read.
+//! `matching` is what [`Index::matching`] has returned, or `None` without matchers.
 
 use std::sync::Arc;
-
-use model::matcher::Matcher;
 
 use super::Index;
 use super::pairs::{NameId, PairId};
@@ -34,20 +33,20 @@ impl ListedValues {
 
 impl Index {
     /// The first `limit` names of the labels that the selected series have.
-    pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
-        let scope = self.scope(matchers, start_ms, end_ms);
+    pub fn label_names(&self, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
+        let scope = self.scope(matching, start_ms, end_ms);
         let names = self.pairs.names().iter().filter(|name| scope.as_ref().is_none_or(|scope| name.series.intersects(scope)));
         ListedValues { values: names.map(|name| name.text.clone()).collect(), is_sorted: false, limit }
     }
 
     /// The first `limit` values of one label that the selected series have.
-    pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
+    pub fn label_values(&self, name: &str, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64, limit: usize) -> ListedValues {
         let in_order = |values| ListedValues { values, is_sorted: true, limit };
         let Some(name) = self.pairs.name_id(name) else {
             return in_order(Vec::new());
         };
         let values = &self.pairs.name(name).values;
-        match self.scope(matchers, start_ms, end_ms) {
+        match self.scope(matching, start_ms, end_ms) {
             None => in_order(values.keys().take(limit).cloned().collect()),
             // Reading one series' value costs about as much as checking one value's postings.
             Some(scope) if scope.len() < values.len() => ListedValues { values: self.values_of(name, &scope), is_sorted: false, limit },
@@ -59,11 +58,11 @@ impl Index {
     }
 
     /// Every value of one label that the selected series have, sorted, with how many of them have it.
-    pub fn label_value_counts(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
+    pub fn label_value_counts(&self, name: &str, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
         let Some(name) = self.pairs.name_id(name) else {
             return Vec::new();
         };
-        let scope = self.scope(matchers, start_ms, end_ms);
+        let scope = self.scope(matching, start_ms, end_ms);
         let counted = self.pairs.name(name).values.iter().map(|(value, pair)| {
             let posting = &self.pairs.pair(*pair).posting;
             let series = scope.as_ref().map_or_else(|| posting.len(), |scope| posting.count_in(scope));
@@ -72,9 +71,9 @@ impl Index {
         counted.filter(|(_, series)| *series > 0).collect()
     }
 
-    /// How many series pass all matchers and were active in a day of the range.
-    pub fn count(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
-        self.scope(matchers, start_ms, end_ms).map_or(u64::from(self.live()), |scope| scope.len() as u64)
+    /// How many of the selected series were active in a day of the range.
+    pub fn count(&self, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64) -> u64 {
+        self.scope(matching, start_ms, end_ms).map_or(u64::from(self.live()), |scope| scope.len() as u64)
     }
 
     /// The values of a label in no order, read from the series themselves; for a small selection.
@@ -87,10 +86,10 @@ impl Index {
     }
 
     /// The series a listing is limited to; `None` when it is all of them.
-    fn scope(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
-        if matchers.is_empty() {
-            return self.active_between(start_ms, end_ms);
+    fn scope(&self, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
+        match matching {
+            Some(series) => Some(self.active_of(series, start_ms, end_ms)),
+            None => self.active_between(start_ms, end_ms),
         }
-        Some(self.select_set(matchers, start_ms, end_ms))
     }
 }

@@ -37,6 +37,7 @@ use series_interner::SeriesInterner;
 pub use label_table::LabelTable;
 pub use listing::ListedValues;
 pub(crate) use loader::IndexLoader;
+pub(crate) use select::matching_in_steps;
 
 /// Milliseconds of a UTC day.
 pub const DAY_MS: i64 = 86_400_000;

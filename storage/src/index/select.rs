@@ -1,10 +1,10 @@
 //! Selects series by label matchers.
 //!
 //! Equality matchers come first: the smallest of their postings is intersected with the others. Each further matcher then filters the
-//! remaining series, which is far cheaper than building the union of its own postings. Slow regular expressions are run outside the index's
-//! lock (`shard/matching.rs`).
+//! remaining series, which is far cheaper than building the union of its own postings. Every loop keeps to the matchers' deadline, because the
+//! caller holds the index's lock (`shard/matching.rs`).
 
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
 use model::matcher::{MatchOp, Matcher, Shape};
@@ -16,38 +16,51 @@ use crate::series_set::{Posting, SeriesSet};
 
 /// Reading the labels of a series costs as much as intersecting this many postings with a few series, because of cache misses.
 const PAIRS_PER_LOOK: usize = 4;
+/// Label values, or series, that are looked at between two checks of a deadline: a few milliseconds at most.
+const VALUES_AT_ONCE: usize = 128;
 
 impl Index {
-    /// The series that pass all matchers and were active in a day of `start_ms..=end_ms`.
-    pub fn select_set(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> SeriesSet {
-        let mut selected = self.matching(matchers);
-        if let Some(active) = self.active_between(start_ms, end_ms).filter(|_| !selected.is_empty()) {
-            selected.intersect_with(&active);
+    /// Those of the series that were active in a day of `start_ms..=end_ms`.
+    pub(super) fn active_of(&self, mut series: SeriesSet, start_ms: i64, end_ms: i64) -> SeriesSet {
+        if let Some(active) = self.active_between(start_ms, end_ms).filter(|_| !series.is_empty()) {
+            series.intersect_with(&active);
         }
-        selected
+        series
     }
 
-    /// The series that pass all matchers, whenever they were active. Empty once the matchers' deadline has passed.
+    /// The series that pass all matchers, whenever they were active. Stops with any result once the matchers' deadline has passed.
     pub fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
         if matchers.first().is_some_and(Matcher::is_overdue) {
             return SeriesSet::default();
         }
-        let (equal, others): (Vec<&Matcher>, Vec<_>) =
-            matchers.iter().partition(|matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty());
+        let (equal, others): (Vec<&Matcher>, Vec<_>) = matchers.iter().partition(|matcher| is_equality(matcher));
         let Some(postings) = self.postings(&equal) else { return SeriesSet::default() };
         let mut selected = intersection(postings).unwrap_or_else(|| SeriesSet::below(self.len()));
         selected.subtract(&self.removed);
         for matcher in others {
-            if selected.is_empty() {
-                break;
+            if selected.is_empty() || matcher.is_overdue() {
+                return SeriesSet::default();
             }
-            match self.pairs.name_id(&matcher.name) {
-                Some(name) => selected = self.narrowed(&selected, matcher, name),
-                None if matcher.matches("") => {}
-                None => return SeriesSet::default(),
-            }
+            selected = self.narrowed(&selected, matcher, |labeled, name| self.accepted(labeled, matcher, name));
         }
         selected
+    }
+
+    /// Adds to `found` those of `series` whose label `name` has one of these values.
+    fn add_with_values(&self, series: &SeriesSet, name: &str, values: &[Arc<str>], found: &mut SeriesSet) {
+        let Some(name) = self.pairs.name_id(name) else { return };
+        for pair in values.iter().filter_map(|value| self.pairs.pair_id(name, value)) {
+            self.pairs.pair(pair).posting.add_common(series, found);
+        }
+    }
+
+    /// Filters series by a matcher that runs no pattern. `found` are those with one of its literal values. Both sets may be older than the
+    /// index.
+    fn narrowed_to(&self, series: &SeriesSet, matcher: &Matcher, found: SeriesSet) -> SeriesSet {
+        let is_list = matches!(*matcher.shape(), Shape::Literals(_));
+        let mut passing = self.narrowed(series, matcher, |labeled, _| if is_list { found } else { labeled.clone() });
+        passing.subtract(&self.removed);
+        passing
     }
 
     /// Every value that a label ever had, in no order.
@@ -65,32 +78,36 @@ impl Index {
         labels.iter().map(posting).collect()
     }
 
-    /// Filters series by a matcher.
-    fn narrowed(&self, series: &SeriesSet, matcher: &Matcher, name: NameId) -> SeriesSet {
+    /// Filters series by a matcher. `accept` gets those that have the label, and returns those whose value is accepted.
+    fn narrowed(&self, series: &SeriesSet, matcher: &Matcher, accept: impl FnOnce(&SeriesSet, NameId) -> SeriesSet) -> SeriesSet {
+        let mut passing = if matcher.matches("") { series.clone() } else { SeriesSet::default() };
+        let Some(name) = self.pairs.name_id(&matcher.name) else { return passing };
         let mut labeled = series.clone();
         labeled.intersect_with(&self.pairs.name(name).series);
-        let mut passing = SeriesSet::default();
-        if matcher.matches("") {
-            passing = series.clone();
-            passing.subtract(&labeled);
-        }
         if labeled.is_empty() {
             return passing;
         }
-        let mut accepted = SeriesSet::default();
-        match &*matcher.shape() {
-            Shape::Everything | Shape::NonEmpty => accepted = labeled.clone(),
-            _ => match self.accepted_pairs(matcher, name, labeled.len() * PAIRS_PER_LOOK) {
-                Some(pairs) => pairs.iter().for_each(|pair| self.pairs.pair(*pair).posting.add_common(&labeled, &mut accepted)),
-                None => accepted = self.accepted_series(&labeled, matcher, name),
-            },
-        }
+        passing.subtract(&labeled);
+        let mut accepted = accept(&labeled, name);
         if !matcher.op.is_equal() {
             labeled.subtract(&accepted);
             accepted = labeled;
         }
         passing.unite_with(&accepted);
         passing
+    }
+
+    /// The series whose value of `name` is accepted, ignoring negation. All must have the label.
+    fn accepted(&self, labeled: &SeriesSet, matcher: &Matcher, name: NameId) -> SeriesSet {
+        if matches!(*matcher.shape(), Shape::Everything | Shape::NonEmpty) {
+            return labeled.clone();
+        }
+        let Some(pairs) = self.accepted_pairs(matcher, name, labeled.len() * PAIRS_PER_LOOK) else {
+            return self.accepted_series(labeled, matcher, name);
+        };
+        let mut accepted = SeriesSet::default();
+        until_overdue(pairs.iter(), matcher).for_each(|pair| self.pairs.pair(*pair).posting.add_common(labeled, &mut accepted));
+        accepted
     }
 
     /// Filters a few series by reading their value of `name`, ignoring negation. All must have the label.
@@ -102,20 +119,19 @@ impl Index {
         };
         // Neighbours often have the same value.
         let mut before = None;
-        let mut series = labeled.to_vec();
-        series.retain(|&series| {
+        let series = until_overdue(labeled.to_vec().into_iter(), matcher).filter(|&series| {
             let mut pairs = self.pair_list(series).unwrap_or_default().iter();
             pairs.find(|&&pair| self.pairs.pair(pair).name == name).is_some_and(|&pair| match before {
                 Some((same, accepted)) if same == pair => accepted,
                 _ => before.insert((pair, accepts(pair))).1,
             })
         });
-        SeriesSet::of(&series)
+        SeriesSet::of(&series.collect::<Vec<_>>())
     }
 
-    /// As `select_set`, sorted as sealed chunks are: by metric, then by series number.
-    pub fn select(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
-        let mut series = self.select_set(matchers, start_ms, end_ms).to_vec();
+    /// As `active_of`, sorted as sealed chunks are: by metric, then by series number.
+    pub fn select(&self, matching: SeriesSet, start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
+        let mut series = self.active_of(matching, start_ms, end_ms).to_vec();
         let metric_of = self.metrics();
         if !series.is_sorted_by_key(|&id| metric_of[id as usize]) {
             series.sort_by_key(|&id| (metric_of[id as usize], id));
@@ -149,7 +165,7 @@ impl Index {
             Shape::Literals(literals) => pairs.extend(literals.iter().filter_map(|literal| self.pairs.pair_id(name, literal))),
             Shape::Prefixes(prefixes) => {
                 let candidates = prefixes.iter().flat_map(|prefix| self.pairs.with_prefix(name, prefix));
-                for (looked_at, (value, pair)) in candidates.enumerate() {
+                for (looked_at, (value, pair)) in until_overdue(candidates, matcher).enumerate() {
                     if looked_at == most {
                         return None;
                     }
@@ -164,6 +180,38 @@ impl Index {
         }
         Some(Arc::new(pairs))
     }
+}
+
+/// As [`Index::matching`], but calls `lock` anew for each short step. Series that are added meanwhile may be left out.
+pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
+    let resolved = Matcher::without_patterns(matchers, |name| lock().all_values(name));
+    let (equal, others): (Vec<_>, Vec<_>) = resolved.into_iter().partition(is_equality);
+    let mut selected = lock().matching(&equal);
+    for matcher in &others {
+        let mut found = SeriesSet::default();
+        if let Shape::Literals(literals) = &*matcher.shape() {
+            for values in literals.chunks(VALUES_AT_ONCE) {
+                matcher.checkpoint();
+                if selected.is_empty() || matcher.is_overdue() {
+                    return SeriesSet::default();
+                }
+                lock().add_with_values(&selected, &matcher.name, values, &mut found);
+            }
+        }
+        selected = lock().narrowed_to(&selected, matcher, found);
+    }
+    selected
+}
+
+/// Whether the matcher selects the postings of one label.
+fn is_equality(matcher: &Matcher) -> bool {
+    matcher.op == MatchOp::Equal && !matcher.value.is_empty()
+}
+
+/// The items, until the matcher's deadline has passed.
+fn until_overdue<T>(items: impl Iterator<Item = T>, matcher: &Matcher) -> impl Iterator<Item = T> {
+    let is_due = |number: usize| number % VALUES_AT_ONCE == VALUES_AT_ONCE - 1;
+    items.enumerate().take_while(move |(number, _)| !(is_due(*number) && matcher.is_overdue())).map(|(_, item)| item)
 }
 
 /// `None` for no postings.

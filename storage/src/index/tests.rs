@@ -1,8 +1,10 @@
 //! The index against naive matching over all label sets.
 
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
-use model::matcher::{MatchOp, Matcher};
+use model::matcher::{MatchOp, Matcher, RegexDeadline};
 use proptest::prelude::*;
 
 use super::definitions::{Segment, SegmentBuilder};
@@ -27,6 +29,11 @@ fn index_of<'s>(sets: impl IntoIterator<Item = &'s LabelSet>) -> Index {
     }
     drop(adder);
     index
+}
+
+/// What listings take for these matchers.
+fn matching(index: &Index, matchers: &[Matcher]) -> Option<SeriesSet> {
+    (!matchers.is_empty()).then(|| index.matching(matchers))
 }
 
 /// One series as a range.
@@ -85,7 +92,7 @@ proptest! {
         let expected: Vec<&LabelSet> = sets.iter().filter(there).map(|(labels, _)| labels).collect();
         // Ask twice: the second time the regex cache answers.
         for _ in 0..2 {
-            let selected = index.select(&matchers, start, end);
+            let selected = index.select(index.matching(&matchers), start, end);
             let mut ids: Vec<u32> = selected.clone();
             ids.sort_unstable();
             let naive = sets.iter().enumerate().filter(|(_, set)| there(set)).map(|(id, _)| id as u32);
@@ -94,22 +101,25 @@ proptest! {
         }
         let resolved = Matcher::without_patterns(&matchers, |name| index.all_values(name));
         prop_assert!(!resolved.iter().any(Matcher::runs_pattern));
-        prop_assert_eq!(index.select(&resolved, start, end), index.select(&matchers, start, end));
+        prop_assert_eq!(index.select(index.matching(&resolved), start, end), index.select(index.matching(&matchers), start, end));
+        prop_assert_eq!(matching_in_steps(&matchers, || &index).to_vec(), index.matching(&matchers).to_vec());
+        let many: Vec<Matcher> = matchers.iter().cycle().take(300).cloned().collect();
+        prop_assert_eq!(matching_in_steps(&many, || &index).to_vec(), index.matching(&matchers).to_vec());
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
-        prop_assert_eq!(texts(&index.label_names(&matchers, start, end, usize::MAX).sorted()), names);
+        prop_assert_eq!(texts(&index.label_names(matching(&index, &matchers), start, end, usize::MAX).sorted()), names);
         let mut values: Vec<String> = expected.iter().filter_map(|labels| labels.get("a").cloned()).collect();
         values.sort_unstable();
         values.dedup();
-        prop_assert_eq!(texts(&index.label_values("a", &matchers, start, end, usize::MAX).sorted()), values.clone());
-        let one = index.label_values("a", &matchers, start, end, 1).sorted();
+        prop_assert_eq!(texts(&index.label_values("a", matching(&index, &matchers), start, end, usize::MAX).sorted()), values.clone());
+        let one = index.label_values("a", matching(&index, &matchers), start, end, 1).sorted();
         prop_assert_eq!(texts(&one), values.iter().take(1).cloned().collect::<Vec<_>>());
-        let counts = index.label_value_counts("a", &matchers, start, end);
+        let counts = index.label_value_counts("a", matching(&index, &matchers), start, end);
         let with = |value: &str| expected.iter().filter(|labels| labels.get("a").is_some_and(|found| found == value)).count() as u64;
         let naive: Vec<(Arc<str>, u64)> = values.iter().map(|value| (value.as_str().into(), with(value))).collect();
         prop_assert_eq!(counts, naive);
-        prop_assert_eq!(index.count(&matchers, start, end), expected.len() as u64);
+        prop_assert_eq!(index.count(matching(&index, &matchers), start, end), expected.len() as u64);
     }
 
     /// Beside an equality other matchers are evaluated in other ways, which depend on how many series it leaves.
@@ -161,7 +171,7 @@ proptest! {
             [(MatchOp::Equal, value.as_str()), (MatchOp::NotEqual, value), (MatchOp::Regex, ".+")].map(|(op, value)| [Matcher::new(op, name.as_str(), value).unwrap()])
         });
         let matchers: Vec<_> = matchers.collect();
-        let answers = |index: &Index| matchers.iter().map(|matcher| index.select(matcher, 0, 1)).collect::<Vec<_>>();
+        let answers = |index: &Index| matchers.iter().map(|matcher| index.select(index.matching(matcher), 0, 1)).collect::<Vec<_>>();
         let expected = answers(&index);
         let mut copy = Index::default();
         copy.copy_series(&index, half.min(index.len()), &gone);
@@ -220,6 +230,37 @@ fn many_patterns_of_one_label_copy_its_values_once() {
     assert!(resolved[0].matches("host-300") && resolved[0].matches("") && !resolved[0].matches("host-299"));
 }
 
+/// 3 000 series, each with its own value of `pod`.
+fn pods() -> Index {
+    let labels = |pod: u32| LabelSet::from([("__name__".to_owned(), "m".to_owned()), ("pod".to_owned(), format!("pod-{pod}"))]);
+    index_of(&(0..3000).map(labels).collect::<Vec<_>>())
+}
+
+/// Only patterns that ran used to notice it, so 32 lists of values or cached patterns held the lock for seconds.
+#[test]
+fn a_matcher_of_any_kind_notices_its_deadline() {
+    let index = pods();
+    for (op, value) in [(MatchOp::NotEqual, "a"), (MatchOp::Regex, "pod-1|pod-2"), (MatchOp::Regex, ".+"), (MatchOp::NotRegex, "x.*")] {
+        let deadline = RegexDeadline::new(Instant::now(), None, drop);
+        let overdue = Matcher::with_deadline(&[Matcher::new(op, "pod", value).unwrap()], &deadline);
+        index.matching(&[vec![Matcher::equal("__name__", "m")], overdue].concat());
+        assert!(deadline.is_missed(), "pod{op}{value}");
+    }
+}
+
+#[test]
+fn the_lock_is_released_between_a_few_values_and_series_may_be_removed_meanwhile() {
+    let (index, locks) = (RefCell::new(pods()), Cell::new(0));
+    let lock = || {
+        if locks.replace(locks.get() + 1) == 10 {
+            index.borrow_mut().remove(&SeriesSet::of(&[0, 2999]));
+        }
+        index.borrow()
+    };
+    let selected = matching_in_steps(&[Matcher::new(MatchOp::NotRegex, "pod", ".*-5").unwrap()], lock);
+    assert_eq!(selected.to_vec(), (1..2999).filter(|pod| *pod != 5).collect::<Vec<u32>>());
+}
+
 #[test]
 fn values_that_come_later_are_found_by_a_remembered_pattern() {
     let mut index = Index::default();
@@ -227,10 +268,10 @@ fn values_that_come_later_are_found_by_a_remembered_pattern() {
     let matcher = [Matcher::new(MatchOp::Regex, "a", ".*x").unwrap()];
     index.adder().add(&canonical(&one("1x")));
     index.mark_active(0, one_series(0));
-    assert_eq!(index.select(&matcher, i64::MIN, i64::MAX), [0]);
+    assert_eq!(index.select(index.matching(&matcher), i64::MIN, i64::MAX), [0]);
     index.adder().add(&canonical(&one("2x")));
     index.adder().add(&canonical(&one("2y")));
-    assert_eq!(index.select(&matcher, i64::MIN, i64::MAX), [0, 1]);
+    assert_eq!(index.select(index.matching(&matcher), i64::MIN, i64::MAX), [0, 1]);
 }
 
 #[test]
@@ -244,11 +285,11 @@ fn expired_series_are_not_listed() {
     index.mark_active(2, one_series(2));
     assert!(index.forget_days_before(2) && !index.forget_days_before(2));
     let ever = (0, 100 * DAY_MS);
-    assert_eq!(texts(&index.label_names(&[], ever.0, ever.1, 3).sorted()), ["__name__", "both", "young"]);
-    assert_eq!(texts(&index.label_names(&[], ever.0, ever.1, 2).sorted()), ["__name__", "both"]);
-    assert_eq!(index.select(&[Matcher::equal("__name__", "m")], ever.0, ever.1), [1, 2]);
-    assert!(index.label_values("old", &[], ever.0, ever.1, usize::MAX).sorted().is_empty());
-    assert_eq!((index.count(&[], ever.0, ever.1), index.count(&[], i64::MIN, i64::MAX)), (2, 2));
+    assert_eq!(texts(&index.label_names(None, ever.0, ever.1, 3).sorted()), ["__name__", "both", "young"]);
+    assert_eq!(texts(&index.label_names(None, ever.0, ever.1, 2).sorted()), ["__name__", "both"]);
+    assert_eq!(index.select(index.matching(&[Matcher::equal("__name__", "m")]), ever.0, ever.1), [1, 2]);
+    assert!(index.label_values("old", None, ever.0, ever.1, usize::MAX).sorted().is_empty());
+    assert_eq!((index.count(None, ever.0, ever.1), index.count(None, i64::MIN, i64::MAX)), (2, 2));
 }
 
 #[test]
@@ -260,15 +301,18 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
         index.mark_active(0, one_series(series));
     }
     // 100 series for 200 values: by way of the series. 400 series: by way of the values.
-    let few = index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, usize::MAX).sorted();
+    let few = index.label_values("pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, usize::MAX).sorted();
     let naive: std::collections::BTreeSet<String> =
         (0..400).filter(|series| series % 4 == 1).map(|series| format!("p{}", series % 200)).collect();
     assert_eq!(texts(&few), naive.into_iter().collect::<Vec<_>>());
     assert_eq!(
-        index.label_values("pod", &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()], 0, 0, usize::MAX).sorted().len(),
+        index
+            .label_values("pod", matching(&index, &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()]), 0, 0, usize::MAX)
+            .sorted()
+            .len(),
         200
     );
-    assert_eq!(index.label_values("pod", &[Matcher::equal("__name__", "m1")], 0, 0, 3).sorted(), few[..3]);
+    assert_eq!(index.label_values("pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, 3).sorted(), few[..3]);
 }
 
 /// Prints how long listings take over a million series: 1000 metrics, 100 000 pods, 50 jobs.
@@ -298,13 +342,13 @@ fn a_million_series_are_listed_in_no_time() {
     ];
     for (what, matchers, (start, end)) in questions {
         let begin = std::time::Instant::now();
-        let names = index.label_names(matchers, start, end, usize::MAX).sorted().len();
+        let names = index.label_names(matching(&index, matchers), start, end, usize::MAX).sorted().len();
         let took_names = begin.elapsed();
         let begin = std::time::Instant::now();
-        let pods = index.label_values("pod", matchers, start, end, usize::MAX).sorted().len();
+        let pods = index.label_values("pod", matching(&index, matchers), start, end, usize::MAX).sorted().len();
         let took_pods = begin.elapsed();
         let begin = std::time::Instant::now();
-        let first = index.label_values("__name__", matchers, start, end, 10).sorted().len();
+        let first = index.label_values("__name__", matching(&index, matchers), start, end, 10).sorted().len();
         println!("{what}: {names} names {took_names:?}, {pods} pods {took_pods:?}, {first} first metrics {:?}", begin.elapsed());
     }
 }

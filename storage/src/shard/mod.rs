@@ -183,7 +183,9 @@ impl Shard {
     /// Series that pass all matchers and received samples on a day of `start_ms..=end_ms`, in the order
     /// in which a `Reader` reads them best.
     pub fn select(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>> {
-        Ok(self.state().read_index(matchers, |index, matchers| index.select(matchers, start_ms, end_ms)))
+        let state = self.state();
+        let matching = state.matching(matchers);
+        Ok(state.series.index().select(matching, start_ms, end_ms))
     }
 
     /// The labels of a series; `None` when there is no such series.
@@ -207,22 +209,22 @@ impl Shard {
 
     /// The first `limit` names of labels of the series that pass all matchers (of all series without any), sorted.
     pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matchers| index.label_names(matchers, start_ms, end_ms, limit)).sorted()
+        self.state().read_index(matchers, |index, matching| index.label_names(matching, start_ms, end_ms, limit)).sorted()
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
     pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matchers| index.label_values(name, matchers, start_ms, end_ms, limit)).sorted()
+        self.state().read_index(matchers, |index, matching| index.label_values(name, matching, start_ms, end_ms, limit)).sorted()
     }
 
     /// Values of a label as `label_values`, each with how many of the series have it.
     pub fn label_value_counts(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
-        self.state().read_index(matchers, |index, matchers| index.label_value_counts(name, matchers, start_ms, end_ms))
+        self.state().read_index(matchers, |index, matching| index.label_value_counts(name, matching, start_ms, end_ms))
     }
 
     /// How many series pass all matchers and received samples on a day of `start_ms..=end_ms`.
     pub fn count(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
-        self.state().read_index(matchers, |index, matchers| index.count(matchers, start_ms, end_ms))
+        self.state().read_index(matchers, |index, matching| index.count(matching, start_ms, end_ms))
     }
 
     /// The extent of the samples that are only in memory. Visits every series.
@@ -267,7 +269,7 @@ impl Shard {
     pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Arc<Exemplar>>)> {
         let state = self.state();
         let mut selected = SeriesSet::default();
-        selectors.iter().for_each(|matchers| selected.unite_with(&state.read_index(matchers, |index, matchers| index.matching(matchers))));
+        selectors.iter().for_each(|matchers| selected.unite_with(&state.matching(matchers)));
         let known = state.exemplars.lock();
         let index = state.series.index();
         let series = known.exemplars.series().filter(|series| selected.contains(*series));
