@@ -193,9 +193,10 @@ impl Budget {
         Ok(charge)
     }
 
-    /// Reserves `lists` lists of one number per step, which are held while something else is evaluated.
+    /// Reserves `lists` lists of one number per step, which are held while something else is evaluated. Checks the deadline even
+    /// for few steps, because a query may have thousands of operators.
     pub fn hold_numbers(&self, steps: usize, lists: usize) -> Result<Charge<'_>, QueryError> {
-        self.check_work(steps)?;
+        self.check_time()?;
         let mut charge = self.charge();
         charge.add_bytes(steps * lists * size_of::<f64>())?;
         Ok(charge)

@@ -107,6 +107,16 @@ fn a_window_of_histograms_checks_the_deadline_as_its_sum_grows() {
 }
 
 #[test]
+fn many_operators_on_scalars_check_the_deadline_although_the_steps_are_few() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let checkpoint: fn(std::time::Instant) = |_| CHECKS.store(CHECKS.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    let query = parse(&format!("time(){}", " atan2 time()".repeat(50)), ParserOptions::default()).unwrap();
+    Engine::default().instant(&MemorySource::new(), &query, 0, &options).unwrap();
+    assert!(CHECKS.load(Ordering::Relaxed) >= 50);
+}
+
+#[test]
 fn a_label_that_doubles_ends_at_the_budget_or_at_one_mebibyte() {
     let doubled = |inner: String, _| format!(r#"label_join({inner}, "x", "", "x", "x")"#);
     let query = (0..36).fold(r#"label_replace(vector(1), "x", "a", "", "")"#.to_owned(), doubled);
