@@ -1,6 +1,5 @@
 //! Exemplars and metadata over all shards, for `/api/v1/query_exemplars` and `/api/v1/metadata`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::labels::{Label, Labels};
@@ -32,19 +31,39 @@ pub struct ExemplarScope {
 /// The exemplars of one series, in the order of time.
 pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
 
-/// The entries of each metric, latest first. Their texts are shared with the local replicas.
-pub type MetadataByMetric = BTreeMap<String, Vec<Arc<Metadata>>>;
+/// Entries sorted by metric, and for each metric the latest first. Their texts are shared with the local replicas.
+#[derive(Debug, Default)]
+pub struct MetadataByMetric(Vec<Arc<Metadata>>);
+
+impl MetadataByMetric {
+    pub fn all(&self) -> &[Arc<Metadata>] {
+        &self.0
+    }
+
+    /// The entries of one metric.
+    pub fn get(&self, metric: &str) -> &[Arc<Metadata>] {
+        let rest = &self.0[self.0.partition_point(|entry| entry.metric.as_str() < metric)..];
+        &rest[..rest.iter().take_while(|entry| entry.metric == metric).count()]
+    }
+}
 
 impl Runner {
     /// Series with exemplars in the scope, sorted by labels. Fails if their labels take more than `query.memory_bytes`.
     pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<Vec<SeriesExemplars>>, QueryFailure> {
         let (consistency, mut bytes_left) = (scope.consistency, self.memory_bytes_max());
         let of_shard = move |source: &ClusterSource, shard| {
-            let series = exemplars_of_shard(source, &scope, shard)?;
-            if source.replicas.local(shard).is_none() {
-                charge(exemplar_bytes(&series), &mut bytes_left)?;
+            let Some(replica) = source.replicas.local(shard) else {
+                let series = remote_exemplars(source, &scope, shard)?;
+                return charge(label_bytes(&series) + exemplar_bytes(&series), &mut bytes_left).map(|()| series);
+            };
+            let select = |selectors: &[Vec<Matcher>]| replica.exemplars(selectors, scope.start_ms, scope.end_ms);
+            let mut found = Vec::new();
+            for series in select_any_until(&scope.selectors, &source.deadline, select)? {
+                source.deadline.check("reading the labels of exemplars")?;
+                charge(label_bytes(std::slice::from_ref(&series)), &mut bytes_left)?;
+                found.push(series);
             }
-            charge(label_bytes(&series), &mut bytes_left).map(|()| series)
+            Ok(found)
         };
         let (mut answer, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
         answer.sort_by(|left: &SeriesExemplars, right| left.0.cmp(&right.0));
@@ -66,12 +85,9 @@ impl Runner {
                 charge(metadata_bytes(&entries), &mut bytes_left).map(|()| entries)
             }
         };
-        let (items, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
-        let mut by_metric: MetadataByMetric = BTreeMap::new();
-        for entry in items {
-            by_metric.entry(entry.metric.clone()).or_default().push(entry);
-        }
-        Ok((by_metric, warnings))
+        let (mut entries, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
+        entries.sort_by(|left: &Arc<Metadata>, right| left.metric.cmp(&right.metric));
+        Ok((MetadataByMetric(entries), warnings))
     }
 
     /// Runs `of_shard` for every shard on a blocking thread and concatenates the results.
@@ -122,20 +138,11 @@ pub fn metadata_bytes(entries: &[Arc<Metadata>]) -> usize {
     entries.iter().map(|entry| size_of::<Metadata>() + entry.metric.len() + entry.help.len() + entry.unit.len()).sum()
 }
 
-/// Subtracts what one shard returned from `bytes_left`.
+/// Subtracts what was read from `bytes_left`.
 fn charge(bytes: usize, bytes_left: &mut usize) -> Result<(), SourceError> {
     let text = "the result takes more than query.memory_bytes; select fewer series or one metric";
     *bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| SourceError::TooLarge(text.to_owned()))?;
     Ok(())
-}
-
-fn exemplars_of_shard(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
-    if let Some(replica) = source.replicas.local(shard) {
-        return select_any_until(&scope.selectors, &source.deadline, |selectors| {
-            replica.exemplars(selectors, scope.start_ms, scope.end_ms)
-        });
-    }
-    remote_exemplars(source, scope, shard)
 }
 
 fn remote_exemplars(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {

@@ -214,10 +214,13 @@ impl Query for PeerService {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
             let found =
                 select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
-            let found = found.map_err(status)?;
-            let bytes = label_bytes(&found) + exemplar_bytes(&found);
-            check_label_bytes(bytes)?;
-            let series = found.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars));
+            let (mut kept, mut bytes) = (Vec::new(), 0);
+            for series in found.map_err(status)? {
+                bytes += label_bytes(std::slice::from_ref(&series)) + exemplar_bytes(std::slice::from_ref(&series));
+                check_label_bytes(bytes)?;
+                kept.push(series);
+            }
+            let series = kept.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars));
             large_answer(bytes, || wire::ExemplarsAnswer { series: series.collect() })
         });
         job.await

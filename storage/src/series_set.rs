@@ -117,6 +117,11 @@ impl SeriesSet {
         self.bitmap.shrink_to_fit();
     }
 
+    /// Prepares the set for many intersections with small ones. Each of those would walk all of its runs, up to 32 768 for 65 536 series.
+    pub fn remove_runs(&mut self) {
+        self.bitmap.remove_run_compression();
+    }
+
     /// Bytes that `from_bytes` reads, in Roaring's portable format.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut compact = self.bitmap.clone();

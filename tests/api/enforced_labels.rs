@@ -165,6 +165,10 @@ async fn a_deletion_keeps_to_the_enforced_label_and_to_its_bounds() -> TestResul
     let series = json!([element("x", &[("team", "a")], at, 1), element("x", &[("team", "b")], at, 2)]);
     expect_status(&client.ingest(&series).await?, 204);
     expect_status(&client.post("/api/v1/admin/tsdb/delete_series?match[]=x&end=%END%", &[], "").await?, 400);
+    for (matchers, status) in [(255, 204), (256, 400)] {
+        let selector = format!("x{{{}}}", vec!["team=~\".*c\""; matchers].join(","));
+        expect_status(&client.send_form("POST", "/api/v1/admin/tsdb/delete_series", &[("match[]", &selector)]).await?, status);
+    }
     expect_status(&client.post("/api/v1/admin/tsdb/delete_series?match[]=x&extra_label=team=a", &[], "").await?, 204);
     assert_eq!(client.number("sum(x)", at as f64).await?, Some(2.0));
     cluster.finish()

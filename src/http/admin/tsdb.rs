@@ -56,6 +56,9 @@ pub async fn delete_series(
         return Err(Failure::parameter("match[]", "a selector needs at least one matcher; {__name__=~\".*\"} selects everything"));
     }
     enforce(&mut selectors, &app, &params)?;
+    if selectors.iter().any(|selector| selector.len() > Deletion::MATCHERS_MAX) {
+        return Err(Failure::bad_data(format!("a selector of a deletion may have at most {} matchers", Deletion::MATCHERS_MAX)));
+    }
     try_patterns(&app, &read, &selectors).await?;
     let deletions: Vec<_> = selectors.into_iter().map(|matchers| Deletion { matchers, start_ms, end_ms }).collect();
     app.writer.delete(&deletions).await?;

@@ -90,46 +90,60 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let consistency = request::consistency(&app, &params, &headers)?;
     let (mut found, warnings) = app.queries.metadata(metric.map(str::to_string), consistency, &read.admitted).await?;
     let family = metric.and_then(|metric| SUFFIXES.iter().find_map(|(_, suffix)| metric.strip_suffix(suffix)));
-    if let Some(family) = family.filter(|_| found.is_empty()) {
+    if let Some(family) = family.filter(|_| found.all().is_empty()) {
         found = app.queries.metadata(Some(family.to_string()), consistency, &read.admitted).await?.0;
     }
     let mut selectors = Vec::new();
     enforced_matchers::enforce(&mut selectors, &app, &params)?;
-    let (is_restricted, suffixed) = (!selectors.is_empty(), with_suffixes(&found));
-    if is_restricted || !suffixed.is_empty() {
+    let is_restricted = !selectors.is_empty();
+    let mut listed: Vec<Listed> = found.all().iter().map(|entry| Listed { suffixed: None, entry: Arc::clone(entry) }).collect();
+    if is_restricted || found.all().iter().any(|entry| missing_suffix(entry).is_some()) {
         let names = metric_names(&app, &read, Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency }).await?;
-        found.extend(suffixed.into_iter().filter(|(metric, _)| names.contains(metric.as_str())));
         // Metadata has no labels, so a request that is restricted to certain series gets the metadata of their metric names.
-        found.retain(|metric, _| !is_restricted || names.contains(metric.as_str()));
+        listed.retain(|listed| !is_restricted || names.contains(listed.name()));
+        listed.extend(names.iter().flat_map(|name| of_family(&found, name)));
+        listed.sort_by(|left, right| left.name().cmp(right.name()));
     }
-    found.retain(|name, _| metric.is_none_or(|metric| metric == name));
+    listed.retain(|listed| metric.is_none_or(|metric| metric == listed.name()));
     let metrics = usize::try_from(most).unwrap_or(usize::MAX);
     let entries = usize::try_from(most_of_metric).ok().filter(|&most| most > 0).unwrap_or(usize::MAX);
     let annotations = ResponseAnnotations { warnings, infos: Vec::new() };
-    envelope::success(read, annotations, found.len() * 4, move |out| {
+    envelope::success(read, annotations, listed.len() * 4, move |out| {
         out.write_all(b"{")?;
-        for (at, (metric, list)) in found.iter().take(metrics).enumerate() {
-            write!(out, "{}{}:", if at == 0 { "" } else { "," }, json!(metric))?;
-            envelope::write_array(out, list.iter().take(entries).map(|entry| metadata_json(entry)))?;
+        for (at, list) in listed.chunk_by(|left, right| left.name() == right.name()).take(metrics).enumerate() {
+            write!(out, "{}{}:", if at == 0 { "" } else { "," }, json!(list[0].name()))?;
+            envelope::write_array(out, list.iter().take(entries).map(|listed| metadata_json(&listed.entry)))?;
         }
         out.write_all(b"}")
     })
     .await
 }
 
-/// Lists counter and info families under their suffixed names, unless those names have their own metadata.
-fn with_suffixes(found: &MetadataByMetric) -> Vec<(String, Vec<Arc<Metadata>>)> {
-    let mut suffixed = Vec::new();
-    for (metric_type, suffix) in SUFFIXES {
-        for (family, entries) in found.iter().filter(|(family, _)| !family.ends_with(suffix)) {
-            let entries: Vec<_> = entries.iter().filter(|entry| entry.metric_type == metric_type).cloned().collect();
-            let name = format!("{family}{suffix}");
-            if !entries.is_empty() && !found.contains_key(&name) {
-                suffixed.push((name, entries));
-            }
-        }
+/// An entry of the response. It copies no text: there may be hundreds of thousands.
+struct Listed {
+    /// The name of the family's series, if the entry is listed under that.
+    suffixed: Option<Arc<str>>,
+    entry: Arc<Metadata>,
+}
+
+impl Listed {
+    fn name(&self) -> &str {
+        self.suffixed.as_deref().unwrap_or(&self.entry.metric)
     }
-    suffixed
+}
+
+/// The suffix that the series of this family have, and its name lacks.
+fn missing_suffix(entry: &Metadata) -> Option<&'static str> {
+    let (_, suffix) = SUFFIXES.into_iter().find(|(metric_type, _)| *metric_type == entry.metric_type)?;
+    (!entry.metric.ends_with(suffix)).then_some(suffix)
+}
+
+/// The entries of the counter or info family whose series have this name, unless the name has metadata of its own.
+fn of_family(found: &MetadataByMetric, name: &Arc<str>) -> Vec<Listed> {
+    let split = SUFFIXES.into_iter().find_map(|(_, suffix)| Some((name.strip_suffix(suffix)?, suffix)));
+    let Some((family, suffix)) = split.filter(|_| found.get(name).is_empty()) else { return Vec::new() };
+    let entries = found.get(family).iter().filter(|entry| missing_suffix(entry) == Some(suffix));
+    entries.map(|entry| Listed { suffixed: Some(Arc::clone(name)), entry: Arc::clone(entry) }).collect()
 }
 
 async fn metric_names(app: &App, read: &Read, scope: Scope) -> Result<BTreeSet<Arc<str>>, Failure> {

@@ -2,7 +2,6 @@
 //! batches of results, then a line that says whether there are more.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -102,7 +101,7 @@ impl Search {
             return Err(format!("limit {limit} exceeds the configured maximum ({limit_max}, see --web.search.max-limit)"));
         }
         let batch = positive(params, "batch_size")?.unwrap_or(BATCH_DEFAULT);
-        Ok(Search { filter, order, shows_score, start_ms, end_ms, limit, batch, metadata: BTreeMap::new() })
+        Ok(Search { filter, order, shows_score, start_ms, end_ms, limit, batch, metadata: MetadataByMetric::default() })
     }
 
     async fn answer(
@@ -178,7 +177,7 @@ impl Search {
         if self.shows_score {
             record["score"] = json!(score);
         }
-        if let Some(metadata) = self.metadata.get(&**text).and_then(|entries| entries.first()) {
+        if let Some(metadata) = self.metadata.get(text).first() {
             let fields = [("type", metadata.metric_type.as_str()), ("help", &metadata.help), ("unit", &metadata.unit)];
             fields.into_iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| record[name] = json!(text));
         }

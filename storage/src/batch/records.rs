@@ -28,8 +28,6 @@ use crate::series_set::SeriesSet;
 pub const RECORDS_MAX: usize = 1 << 20;
 /// The most series in one removal; the index is locked while they are removed.
 pub const REMOVED_MAX: usize = 1 << 16;
-/// The most matchers of one deletion.
-const MATCHERS_MAX: usize = 256;
 /// Bytes of the longest text: a regular expression.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
@@ -52,6 +50,11 @@ pub struct Deletion {
     pub start_ms: i64,
     /// Unix milliseconds, inclusive.
     pub end_ms: i64,
+}
+
+impl Deletion {
+    /// The most matchers of one deletion. A batch with more is refused as corrupt.
+    pub const MATCHERS_MAX: usize = 256;
 }
 
 /// One of the two steps that remove series without samples from the index; see `shard::series_removal`.
@@ -273,7 +276,7 @@ pub(crate) fn read_metadata_entry(cursor: &mut Cursor<'_>) -> Result<Metadata> {
 /// Reads all deletions.
 pub(super) fn read_deletions(body: &[u8]) -> Result<Vec<Deletion>> {
     read_all(body, |cursor| {
-        let count = cursor.count(MATCHERS_MAX)?;
+        let count = cursor.count(Deletion::MATCHERS_MAX)?;
         if count == 0 {
             return Err(cursor.corrupt("a deletion without matchers"));
         }

@@ -87,9 +87,27 @@ impl Index {
 
     /// The series a listing is limited to; `None` when it is all of them.
     fn scope(&self, matching: Option<SeriesSet>, start_ms: i64, end_ms: i64) -> Option<SeriesSet> {
-        match matching {
-            Some(series) => Some(self.active_of(series, start_ms, end_ms)),
-            None => self.active_between(start_ms, end_ms),
-        }
+        let mut scope = match matching {
+            Some(series) => self.active_of(series, start_ms, end_ms),
+            None => self.active_between(start_ms, end_ms)?,
+        };
+        scope.remove_runs();
+        Some(scope)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With 15 000 runs, listing a million label names held the index's lock for nine seconds.
+    #[test]
+    fn a_scope_has_no_runs() {
+        let mut series = SeriesSet::below(100);
+        (100..30_000).step_by(2).for_each(|number| series.insert(number));
+        assert!(series.memory_bytes() > 50_000, "four bytes for each run");
+        let scope = Index::default().scope(Some(series.clone()), i64::MIN, i64::MAX).unwrap();
+        assert_eq!(scope.to_vec(), series.to_vec());
+        assert!(scope.memory_bytes() < 9000, "a bit for each series");
     }
 }

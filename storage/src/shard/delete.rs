@@ -5,6 +5,7 @@
 use model::matcher::Matcher;
 
 use crate::batch::Deletion;
+use crate::index::matching_in_steps;
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
 
@@ -14,7 +15,11 @@ impl ShardState {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
         Matcher::analyze(&deletion.matchers);
         // Include inactive series: the loaded activity may be newer than this entry, while replay has restored their samples.
-        let series = self.series.index().matching(&deletion.matchers);
+        let series = match Matcher::are_many(&deletion.matchers) {
+            // As in the query with which the deletion was tried first. Both ways select the same series.
+            true => matching_in_steps(&deletion.matchers, || self.series.index()),
+            false => self.series.index().matching(&deletion.matchers),
+        };
         if series.is_empty() || start_ms > end_ms {
             return SeriesSet::default();
         }

@@ -171,7 +171,7 @@ mod tests {
             shard.release(frozen);
         }
         assert!(shard.take_looked_up());
-        assert!(!shard.exemplars(&[matchers], 0, i64::MAX).is_empty());
+        assert!(shard.exemplars(&[matchers], 0, i64::MAX).next().is_some());
         assert!(shard.compact(0).unwrap() > 0);
         engine.clean_tombstones(&|| true).unwrap();
         let (mut frames, mut import) = (shard.export().unwrap(), engine.import(0).unwrap());

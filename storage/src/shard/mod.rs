@@ -266,18 +266,25 @@ impl Shard {
     }
 
     /// Exemplars in `start_ms..=end_ms` of the series that pass all matchers of any selector, each with its labels; the oldest first.
-    pub fn exemplars(&self, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Vec<(Labels, Vec<Arc<Exemplar>>)> {
+    /// The labels are copied as the iterator advances, which holds no lock in between.
+    pub fn exemplars(
+        &self,
+        selectors: &[Vec<Matcher>],
+        start_ms: i64,
+        end_ms: i64,
+    ) -> impl Iterator<Item = (Labels, Vec<Arc<Exemplar>>)> + use<> {
         let state = self.state();
         let mut selected = SeriesSet::default();
         selectors.iter().for_each(|matchers| selected.unite_with(&state.matching(matchers)));
-        let known = state.exemplars.lock();
-        let index = state.series.index();
-        let series = known.exemplars.series().filter(|series| selected.contains(*series));
-        let found = series.filter_map(|series| {
-            let exemplars: Vec<Arc<Exemplar>> = known.exemplars.of_series(series, start_ms, end_ms).cloned().collect();
-            (!exemplars.is_empty()).then_some((index.labels(series)?, exemplars))
-        });
-        found.collect()
+        let found: Vec<(SeriesId, Vec<Arc<Exemplar>>)> = {
+            let known = state.exemplars.lock();
+            let series = known.exemplars.series().filter(|series| selected.contains(*series));
+            series.map(|series| (series, known.exemplars.of_series(series, start_ms, end_ms).cloned().collect())).collect()
+        };
+        found.into_iter().filter(|(_, exemplars)| !exemplars.is_empty()).filter_map(move |(series, exemplars)| {
+            let index = state.series.index();
+            if index.removed().contains(series) { None } else { index.labels(series).map(|labels| (labels, exemplars)) }
+        })
     }
 
     /// The metadata of one metric, or of all by name; for each the latest entry first.

@@ -317,7 +317,7 @@ impl History {
         }
         let whole = |replica: &Replica| {
             let shard = replica.shard();
-            let exemplars = shard.exemplars(&[vec![all()]], i64::MIN, i64::MAX);
+            let exemplars: Vec<_> = shard.exemplars(&[vec![all()]], i64::MIN, i64::MAX).collect();
             format!("{:x}, {} series, {exemplars:?}", shard.content_hash(i64::MIN).unwrap(), shard.series_count())
         };
         if whole(node) == whole(other) { Ok(()) } else { Err(format!("{} instead of {}", whole(node), whole(other))) }
