@@ -1,8 +1,8 @@
 //! Selects series by label matchers.
 //!
 //! Equality matchers come first: the smallest of their postings is intersected with the others. Each further matcher then filters the
-//! remaining series, which is far cheaper than building the union of its own postings. Every loop keeps to the matchers' deadline, because the
-//! caller holds the index's lock (`shard/matching.rs`).
+//! remaining series, which is far cheaper than building the union of its own postings. These filters stop at the matchers' deadline, because
+//! the caller holds the index's lock (`shard/matching.rs`).
 
 use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Index {
         series
     }
 
-    /// The series that pass all matchers, whenever they were active. Stops with any result once the matchers' deadline has passed.
+    /// The series that pass all matchers, whenever they were active. The result is invalid if the matchers' deadline was missed.
     pub fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
         if matchers.first().is_some_and(Matcher::is_overdue) {
             return SeriesSet::default();
