@@ -20,7 +20,7 @@ use crate::system::blocking::run_in_slot;
 use crate::system::mutex::Mutex;
 
 /// A frame holds about 256 KiB of series, but never splits one.
-const MESSAGE_BYTES_MAX: usize = 256 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// Fails if the labels that one node sends another for a shard take more than a message may.
 pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {

@@ -6,14 +6,16 @@ use model::labels::{Label, Labels};
 use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query as wire;
-use storage::{Exemplar, Metadata, MetricType};
+use storage::{Exemplar, Metadata, MetricType, Shard};
 
 use crate::config::Consistency;
-use crate::query::admission::{Admitted, Cancel};
+use crate::fairness::{FairBudget, Lease};
+use crate::query::admission::{Admitted, Cancel, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::label_queries::Found;
 use crate::query::runner::Runner;
-use crate::query::shards::convert::{labels_from_canonical, matchers_to_wire};
+use crate::query::shards::convert::{labels_from_canonical, labels_to_canonical, matchers_to_wire};
+use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::select_any_until;
 use crate::query::shards::source::ClusterSource;
 use crate::system::blocking::spawn_blocking;
@@ -32,41 +34,110 @@ pub struct ExemplarScope {
 pub type SeriesExemplars = (Labels, Vec<Arc<Exemplar>>);
 
 /// Entries sorted by metric, and for each metric the latest first. Their texts are shared with the local replicas.
-#[derive(Debug, Default)]
-pub struct MetadataByMetric(Vec<Arc<Metadata>>);
+pub struct MetadataByMetric {
+    entries: Vec<Arc<Metadata>>,
+    /// For the entries that peers have sent.
+    memory: ResultMemory,
+}
+
+impl Default for MetadataByMetric {
+    fn default() -> MetadataByMetric {
+        MetadataByMetric::new(0)
+    }
+}
 
 impl MetadataByMetric {
+    fn new(bytes_max: usize) -> MetadataByMetric {
+        MetadataByMetric { entries: Vec::new(), memory: ResultMemory::new(&LABEL_MEMORY, bytes_max) }
+    }
+
     pub fn all(&self) -> &[Arc<Metadata>] {
-        &self.0
+        &self.entries
     }
 
     /// The entries of one metric.
     pub fn get(&self, metric: &str) -> &[Arc<Metadata>] {
-        let rest = &self.0[self.0.partition_point(|entry| entry.metric.as_str() < metric)..];
+        let rest = &self.entries[self.entries.partition_point(|entry| entry.metric.as_str() < metric)..];
         &rest[..rest.iter().take_while(|entry| entry.metric == metric).count()]
     }
 }
 
+/// Series with their exemplars. The list counts against [`LABEL_MEMORY`] until it is dropped.
+pub struct ExemplarList {
+    series: Vec<SeriesExemplars>,
+    memory: ResultMemory,
+}
+
+/// What a result has copied. It counts against a limit of its own, and against a budget that it shares with other reads.
+struct ResultMemory {
+    lease: Lease,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl ResultMemory {
+    fn new(budget: &Arc<FairBudget>, bytes_max: usize) -> ResultMemory {
+        ResultMemory { lease: budget.share().lease(), bytes: 0, bytes_max }
+    }
+
+    fn grow(&mut self, bytes: usize) -> Result<(), SourceError> {
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max {
+            let limit = format!("{} bytes (query.memory_bytes, or the limit for a shard on another node)", self.bytes_max);
+            return Err(SourceError::TooLarge(format!("the result takes more than {limit}; select fewer series or one metric")));
+        }
+        hold_labels(&mut self.lease, bytes)
+    }
+}
+
+impl ExemplarList {
+    /// An empty list that may grow to `bytes_max`.
+    pub fn new(bytes_max: usize) -> ExemplarList {
+        ExemplarList { series: Vec::new(), memory: ResultMemory::new(&LABEL_MEMORY, bytes_max) }
+    }
+
+    pub fn series(&self) -> &[SeriesExemplars] {
+        &self.series
+    }
+
+    /// The memory of a copy of the list.
+    pub fn bytes(&self) -> usize {
+        self.memory.bytes
+    }
+
+    /// Adds the series of a local replica that match any selector. Both ends of the range are inclusive.
+    ///
+    /// Errors: `TooLarge` beyond the list's limit, `Unavailable` when other reads use the memory, `Timeout` or `Canceled`.
+    pub fn add_replica(
+        &mut self,
+        replica: &Shard,
+        selectors: &[Vec<Matcher>],
+        (start_ms, end_ms): (i64, i64),
+        deadline: &QueryDeadline,
+    ) -> Result<(), SourceError> {
+        select_any_until(selectors, deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms))?.try_for_each(|series| {
+            deadline.check("reading the labels of exemplars")?;
+            self.push(series)
+        })
+    }
+
+    fn push(&mut self, series: SeriesExemplars) -> Result<(), SourceError> {
+        self.memory.grow(series_bytes(&series))?;
+        self.series.push(series);
+        Ok(())
+    }
+}
+
 impl Runner {
-    /// Series with exemplars in the scope, sorted by labels. Fails if their labels take more than `query.memory_bytes`.
-    pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<Vec<SeriesExemplars>>, QueryFailure> {
-        let (consistency, mut bytes_left) = (scope.consistency, self.memory_bytes_max());
-        let of_shard = move |source: &ClusterSource, shard| {
-            let Some(replica) = source.replicas.local(shard) else {
-                let series = remote_exemplars(source, &scope, shard)?;
-                return charge(label_bytes(&series) + exemplar_bytes(&series), &mut bytes_left).map(|()| series);
-            };
-            let select = |selectors: &[Vec<Matcher>]| replica.exemplars(selectors, scope.start_ms, scope.end_ms);
-            let mut found = Vec::new();
-            for series in select_any_until(&scope.selectors, &source.deadline, select)? {
-                source.deadline.check("reading the labels of exemplars")?;
-                charge(label_bytes(std::slice::from_ref(&series)), &mut bytes_left)?;
-                found.push(series);
-            }
-            Ok(found)
+    /// Series with exemplars in the scope, sorted by labels. Fails as [`ExemplarList::add_replica`], the limit being `query.memory_bytes`.
+    pub async fn exemplars(&self, scope: ExemplarScope, admitted: &Admitted) -> Result<Found<ExemplarList>, QueryFailure> {
+        let (consistency, list) = (scope.consistency, ExemplarList::new(self.memory_bytes_max()));
+        let add_shard = move |list: &mut ExemplarList, source: &ClusterSource, shard| match source.replicas.local(shard) {
+            Some(replica) => list.add_replica(replica, &scope.selectors, (scope.start_ms, scope.end_ms), &source.deadline),
+            None => remote_exemplars(source, &scope, shard)?.try_for_each(|series| list.push(series)),
         };
-        let (mut answer, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
-        answer.sort_by(|left: &SeriesExemplars, right| left.0.cmp(&right.0));
+        let (mut answer, warnings) = self.of_all_shards(consistency, admitted, list, add_shard).await?;
+        answer.series.sort_by(|left, right| left.0.cmp(&right.0));
         Ok(Found { answer, warnings })
     }
 
@@ -77,29 +148,31 @@ impl Runner {
         consistency: Consistency,
         admitted: &Admitted,
     ) -> Result<(MetadataByMetric, Vec<String>), QueryFailure> {
-        let mut bytes_left = self.memory_bytes_max();
-        let of_shard = move |source: &ClusterSource, shard| match source.replicas.local(shard) {
-            Some(replica) => Ok(replica.metadata(metric.as_deref())),
-            None => {
-                let entries = remote_metadata(source, metric.as_deref(), shard)?;
-                charge(metadata_bytes(&entries), &mut bytes_left).map(|()| entries)
+        let found = MetadataByMetric::new(self.memory_bytes_max());
+        let add_shard = move |found: &mut MetadataByMetric, source: &ClusterSource, shard| {
+            if let Some(replica) = source.replicas.local(shard) {
+                found.entries.extend(replica.metadata(metric.as_deref()));
+                return Ok(());
             }
+            let entries = remote_metadata(source, metric.as_deref(), shard)?;
+            found.memory.grow(metadata_bytes(&entries)).map(|()| found.entries.extend(entries))
         };
-        let (mut entries, warnings) = self.of_all_shards(consistency, admitted, of_shard).await?;
-        entries.sort_by(|left: &Arc<Metadata>, right| left.metric.cmp(&right.metric));
-        Ok((MetadataByMetric(entries), warnings))
+        let (mut found, warnings) = self.of_all_shards(consistency, admitted, found, add_shard).await?;
+        found.entries.sort_by(|left, right| left.metric.cmp(&right.metric));
+        Ok((found, warnings))
     }
 
-    /// Runs `of_shard` for every shard on a blocking thread and concatenates the results.
+    /// Adds every shard to `result` on a blocking thread. Returns it with the warnings of the read barrier.
     async fn of_all_shards<T, F>(
         &self,
         consistency: Consistency,
         admitted: &Admitted,
-        mut of_shard: F,
-    ) -> Result<(Vec<T>, Vec<String>), QueryFailure>
+        mut result: T,
+        mut add_shard: F,
+    ) -> Result<(T, Vec<String>), QueryFailure>
     where
         T: Send + 'static,
-        F: FnMut(&ClusterSource, u32) -> Result<Vec<T>, SourceError> + Send + 'static,
+        F: FnMut(&mut T, &ClusterSource, u32) -> Result<(), SourceError> + Send + 'static,
     {
         let deadline = admitted.deadline();
         let admitted = admitted.clone();
@@ -108,29 +181,22 @@ impl Runner {
         let source = self.source(replicas, consistency, &admitted, cancel.deadline(deadline));
         let job = spawn_blocking(move || {
             let _held = admitted;
-            let mut items = Vec::new();
             for shard in 0..source.replicas.shards() {
                 source.deadline.check("asking the shards")?;
-                items.extend(of_shard(&source, shard)?);
+                add_shard(&mut result, &source, shard)?;
             }
-            Ok::<_, SourceError>(items)
+            Ok::<_, SourceError>(result)
         });
-        let items = job.await.map_err(|error| QueryFailure::Internal(format!("ask the shards: {error}")))??;
-        Ok((items, warnings))
+        let result = job.await.map_err(|error| QueryFailure::Internal(format!("ask the shards: {error}")))??;
+        Ok((result, warnings))
     }
 }
 
-/// The memory of the series' labels. Texts count for every series that has them, as they do when they are sent to a peer.
-pub fn label_bytes(series: &[SeriesExemplars]) -> usize {
-    let labels = series.iter().flat_map(|(labels, _)| labels.iter());
-    labels.map(|label| size_of::<Label>() + label.name.len() + label.value.len()).sum()
-}
-
-/// The memory of a copy of the series' exemplars.
-pub fn exemplar_bytes(series: &[SeriesExemplars]) -> usize {
-    let label = |(name, value): &(String, String)| 2 * size_of::<String>() + name.len() + value.len();
-    let exemplars = series.iter().flat_map(|(_, exemplars)| exemplars);
-    exemplars.map(|exemplar| size_of::<Exemplar>() + exemplar.labels.iter().map(label).sum::<usize>()).sum()
+/// The memory of a copy of a series. Texts count for every series that has them, as they do when they are sent to a peer.
+fn series_bytes((labels, exemplars): &SeriesExemplars) -> usize {
+    let pair = |(name, value): &(String, String)| 2 * size_of::<String>() + name.len() + value.len();
+    let exemplars = exemplars.iter().map(|exemplar| size_of::<Exemplar>() + exemplar.labels.iter().map(pair).sum::<usize>());
+    labels.iter().map(|label| size_of::<Label>() + label.name.len() + label.value.len()).chain(exemplars).sum()
 }
 
 /// The memory of a copy of the entries.
@@ -138,14 +204,11 @@ pub fn metadata_bytes(entries: &[Arc<Metadata>]) -> usize {
     entries.iter().map(|entry| size_of::<Metadata>() + entry.metric.len() + entry.help.len() + entry.unit.len()).sum()
 }
 
-/// Subtracts what was read from `bytes_left`.
-fn charge(bytes: usize, bytes_left: &mut usize) -> Result<(), SourceError> {
-    let text = "the result takes more than query.memory_bytes; select fewer series or one metric";
-    *bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| SourceError::TooLarge(text.to_owned()))?;
-    Ok(())
-}
-
-fn remote_exemplars(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -> Result<Vec<SeriesExemplars>, SourceError> {
+fn remote_exemplars(
+    source: &ClusterSource,
+    scope: &ExemplarScope,
+    shard: u32,
+) -> Result<impl Iterator<Item = SeriesExemplars>, SourceError> {
     let selection = source.selection(shard, Vec::new(), scope.start_ms, scope.end_ms);
     let selectors = scope.selectors.iter().map(|selector| wire::MatcherSet { matchers: matchers_to_wire(selector) }).collect();
     let request = wire::ExemplarsRequest { selection: Some(selection), selectors };
@@ -153,7 +216,7 @@ fn remote_exemplars(source: &ClusterSource, scope: &ExemplarScope, shard: u32) -
         let request = request.clone();
         async move { client.exemplars(request).await }
     })?;
-    Ok(answer.into_inner().series.into_iter().map(series_from_wire).collect())
+    Ok(answer.into_inner().series.into_iter().map(series_from_wire))
 }
 
 fn series_from_wire(series: wire::SeriesExemplars) -> SeriesExemplars {
@@ -164,14 +227,14 @@ fn series_from_wire(series: wire::SeriesExemplars) -> SeriesExemplars {
     (labels_from_canonical(&series.labels), series.exemplars.into_iter().map(exemplar).map(Arc::new).collect())
 }
 
-/// Converts for a response to a peer; `labels` are the canonical bytes of the series.
-pub fn series_to_wire(labels: Vec<u8>, exemplars: Vec<Arc<Exemplar>>) -> wire::SeriesExemplars {
-    let exemplar = |exemplar: Exemplar| wire::Exemplar {
+/// Converts for a response to a peer.
+pub fn series_to_wire((labels, exemplars): &SeriesExemplars) -> wire::SeriesExemplars {
+    let exemplar = |exemplar: &Arc<Exemplar>| wire::Exemplar {
         timestamp_ms: exemplar.timestamp_ms,
         value: exemplar.value,
-        labels: exemplar.labels.into_iter().flat_map(|(name, value)| [name, value]).collect(),
+        labels: exemplar.labels.iter().flat_map(|(name, value)| [name.clone(), value.clone()]).collect(),
     };
-    wire::SeriesExemplars { labels: labels.into(), exemplars: exemplars.into_iter().map(Arc::unwrap_or_clone).map(exemplar).collect() }
+    wire::SeriesExemplars { labels: labels_to_canonical(labels).into(), exemplars: exemplars.iter().map(exemplar).collect() }
 }
 
 fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
@@ -202,19 +265,28 @@ mod tests {
     #[test]
     fn what_a_peer_answers_reads_as_it_was() {
         let exemplar = Exemplar { timestamp_ms: -5, value: 2.5, labels: vec![("trace_id".into(), "a".into())] };
-        let mut canonical = Vec::new();
-        storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut canonical).expect("valid");
-        let series = series_from_wire(series_to_wire(canonical, vec![exemplar.clone().into()]));
-        assert_eq!(series, (Labels::from_pairs([("__name__", "up")]), vec![exemplar.into()]));
+        let series = (Labels::from_pairs([("__name__", "up")]), vec![exemplar.into()]);
+        assert_eq!(series_from_wire(series_to_wire(&series)), series);
         let entry = Metadata { metric: "up".into(), metric_type: MetricType::StateSet, help: "h".into(), unit: "u".into() };
         assert_eq!(metadata_from_wire(metadata_to_wire(entry.clone().into())), entry);
     }
 
+    /// A list of as many series with a shared label of 100 kB as fit, and why the next does not.
+    fn filled(budget: &Arc<FairBudget>, bytes_max: usize) -> (ExemplarList, SourceError) {
+        let mut list = ExemplarList { series: Vec::new(), memory: ResultMemory::new(budget, bytes_max) };
+        let labels = Labels::from_pairs([("long", "x".repeat(100_000))]);
+        let error = (0..100).try_for_each(|_| list.push((labels.clone(), Vec::new()))).unwrap_err();
+        (list, error)
+    }
+
     #[test]
-    fn shared_labels_count_for_every_series_of_every_shard() {
-        let of_shard = vec![(Labels::from_pairs([("long", "x".repeat(1000))]), Vec::new()); 10];
-        let mut bytes_left = 15_000;
-        assert!(charge(label_bytes(&of_shard), &mut bytes_left).is_ok());
-        assert!(matches!(charge(label_bytes(&of_shard), &mut bytes_left), Err(SourceError::TooLarge(_))));
+    fn lists_count_against_their_own_limit_and_together_against_the_budget() {
+        let budget = FairBudget::new(2_500_000, "the budget");
+        let (first, error) = filled(&budget, 1_550_000);
+        assert!(first.series().len() == 15 && matches!(error, SourceError::TooLarge(_)), "{error}");
+        let (second, error) = filled(&budget, 1_550_000);
+        assert!(second.series().len() < 10 && matches!(error, SourceError::Unavailable(_)), "{error}");
+        drop((first, second));
+        assert_eq!(budget.used(), 0);
     }
 }

@@ -25,16 +25,16 @@ use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::{LargeCalls, large_answer};
-use crate::peers::{answer_peer, check_label_bytes};
+use crate::peers::{MESSAGE_BYTES_MAX, answer_peer, check_label_bytes};
 use crate::query::admission::QueryDeadline;
-use crate::query::exemplars::{exemplar_bytes, label_bytes, metadata_bytes, metadata_to_wire, series_to_wire};
+use crate::query::exemplars::{ExemplarList, metadata_bytes, metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::peer_read::{FrameStream, Frames, PeerRead};
 use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
 use crate::query::shards::convert::{conditions_from_wire, labels_to_canonical, matchers_from_wire, subplan_from_wire};
 use crate::query::shards::histograms;
-use crate::query::shards::local::{LocalCursor, select_any_until, select_until};
+use crate::query::shards::local::{LocalCursor, select_until};
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::status;
 use crate::self_metrics::SelfMetrics;
@@ -212,16 +212,9 @@ impl Query for PeerService {
         let selectors = request.selectors;
         let job = read.run(move || {
             let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
-            let found =
-                select_any_until(&selectors.map_err(status)?, &deadline, |selectors| replica.exemplars(selectors, start_ms, end_ms));
-            let (mut kept, mut bytes) = (Vec::new(), 0);
-            for series in found.map_err(status)? {
-                bytes += label_bytes(std::slice::from_ref(&series)) + exemplar_bytes(std::slice::from_ref(&series));
-                check_label_bytes(bytes)?;
-                kept.push(series);
-            }
-            let series = kept.into_iter().map(|(labels, exemplars)| series_to_wire(labels_to_canonical(&labels), exemplars));
-            large_answer(bytes, || wire::ExemplarsAnswer { series: series.collect() })
+            let mut list = ExemplarList::new(MESSAGE_BYTES_MAX);
+            list.add_replica(&replica, &selectors.map_err(status)?, (start_ms, end_ms), &deadline).map_err(status)?;
+            large_answer(list.bytes(), || wire::ExemplarsAnswer { series: list.series().iter().map(series_to_wire).collect() })
         });
         job.await
     }

@@ -51,11 +51,11 @@ pub async fn exemplars(State(app): State<Arc<App>>, read: Read, headers: HeaderM
     }
     let found = app.queries.exemplars(ExemplarScope { selectors, start_ms, end_ms, consistency }, &read.admitted).await?;
     let annotations = ResponseAnnotations { warnings: found.warnings, infos: Vec::new() };
-    let series = found.answer;
-    let values = series.iter().map(|(labels, exemplars)| labels.len() + exemplars.len() * 4).sum();
+    let list = found.answer;
+    let values = list.series().iter().map(|(labels, exemplars)| labels.len() + exemplars.len() * 4).sum();
     envelope::success(read, annotations, values, move |out| {
         let mut json = JsonWriter::new(out);
-        json.list(&series, write_series)?;
+        json.list(list.series(), write_series)?;
         json.finish()
     })
     .await
@@ -109,6 +109,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let entries = usize::try_from(most_of_metric).ok().filter(|&most| most > 0).unwrap_or(usize::MAX);
     let annotations = ResponseAnnotations { warnings, infos: Vec::new() };
     envelope::success(read, annotations, listed.len() * 4, move |out| {
+        let _counted = &found;
         out.write_all(b"{")?;
         for (at, list) in listed.chunk_by(|left, right| left.name() == right.name()).take(metrics).enumerate() {
             write!(out, "{}{}:", if at == 0 { "" } else { "," }, json!(list[0].name()))?;

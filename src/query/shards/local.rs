@@ -25,6 +25,9 @@ pub const SERIES_BYTES_MAX: usize = 256 << 20;
 /// Callers check the deadline after each series that they get. A cursor checks it after skipping this many that have no samples.
 const SKIPPED_BETWEEN_CHECKS: usize = 64;
 
+/// A query that needs more labels than this gets all: each label of a series is compared with each name, under the index's lock.
+const LABEL_NAMES_MAX: usize = 32;
+
 /// Reads the selected series in disk order.
 pub struct LocalCursor {
     shard: Arc<Shard>,
@@ -76,7 +79,8 @@ impl LocalCursor {
             bytes_max,
             deadline: deadline.clone(),
         };
-        Ok(LocalCursor::new(shard, options, hints.labels.clone(), (0..series.len(), series.into()), metrics))
+        let label_names = hints.labels.clone().filter(|names| names.len() <= LABEL_NAMES_MAX);
+        Ok(LocalCursor::new(shard, options, label_names, (0..series.len(), series.into()), metrics))
     }
 
     fn new(
