@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -44,10 +44,11 @@ use crate::rules::{RuleDriver, RuleParts, RuleSources, SendAlerts};
 use crate::scrape::{ScrapeService, Scraper};
 use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
+use crate::system::blocking::BlockingPool;
 use crate::system::disk_space;
 use crate::system::open_files::OpenFiles;
+use crate::system::service_manager;
 use crate::system::supervision::supervised;
-use crate::system::{blocking, priority, service_manager};
 use crate::trust::Trust;
 use crate::version;
 
@@ -65,39 +66,43 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
     let raft_runtime = raft_runtime(settings.raft.threads)?;
-    let http_runtime = service_runtime("tern-http", settings.web.threads)?;
+    let http_pool = BlockingPool::new()?;
+    http_pool.use_on_this_thread();
+    let http_runtime = service_runtime("tern-http", settings.web.threads, http_pool)?;
     // Half the threads suffice: more would mostly wake up without work, and large responses are parsed on blocking threads.
-    let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2))?;
-    let rules_runtime = service_runtime("tern-rules", settings.web.threads)?;
+    let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2), BlockingPool::new()?)?;
+    let rules_runtime = service_runtime("tern-rules", settings.web.threads, BlockingPool::new()?)?;
     http_runtime.block_on(serve(layers, settings, files, [&raft_runtime, &scrape_runtime, &rules_runtime].map(Runtime::handle)))?;
     rules_runtime.shutdown_background();
     scrape_runtime.shutdown_background();
-    // Abandoned queries on blocking threads must not delay the exit.
+    // A task that waits for a shard must not delay the exit.
     http_runtime.shutdown_timeout(Duration::from_secs(1));
     raft_runtime.shutdown_timeout(Duration::from_secs(1));
     exit::leave(0)
 }
 
 fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
-    Builder::new_multi_thread().worker_threads(threads).thread_name("tern-raft").enable_all().build().context("start the raft threads")
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name("tern-raft").on_thread_start(hand_over_long_waits);
+    builder.enable_all().build().context("start the raft threads")
 }
 
-/// Its blocking threads evaluate queries, build lists or parse, and can outnumber the cores. They have a lower priority than the threads for
-/// heartbeats, health checks and writes.
-fn service_runtime(name: &'static str, threads: usize) -> anyhow::Result<Runtime> {
-    const BLOCKING: &str = "tern-blocking";
-    // Tokio starts its workers first.
-    let started = AtomicUsize::new(0);
-    let name = move || if started.fetch_add(1, Ordering::Relaxed) < threads { name } else { BLOCKING }.to_string();
-    let begin = || {
-        if std::thread::current().name() == Some(BLOCKING) {
-            priority::lower_this_thread();
-        } else {
-            blocking::never_wait_on_this_thread();
-        }
+/// `pool` evaluates its queries, builds lists and parses. Those threads can outnumber the cores, so they have a lower priority than the
+/// threads for heartbeats, health checks and writes.
+fn service_runtime(name: &'static str, threads: usize, pool: BlockingPool) -> anyhow::Result<Runtime> {
+    let begin = move || {
+        pool.use_on_this_thread();
+        hand_over_long_waits();
     };
-    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name_fn(name).on_thread_start(begin).enable_all().build();
-    runtime.context("start the worker threads")
+    let mut builder = Builder::new_multi_thread();
+    // A thread that `pool` has caused to start, to resolve a name, inherits its priority. It must not stay to become a worker.
+    builder.worker_threads(threads).thread_name(name).on_thread_start(begin).thread_keep_alive(Duration::ZERO);
+    builder.enable_all().build().context("start the worker threads")
+}
+
+/// While a task on the calling thread waits long for a shard, the thread's other tasks continue on a new one.
+fn hand_over_long_waits() {
+    storage::set_block_in_place(|wait| tokio::task::block_in_place(wait));
 }
 
 async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [&Handle; 3]) -> anyhow::Result<()> {
@@ -410,8 +415,72 @@ impl Signals {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
+    use storage::batch::{self, BatchBuilder, ConflictPolicy};
+    use storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard};
+
     use super::*;
     use crate::config::Manual;
+    use crate::system::blocking::spawn_blocking;
+    use crate::system::priority;
+
+    fn add_series(shard: &Shard, entry: u64) {
+        let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", "x"), ("n", &entry.to_string())], &mut labels).unwrap();
+        let series = samples.define(&labels);
+        samples.push_defined(series, 1000, 1.0);
+        shard.apply(entry, &batch::join(&[samples.encode().into()])).unwrap();
+    }
+
+    /// A reader holds the index, a write waits for it, and the others wait for the write. Each must let the next task start.
+    fn tasks_pass_those_that_wait_for_a_shard(runtime: &Runtime) {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let shard = engine.open_shard(0).unwrap();
+        add_series(&shard, 1);
+        let calls: [fn(&Shard); 5] = [
+            |shard| add_series(shard, 2),
+            |shard| drop(shard.labels(0)),
+            |shard| shard.purge_journal(0),
+            |shard| drop(shard.freeze()),
+            |_| {},
+        ];
+        let tasks = shard.labels_with(0, |_| {
+            calls.map(|call| {
+                let (shard, (started, has_started)) = (Arc::clone(&shard), mpsc::channel());
+                let task = runtime.spawn(async move {
+                    started.send(priority::is_lowered()).unwrap();
+                    call(&shard);
+                });
+                assert_eq!(has_started.recv_timeout(Duration::from_secs(60)), Ok(false), "a worker of normal priority is free");
+                task
+            })
+        });
+        tasks.unwrap().into_iter().for_each(|task| runtime.block_on(task).unwrap());
+        assert_eq!(shard.series_count(), 2);
+    }
+
+    #[test]
+    fn a_locked_shard_stops_no_raft_worker() {
+        tasks_pass_those_that_wait_for_a_shard(&raft_runtime(1).unwrap());
+    }
+
+    #[test]
+    fn a_locked_shard_stops_no_http_worker() {
+        tasks_pass_those_that_wait_for_a_shard(&service_runtime("test", 1, BlockingPool::new().unwrap()).unwrap());
+    }
+
+    #[test]
+    fn blocking_work_stays_in_the_pool_and_can_use_its_runtime() {
+        let runtime = service_runtime("test", 1, BlockingPool::new().unwrap()).unwrap();
+        let nested = async {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            spawn_blocking(|| std::thread::current().name().map(str::to_owned)).await.unwrap()
+        };
+        let task = runtime.spawn(async { spawn_blocking(|| Handle::current().block_on(nested)).await.unwrap() });
+        assert_eq!(runtime.block_on(task).unwrap().as_deref(), Some("tern-blocking"));
+    }
 
     /// Settings with a `join` address at which nobody listens.
     async fn joining() -> Settings {

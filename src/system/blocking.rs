@@ -1,4 +1,4 @@
-//! Starts work on tokio's blocking threads without making the threads that answer HTTP wait for it.
+//! Starts work on blocking threads of low priority, without making the threads that answer HTTP wait for it.
 //!
 //! Tokio guards its pool with one mutex, and holds it while it wakes or starts a thread. Blocking threads take that mutex too, and have a
 //! lower priority ([`super::priority`]). Under load, one that is preempted while holding it would stall `/-/healthy` (priority inversion).
@@ -10,16 +10,18 @@ use std::sync::{LazyLock, mpsc};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinError;
 
-use super::throttle;
+use super::{priority, throttle};
 
 type Start = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     static HANDS_OVER: Cell<bool> = const { Cell::new(false) };
+    /// `None` for the pool of the current runtime.
+    static POOL: Cell<Option<BlockingPool>> = const { Cell::new(None) };
 }
 
 /// `None` when the system has no thread left for it.
@@ -29,9 +31,22 @@ static STARTER: LazyLock<Option<mpsc::Sender<Start>>> = LazyLock::new(|| {
     thread.spawn(move || starts.into_iter().for_each(|start| start())).ok().map(|_| sender)
 });
 
-/// Marks the calling thread as one that must not wait for the pool.
-pub fn never_wait_on_this_thread() {
-    HANDS_OVER.set(true);
+/// Threads of low priority for [`spawn_blocking`]; it lasts as long as the process. A runtime's own pool cannot serve for that:
+/// `block_in_place` turns its threads into async workers, and a thread cannot raise its priority again.
+#[derive(Clone, Copy)]
+pub struct BlockingPool(&'static Runtime);
+
+impl BlockingPool {
+    pub fn new() -> std::io::Result<BlockingPool> {
+        let runtime = Builder::new_current_thread().thread_name("tern-blocking").on_thread_start(priority::lower_this_thread).build()?;
+        Ok(BlockingPool(Box::leak(Box::new(runtime))))
+    }
+
+    /// From now on, the calling thread starts its blocking work in this pool, and never waits for the pool's mutex.
+    pub fn use_on_this_thread(self) {
+        POOL.set(Some(self));
+        HANDS_OVER.set(true);
+    }
 }
 
 /// Like `tokio::task::spawn_blocking`: the work starts whether or not the result is awaited, and an error means that it panicked.
@@ -43,8 +58,14 @@ where
     let (runtime, (started, job)) = (Handle::current(), oneshot::channel());
     // The caller waits for the result and not for the start, so that it is woken once.
     let (finished, result) = oneshot::channel();
-    let work = move || drop(finished.send(throttle::run(work)));
-    let start: Start = Box::new(move || drop(started.send(runtime.spawn_blocking(work))));
+    let pool = POOL.get();
+    let threads = pool.map_or(&runtime, |pool| pool.0.handle()).clone();
+    let work = move || {
+        POOL.set(pool);
+        let _for_tasks_and_timers = runtime.enter();
+        drop(finished.send(throttle::run(work)));
+    };
+    let start: Start = Box::new(move || drop(started.send(threads.spawn_blocking(work))));
     match HANDS_OVER.get().then(|| STARTER.as_ref()).flatten() {
         Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
         None => start(),
@@ -106,7 +127,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_is_handed_over_answers_panics_and_runs_unawaited() {
-        never_wait_on_this_thread();
+        BlockingPool::new().unwrap().use_on_this_thread();
         assert_eq!(spawn_blocking(|| 7).await.ok(), Some(7));
         assert!(spawn_blocking(|| panic!("on purpose")).await.is_err_and(|error| error.is_panic()));
         let (done, is_done) = oneshot::channel();

@@ -50,6 +50,7 @@ pub use shard::applied::journal::Skipped;
 pub use shard::apply::{EntryOutcome, PartOutcome};
 pub use shard::changes::ChangeMark;
 pub use shard::digest::{DayDigest, Digest, DigestPart};
+pub use shard::locks::set_block_in_place;
 pub use shard::reader::Reader;
 pub use shard::seal::Frozen;
 pub use shard::snapshot::SnapshotReader;

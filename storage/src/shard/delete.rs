@@ -7,11 +7,17 @@ use model::matcher::Matcher;
 use crate::batch::Deletion;
 use crate::index::matching_in_steps;
 use crate::series_set::SeriesSet;
+use crate::shard::locks::block_in_place;
 use crate::shard::state::ShardState;
 
 impl ShardState {
     /// Applies one deletion and returns the matching series. No freeze may run concurrently.
     pub fn delete(&self, deletion: &Deletion) -> SeriesSet {
+        // A small entry can select every series.
+        block_in_place(|| self.delete_matching(deletion))
+    }
+
+    fn delete_matching(&self, deletion: &Deletion) -> SeriesSet {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
         Matcher::analyze(&deletion.matchers);
         // Include inactive series: the loaded activity may be newer than this entry, while replay has restored their samples.

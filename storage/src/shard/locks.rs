@@ -3,16 +3,47 @@
 //! A thread that holds one of them takes only those that [`Rank`] lists below it; so no two threads ever wait for each other. Unit tests
 //! and builds with debug assertions check that whenever a lock is taken.
 //!
-//! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. Locks outside `ShardState`
-//! are taken first: the engine's table of shards, and the lock that `apply` and `freeze` share.
+//! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. The engine's table of shards
+//! is taken first.
+//!
+//! Async workers use shards too, because a thread switch costs more than most calls. But any lock may be held for long, so a thread that
+//! has waited for [`SHORT_WAIT`] gets the chance to hand over its other work first: see [`set_block_in_place`].
 
+use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// How long a thread waits for a lock before it calls [`block_in_place`].
+const SHORT_WAIT: Duration = Duration::from_millis(10);
+
+/// Calls its argument once, on the same thread.
+type BlockInPlace = fn(&mut dyn FnMut());
+
+thread_local! {
+    static BLOCK_IN_PLACE: Cell<BlockInPlace> = const { Cell::new(|work| work()) };
+}
+
+/// From now on, the calling thread passes long waits for a shard's locks, and deletions, to `run`, which must call its argument once.
+/// It is meant for `tokio::task::block_in_place`, which moves the other tasks of an async worker to a new thread.
+pub fn set_block_in_place(run: BlockInPlace) {
+    BLOCK_IN_PLACE.set(run);
+}
+
+/// Runs work that may take long; see [`set_block_in_place`].
+#[cold]
+pub(super) fn block_in_place<T>(mut work: impl FnMut() -> T) -> T {
+    let mut result = None;
+    BLOCK_IN_PLACE.get()(&mut || result = Some(work()));
+    result.unwrap_or_else(work)
+}
 
 /// The locks, from the first to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
+    /// Held by `apply` for a whole entry, and by whatever must happen between two entries.
+    Apply,
     /// One bucket is compacted at a time.
     Compacting,
     /// One seal is persisted at a time.
@@ -54,7 +85,8 @@ impl<T> Ranked<Mutex<T>> {
     }
 
     pub fn lock(&self) -> Held<MutexGuard<'_, T>> {
-        Held { _turn: turn::take(self.rank), guard: self.lock.lock() }
+        let turn = turn::take(self.rank);
+        Held { _turn: turn, guard: self.lock.try_lock_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.lock())) }
     }
 
     /// Without waiting.
@@ -69,11 +101,13 @@ impl<T> Ranked<RwLock<T>> {
     }
 
     pub fn read(&self) -> Held<RwLockReadGuard<'_, T>> {
-        Held { _turn: turn::take(self.rank), guard: self.lock.read() }
+        let turn = turn::take(self.rank);
+        Held { _turn: turn, guard: self.lock.try_read_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.read())) }
     }
 
     pub fn write(&self) -> Held<RwLockWriteGuard<'_, T>> {
-        Held { _turn: turn::take(self.rank), guard: self.lock.write() }
+        let turn = turn::take(self.rank);
+        Held { _turn: turn, guard: self.lock.try_write_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.write())) }
     }
 }
 

@@ -4,7 +4,7 @@
 //! `labels` (their labels) and a `Reader` (their samples). In the background the Raft layer seals: `freeze`, `persist`, its own marker,
 //! `release`.
 
-mod locks;
+pub mod locks;
 pub mod applied;
 mod series;
 mod tables;
@@ -44,6 +44,7 @@ use crate::shard::applied::journal::Skipped;
 use crate::shard::apply::{ApplyScratch, EntryOutcome};
 use crate::shard::changes::ChangeMark;
 use crate::shard::digest::Digest;
+use crate::shard::locks::{Rank, Ranked};
 use crate::shard::reader::Reader;
 use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotReader;
@@ -58,14 +59,14 @@ use crate::state_db::sorted_table::TableInfo;
 pub struct Shard {
     id: ShardId,
     state: RwLock<Arc<ShardState>>,
-    scratch: Mutex<ApplyScratch>,
+    scratch: Ranked<Mutex<ApplyScratch>>,
     /// Whether readers skip damaged data.
     skips_damage: bool,
 }
 
 impl Shard {
     pub(crate) fn new(id: ShardId, state: ShardState) -> Self {
-        Self { id, state: RwLock::new(Arc::new(state)), scratch: Mutex::default(), skips_damage: false }
+        Self { id, state: RwLock::new(Arc::new(state)), scratch: Ranked::mutex(Rank::Apply, ApplyScratch::default()), skips_damage: false }
     }
 
     /// Loads or creates the shard's content.
@@ -256,7 +257,7 @@ impl Shard {
 
     /// A read-only handle on the same content that skips unreadable data instead of failing.
     pub fn skipping_damage(&self) -> Arc<Self> {
-        let (state, scratch) = (RwLock::new(self.state()), Mutex::default());
+        let (state, scratch) = (RwLock::new(self.state()), Ranked::mutex(Rank::Apply, ApplyScratch::default()));
         Arc::new(Self { id: self.id, state, scratch, skips_damage: true })
     }
 
