@@ -332,9 +332,9 @@ rules:
   query_offset: 0s
   # Maximum concurrent rule queries on this node, in addition to user queries; 0: half the cores.
   concurrency: 0
-  # Memory for the alerts and recorded series of all groups that this node evaluates. One group may use three quarters of it. A rule that
-  # does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take as much again.
-  # The alerts that the API shows may take as much a third time.
+  # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
+  # of it. A rule that does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take
+  # as much again. The alerts that the API shows may take as much a third time.
   memory_bytes: 1GiB
 
 # ---- Alerts ----

@@ -5,7 +5,7 @@
 //! written by [`Page`] directly.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -159,7 +159,7 @@ pub struct Family {
 /// The value for one label set: a number, or a histogram.
 pub struct Metric {
     /// The label pairs without braces; values are escaped.
-    pub labels: String,
+    pub labels: Arc<str>,
     pub value: MetricValue,
 }
 
@@ -192,7 +192,7 @@ impl From<&DurationHistogram> for MetricValue {
 
 impl Page {
     /// Adds a family. Each series is its label pairs without braces, already escaped ([`label_pair`]), and its value.
-    pub fn family<L: Into<String>, V: Into<MetricValue>>(
+    pub fn family<L: Into<Arc<str>>, V: Into<MetricValue>>(
         &mut self,
         name: &str,
         kind: &'static str,
@@ -219,30 +219,36 @@ impl Page {
         self.families
     }
 
+    /// Writes the text format, which repeats the labels in every line of a histogram.
+    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.families.iter().try_for_each(|Family { name, kind, help, series }| {
+            writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+            series.iter().try_for_each(|metric| metric.write_text(name, out))
+        })
+    }
+
+    #[cfg(test)]
     pub fn into_text(self) -> String {
-        let mut text = String::new();
-        for Family { name, kind, help, series } in &self.families {
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            series.iter().for_each(|metric| metric.write_text(name, &mut text));
-        }
-        text
+        let mut text = Vec::new();
+        assert!(self.write_text(&mut text).is_ok());
+        String::from_utf8_lossy(&text).into_owned()
     }
 }
 
 impl Metric {
-    fn write_text(&self, name: &str, text: &mut String) {
+    fn write_text(&self, name: &str, out: &mut dyn Write) -> io::Result<()> {
         let labels = &self.labels;
         match &self.value {
-            MetricValue::Number(value) => write_line(text, name, labels, *value),
+            MetricValue::Number(value) => write_line(out, name, labels, *value),
             MetricValue::Histogram { buckets, sum } => {
                 let comma = if labels.is_empty() { "" } else { "," };
                 for (bound, cumulative) in buckets {
                     let bound = formats::number::value_text(*bound);
-                    write_line(text, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), *cumulative as f64);
+                    write_line(out, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), *cumulative as f64)?;
                 }
-                write_line(text, &format!("{name}_sum"), labels, *sum);
+                write_line(out, &format!("{name}_sum"), labels, *sum)?;
                 let count = buckets.last().map_or(0, |(_, cumulative)| *cumulative);
-                write_line(text, &format!("{name}_count"), labels, count as f64);
+                write_line(out, &format!("{name}_count"), labels, count as f64)
             }
         }
     }
@@ -253,12 +259,9 @@ pub fn label_pair(name: &str, value: &str) -> String {
     format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 
-fn write_line(text: &mut String, name: &str, labels: &str, value: f64) {
-    text.push_str(name);
-    if !labels.is_empty() {
-        let _ = write!(text, "{{{labels}}}");
-    }
-    let _ = writeln!(text, " {}", formats::number::value_text(value));
+fn write_line(out: &mut dyn Write, name: &str, labels: &str, value: f64) -> io::Result<()> {
+    let value = formats::number::value_text(value);
+    if labels.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{labels}}} {value}") }
 }
 
 impl SelfMetrics {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use model::matcher::RegexDeadline;
+use model::matcher::{Matcher, RegexDeadline};
 use promql::source::SourceError;
 use tokio::sync::Mutex;
 
@@ -17,6 +17,8 @@ use crate::system::throttle;
 const WAITING_FACTOR: usize = 500;
 /// How many reads may hold much memory at once. One more is reserved for a client that has none.
 const LARGE_READS: usize = 2;
+/// How long the regular expressions of a [`ListFilter`] may run in all.
+const LIST_PATTERNS_TIME_MAX: Duration = Duration::from_secs(3);
 /// While reads are queued, a slot is taken from a stalled client at this interval.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a read that waits checks whether its client has disconnected.
@@ -116,16 +118,9 @@ impl Admitted {
         self.began + self.timeout
     }
 
-    /// Returns the items for which `wanted` is true. Fails at the deadline: a client's regular expression can take hours for a long list.
-    pub fn filter<T>(&self, items: impl IntoIterator<Item = T>, wanted: impl Fn(&T) -> bool) -> Result<Vec<T>, QueryFailure> {
-        let mut found = Vec::new();
-        for item in items {
-            if Instant::now() >= self.deadline() {
-                return Err(QueryFailure::Timeout("query timed out while matching; use a simpler regular expression".to_owned()));
-            }
-            found.extend(Some(item).filter(&wanted));
-        }
-        Ok(found)
+    /// The limits for filtering a list, from now on.
+    pub fn list_filter(&self) -> ListFilter {
+        ListFilter { deadline: self.deadline(), patterns_deadline: self.deadline().min(Instant::now() + LIST_PATTERNS_TIME_MAX) }
     }
 
     /// The same slot, with a deadline that is at most `time` from now.
@@ -136,6 +131,52 @@ impl Admitted {
     /// The deadline, shortened to the client's timeout if that is lower.
     pub fn deadline_within(&self, asked: Option<Duration>) -> Instant {
         self.began + asked.map_or(self.timeout, |asked| asked.min(self.timeout))
+    }
+}
+
+/// Filters a list of rules, targets or metrics for a client. Its regular expressions could take hours, and such a request keeps one of few
+/// slots even after its client has left.
+pub struct ListFilter {
+    deadline: Instant,
+    patterns_deadline: Instant,
+}
+
+impl ListFilter {
+    /// The items for which `wanted` is true. Errors: those of `wanted`, and `Timeout` at the deadline of the read.
+    pub fn select<T>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        wanted: impl Fn(&T) -> Result<bool, QueryFailure>,
+    ) -> Result<Vec<T>, QueryFailure> {
+        let mut found = Vec::new();
+        for item in items {
+            if Instant::now() >= self.deadline {
+                return Err(QueryFailure::Timeout("query timed out while filtering; use fewer filters".to_owned()));
+            }
+            if wanted(&item)? {
+                found.push(item);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether all matchers pass the values that `value_of` gives for their names.
+    ///
+    /// Errors: `Timeout` if a regular expression might not end in time. A match cannot be interrupted, so its worst case counts.
+    pub fn all_match<'v>(&self, matchers: &[Matcher], value_of: impl Fn(&str) -> &'v str) -> Result<bool, QueryFailure> {
+        for matcher in matchers {
+            let value = value_of(&matcher.name);
+            if let Some(regex) = matcher.regex() {
+                let time_max = if matcher.runs_pattern() { regex.match_time_max(value) } else { Duration::ZERO };
+                if Instant::now() + time_max >= self.patterns_deadline {
+                    return Err(QueryFailure::Timeout("query timed out while matching; use a simpler regular expression".to_owned()));
+                }
+            }
+            if !matcher.matches(value) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -13,12 +13,13 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::deleted::clean_up;
-use super::evaluation::{Evaluator, GROUPS_PER_QUERY};
+use super::evaluation::Evaluator;
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::loading::LastEvalTime;
 use super::metrics::RuleMetrics;
 use super::owner;
+use super::running_step::GroupPermits;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
 use super::views::{GroupView, Views};
@@ -104,7 +105,7 @@ impl RuleDriver {
             barrier: SharedBarrier::default(),
             states: BatchWriter::new(Arc::clone(&node)),
             node,
-            permits: Semaphore::new(rules.concurrency * GROUPS_PER_QUERY),
+            permits: GroupPermits::new(rules.concurrency),
             admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,

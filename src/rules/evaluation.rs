@@ -1,6 +1,5 @@
 //! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,12 +9,12 @@ use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
 use raft::Node;
-use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
+use super::running_step::{GroupPermits, RunningStep, copied_bytes, histogram_size};
 use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::SharedBarrier;
 use super::unwritten::{Unwritten, has_in_templates};
@@ -30,8 +29,6 @@ use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
 use crate::system::blocking::run_waiting;
 
-/// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
-pub const GROUPS_PER_QUERY: usize = 16;
 /// The interval and the time limit of retries while shards elect leaders.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -39,10 +36,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Results up to this size are processed on the async thread, larger ones on a blocking thread.
 const INLINE_SAMPLES_MAX: usize = 200;
-/// The results of all queries in one rendering of a template.
-const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
-/// A template gets a histogram as text. Each sample of its size stands for two buckets, of three numbers each.
-const HISTOGRAM_TEXT_BYTES: usize = 160;
+const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
@@ -50,8 +44,7 @@ pub struct Evaluator {
     pub catalog: Arc<Catalog>,
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
-    /// Limits concurrent groups.
-    pub permits: Semaphore,
+    pub permits: GroupPermits,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
@@ -116,7 +109,7 @@ impl Evaluator {
         metrics: &GroupMetrics,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written) = (Unwritten::default(), WrittenSeries::default());
+        let (mut unwritten, mut written, began) = (Unwritten::default(), WrittenSeries::default(), Instant::now());
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
@@ -129,7 +122,8 @@ impl Evaluator {
                 }
             }
             let start = Instant::now();
-            let is_available = self.evaluate_rule(group, index, (state, memory), (eval_ms, *since), (&mut outcome, &mut unwritten)).await;
+            let is_available =
+                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, began), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -168,7 +162,7 @@ impl Evaluator {
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, since): (i64, Instant),
+        (eval_ms, since, began): (i64, Instant, Instant),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
         // Cannot fail: the index comes from this list.
@@ -182,7 +176,7 @@ impl Evaluator {
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling), memory.allow(timeout)).await;
+        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, began), memory.allow(timeout)).await;
         if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
             memory.keep(index, allowance);
         }
@@ -244,13 +238,13 @@ impl Evaluator {
         (group, index): (&Arc<RuleGroup>, usize),
         state: RuleState,
         result: Result<Value, String>,
-        (eval_ms, is_settling): (i64, bool),
+        (eval_ms, is_settling, began): (i64, bool, Instant),
         allowance: EvaluationBudget,
     ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
         let samples = result.as_ref().map_or(0, size_in_samples);
-        let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX;
+        let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX && result.as_ref().map_or(0, copied_bytes) <= INLINE_BYTES_MAX;
         let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
             let reserve = |bytes| allowance.reserve(bytes);
@@ -263,31 +257,22 @@ impl Evaluator {
         }
         let kept = state.clone();
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
+        let canceled = CancellationToken::new();
+        let _cancels_when_dropped = canceled.clone().drop_guard();
         let work = run_waiting(move || {
-            // Template variables can hold query results until the template ends, so their sizes add up.
-            let held_bytes = Cell::new(0);
-            let query = |text: &str| {
-                allowance.reserve(0)?;
-                let answer = Handle::current().block_on(evaluator.query_text(text, eval_ms))?;
-                held_bytes.set(held_bytes.get() + copied_bytes(&answer));
-                if held_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
-                    return Err(format!(
-                        "the queries of this template return more than {} MiB; select fewer series",
-                        TEMPLATE_QUERIES_BYTES_MAX >> 20
-                    ));
-                }
-                template_samples(answer)
-            };
-            let reserve = |bytes| {
-                held_bytes.set(0);
-                allowance.reserve(bytes)
-            };
+            let rule = &group.group.rules[index];
+            let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
+            // The result of a recording rule becomes its series at once, and counts as those.
+            let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
+            let query = |text: &str| template_samples(running.query(evaluator.query_text(text, eval_ms))?);
             let iteration = Iteration {
                 query: Some(&query),
-                reserve: Some(&reserve),
+                checkpoint: Some(&|| running.measure()),
+                reserve: Some(&|bytes| running.reserve(bytes)),
                 ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)
             };
-            let step = group.group.rules[index].step(state, result, &iteration);
+            let step = rule.step(state, result, &iteration);
+            drop(running);
             (step, Some(allowance))
         });
         work.await.unwrap_or_else(|error| {
@@ -443,17 +428,6 @@ fn shown_values(state: &RuleState) -> Vec<u64> {
 fn size_in_samples(value: &Value) -> usize {
     let Value::Vector(samples) = value else { return 1 };
     samples.iter().map(|sample| histogram_size(sample).max(1)).sum()
-}
-
-fn histogram_size(sample: &Sample) -> usize {
-    sample.value.histogram().map_or(0, |histogram| histogram.size_in_samples())
-}
-
-/// About the memory that a query's result takes in a template.
-fn copied_bytes(value: &Value) -> usize {
-    let Value::Vector(samples) = value else { return 0 };
-    let labels = samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len());
-    labels.chain(samples.iter().map(|sample| HISTOGRAM_TEXT_BYTES * histogram_size(sample))).sum()
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ impl StateTooLarge {
 
 /// The memory and time budget of one evaluation of one rule.
 pub struct EvaluationBudget {
+    share: Arc<Share>,
     lease: RefCell<Lease>,
     timeout: Duration,
     began: Instant,
@@ -99,7 +100,7 @@ impl GroupMemory {
     /// Starts the budget of an evaluation. The timeout is at least [`TIMEOUT_MIN`].
     pub fn allow(&self, timeout: Duration) -> EvaluationBudget {
         let timeout = timeout.max(TIMEOUT_MIN);
-        EvaluationBudget { lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
+        EvaluationBudget { share: Arc::clone(&self.share), lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
     }
 
     /// Replaces a rule's previous reservation with that of its latest evaluation.
@@ -114,9 +115,18 @@ impl EvaluationBudget {
         if self.began.elapsed() > self.timeout {
             return Err(format!("labels and annotations took longer than {:?}; simplify their templates", self.timeout));
         }
-        let grown = self.lease.borrow_mut().grow(bytes);
-        grown.map_err(|refusal| format!("{refusal}; let the rules of this group give fewer series, or raise the setting"))
+        self.lease.borrow_mut().grow(bytes).map_err(out_of_memory)
     }
+
+    /// An empty lease of the group's share, for memory that the new state does not keep.
+    pub fn lease(&self) -> Lease {
+        self.share.lease()
+    }
+}
+
+/// The error of a rule whose series do not fit.
+pub fn out_of_memory(refusal: BudgetExceeded) -> String {
+    format!("{refusal}; let the rules of this group give fewer series, or raise the setting")
 }
 
 /// The bytes of alerts and series, by rule index.

@@ -11,8 +11,8 @@ use crate::system::mutex::Mutex;
 
 #[derive(Default)]
 pub struct RuleMetrics {
-    /// The groups that this node owns, by `FILE;GROUP`.
-    groups: Mutex<BTreeMap<String, Arc<GroupMetrics>>>,
+    /// The groups that this node owns, by their label `rule_group="FILE;GROUP"`. Pages share its text.
+    groups: Mutex<BTreeMap<Arc<str>, Arc<GroupMetrics>>>,
     pub evaluation: DurationHistogram,
 }
 
@@ -46,7 +46,7 @@ impl GroupMetrics {
 impl RuleMetrics {
     /// Returns the metrics of a group that this node owns. Existing counters are kept.
     pub fn group(&self, group: &RuleGroup) -> Arc<GroupMetrics> {
-        let metrics = Arc::clone(self.groups.lock().entry(name(group)).or_default());
+        let metrics = Arc::clone(self.groups.lock().entry(label(group)).or_default());
         metrics.rules.store(group.group.rules.len() as u64, Ordering::Relaxed);
         metrics.interval_ms.store(group.group.interval_ms, Ordering::Relaxed);
         metrics
@@ -54,14 +54,14 @@ impl RuleMetrics {
 
     /// Drops the metrics of groups that this node no longer owns.
     pub fn keep_only<'a>(&self, owned: impl Iterator<Item = &'a RuleGroup>) {
-        let owned: std::collections::BTreeSet<String> = owned.map(name).collect();
-        self.groups.lock().retain(|name, _| owned.contains(name));
+        let owned: std::collections::BTreeSet<Arc<str>> = owned.map(label).collect();
+        self.groups.lock().retain(|label, _| owned.contains(label));
     }
 
     pub fn write(&self, page: &mut Page) {
         page.histogram("prometheus_rule_evaluation_duration_seconds", "How long single rules took.", &self.evaluation);
         let groups = self.groups.lock().clone();
-        let labelled = || groups.iter().map(|(group, metrics)| (label_pair("rule_group", group), metrics));
+        let labelled = || groups.iter().map(|(label, metrics)| (Arc::clone(label), metrics));
         for (name, kind, help, value_of) in FAMILIES {
             page.family(name, kind, help, labelled().map(|(label, metrics)| (label, value_of(metrics))));
         }
@@ -70,8 +70,8 @@ impl RuleMetrics {
     }
 }
 
-fn name(group: &RuleGroup) -> String {
-    format!("{};{}", group.group.file, group.group.name)
+fn label(group: &RuleGroup) -> Arc<str> {
+    label_pair("rule_group", &format!("{};{}", group.group.file, group.group.name)).into()
 }
 
 type GroupFamily = (&'static str, &'static str, &'static str, fn(&GroupMetrics) -> f64);

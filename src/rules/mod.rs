@@ -18,6 +18,7 @@ mod metrics;
 mod samples;
 mod shared_barrier;
 mod unwritten;
+mod running_step;
 mod evaluation;
 mod loading;
 mod owner;

@@ -171,7 +171,7 @@ impl Owner {
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Ok(permit) = evaluator.permits.acquire().await else { return Err(NotOwner) };
+        let Some(permit) = evaluator.permits.acquire().await else { return Err(NotOwner) };
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }

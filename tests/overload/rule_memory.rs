@@ -1,6 +1,6 @@
 //! Rules on a node that is short of memory: alerts are neither lost nor held outside the limits.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
@@ -59,6 +59,66 @@ async fn stored_alerts_that_do_not_fit_are_kept_until_there_is_room() -> TestRes
 
     restart(&mut cluster, "16MiB").await?;
     assert_eq!(firing_rule(&cluster.client(1), None).await?["alerts"][0]["activeAt"], since);
+    cluster.finish()
+}
+
+/// Posts a group with an interval of one second.
+async fn post_group(client: &Client, name: &str, rules: Vec<Value>) -> TestResult {
+    let group = json!({"name": name, "interval": "1s", "rules": rules});
+    expect_status(&client.post("/config/v1/rules/n", &YAML, group.to_string()).await?, 202);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_variables_of_a_template_count_while_it_runs() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "16MiB"]).await?;
+    let client = cluster.client(1);
+    let holding = |mebibytes: usize| {
+        let copies = "{{ $copy := print $text }}".repeat(mebibytes);
+        let template = format!(r#"{{{{ $text := "x" }}}}{{{{ range 20 }}}}{{{{ $text = print $text $text }}}}{{{{ end }}}}{copies}done"#);
+        vec![json!({"alert": "A", "expr": "vector(1)", "annotations": {"a": template}})]
+    };
+    post_group(&client, "g", holding(4)).await?;
+    assert_eq!(firing_rule(&client, None).await?["alerts"][0]["annotations"]["a"], "done");
+    post_group(&client, "g", holding(30)).await?;
+    let rule = firing_rule(&client, Some("rules.memory_bytes")).await?;
+    assert_eq!(rule["alerts"][0]["annotations"]["a"], "done", "the alert stays as it was");
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn slow_templates_do_not_stop_other_groups() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-concurrency", "1"]).await?;
+    let client = cluster.client(1);
+    let lines = (0..5000).map(|number| format!("many{{n=\"{number}\"}} 1\n")).collect::<String>();
+    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    // Each group would run for ten minutes, and there are more of them than may run at once.
+    let slow = json!({"alert": "Slow", "expr": "many", "annotations": {"a": "{{ range 1900000 }}{{ end }}"}});
+    for number in 0..20 {
+        post_group(&client, &format!("slow{number}"), vec![slow.clone(); 10]).await?;
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    post_group(&client, "quick", vec![json!({"alert": "Quick", "expr": "vector(1)", "annotations": {"a": "{{ $value }}"}})]).await?;
+    assert_eq!(firing_rule(&client, None).await?["name"], "Quick");
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn tiny_rules_count_with_the_memory_that_they_take() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "3MiB"]).await?;
+    let group = json!({"name": "g", "rules": vec![json!({"record": "a", "expr": "a"}); 3000]});
+    expect_status(&cluster.client(1).post("/config/v1/rules/n", &YAML, group.to_string()).await?, 400);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_filter_of_rules_refuses_a_match_that_might_not_end_in_time() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let group = json!({"name": "g", "interval": "1h", "rules": [{"record": "a", "expr": "a", "labels": {"long": "a".repeat(900_000)}}]});
+    expect_status(&client.post("/config/v1/rules/n", &YAML, group.to_string()).await?, 202);
+    expect_status(&client.get("/api/v1/rules", &[("match[]", r#"{long=~"a.*"}"#)]).await?, 200);
+    expect_status(&client.get("/api/v1/rules", &[("match[]", r#"{long=~"[a-z]{900}[a-z]+"}"#)]).await?, 503);
     cluster.finish()
 }
 

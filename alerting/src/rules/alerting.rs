@@ -162,7 +162,8 @@ fn findings(
     iteration: &Iteration<'_>,
     scale: &mut SizeBudget<'_>,
 ) -> Result<BTreeMap<Labels, Finding>, String> {
-    let context = Context { query: iteration.query, ..Context::new(iteration.time_ms, iteration.external_url) };
+    let context =
+        Context { query: iteration.query, checkpoint: iteration.checkpoint, ..Context::new(iteration.time_ms, iteration.external_url) };
     let external_labels = Value::TextMap(Labels::keeping_empty(iteration.external_labels));
     let mut findings = BTreeMap::new();
     for sample in vector {

@@ -122,6 +122,8 @@ impl Rule {
     fn memory_bytes(&self) -> usize {
         /// A text, or a node of a syntax tree; there is about one node for each separator.
         const NODE_BYTES: usize = 128;
+        /// What the smallest rule takes: its two definitions, its syntax tree, its state, and its entries in the stored state.
+        const RULE_BYTES: usize = 1536;
         let RuleDefinition { name, expr, labels, kind, .. } = &self.definition;
         let annotations = if let RuleKind::Alert { annotations, .. } = kind { Some(annotations) } else { None };
         let pairs = labels.iter().chain(annotations.into_iter().flat_map(LabelSet::iter));
@@ -129,7 +131,7 @@ impl Rule {
         let bytes =
             |text: &str| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
         let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-        texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum()
+        RULE_BYTES + texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum::<usize>()
     }
 
     /// At a reload, a rule may take over the state of one with the same identity.

@@ -6,7 +6,7 @@ use promql::value::{Sample, Value};
 
 use super::group::Group;
 use super::state::RuleState;
-use crate::template::{Query, TemplateSample};
+use crate::template::{Checkpoint, Query, TemplateSample};
 
 /// The context of an evaluation.
 #[derive(Clone, Copy)]
@@ -30,6 +30,8 @@ pub struct Iteration<'a> {
     pub is_settling: bool,
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
+    /// For templates. An error becomes the template's text, unless `reserve`, which is called next, fails too.
+    pub checkpoint: Option<&'a Checkpoint<'a>>,
     /// Called to reserve memory for the rule's new state while it is built. An error fails the evaluation.
     pub reserve: Option<&'a Reserve<'a>>,
 }
@@ -51,6 +53,7 @@ impl<'a> Iteration<'a> {
             resend_delay_ms: 60_000,
             is_settling: false,
             query: None,
+            checkpoint: None,
             reserve: None,
         }
     }

@@ -11,6 +11,9 @@ use super::value::{TemplateSample, Value};
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
 
+/// Called whenever a template has made a value, so that the caller can count its memory. An error ends the rendering.
+pub type Checkpoint<'a> = dyn Fn() -> Result<(), String> + 'a;
+
 /// The environment of a rendering.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
@@ -20,6 +23,7 @@ pub struct Context<'a> {
     pub external_url: &'a str,
     /// Runs `query "expr"`; if `None`, that function fails.
     pub query: Option<&'a Query<'a>>,
+    pub checkpoint: Option<&'a Checkpoint<'a>>,
     pub escaping: Escaping,
     /// What the member `RouteLabels` of the data holds.
     pub route_labels: RouteLabels,
@@ -33,6 +37,7 @@ impl Context<'_> {
             now_ms,
             external_url,
             query: None,
+            checkpoint: None,
             escaping: Escaping::None,
             route_labels: RouteLabels::Rendered,
             limits: Limits::default(),

@@ -357,6 +357,7 @@ impl<'a> Evaluator<'a> {
             return Err(self.work.too_long());
         }
         self.work.spend_bytes(value.own_bytes())?;
+        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint())?;
         Ok(value)
     }
 

@@ -1,13 +1,23 @@
 //! This node's metric families in the protobuf JSON form of `io.prometheus.client.MetricFamily`. 64-bit counts and non-finite floats are
 //! strings, and a histogram's `+Inf` bucket is omitted, as in Prometheus' client libraries.
 
+use std::io::{self, Write};
+
 use serde_json::{Value, json};
 
+use crate::http::prometheus::envelope::write_array;
 use crate::self_metrics::{Family, Metric, MetricValue};
 
-pub fn family_json(family: &Family) -> Value {
-    let metrics: Vec<Value> = family.series.iter().map(|metric| metric_json(family.kind, metric)).collect();
-    json!({"name": family.name, "help": family.help, "type": family.kind.to_uppercase(), "metric": metrics})
+/// Writes a JSON array of the families, one series at a time.
+pub fn write_families(out: &mut dyn Write, families: &[Family]) -> io::Result<()> {
+    out.write_all(b"[")?;
+    for (at, Family { name, kind, help, series }) in families.iter().enumerate() {
+        let (comma, type_name) = (if at > 0 { "," } else { "" }, kind.to_uppercase());
+        write!(out, r#"{comma}{{"name":{},"help":{},"type":"{type_name}","metric":"#, json!(name), json!(help))?;
+        write_array(out, series.iter().map(|metric| metric_json(kind, metric)))?;
+        out.write_all(b"}")?;
+    }
+    out.write_all(b"]")
 }
 
 fn metric_json(kind: &str, metric: &Metric) -> Value {
@@ -65,9 +75,15 @@ fn label_pairs(text: &str) -> impl Iterator<Item = (&str, String)> {
 mod tests {
     use super::*;
 
+    fn family_json(family: &Family) -> Value {
+        let mut text = Vec::new();
+        write_families(&mut text, std::slice::from_ref(family)).unwrap();
+        serde_json::from_slice::<Value>(&text).unwrap()[0].take()
+    }
+
     #[test]
     fn numbers_and_labels_are_written() {
-        let metric = |labels: &str, value| Metric { labels: labels.to_string(), value: MetricValue::Number(value) };
+        let metric = |labels: &str, value| Metric { labels: labels.into(), value: MetricValue::Number(value) };
         let series = vec![metric("", 1.5), metric(r#"a="x",b="y\"\\z""#, f64::INFINITY)];
         let family = Family { name: "f_total".to_string(), kind: "counter", help: "Help.", series };
         let expected = json!({"name": "f_total", "help": "Help.", "type": "COUNTER", "metric": [
@@ -80,7 +96,7 @@ mod tests {
     #[test]
     fn histograms_have_their_finite_buckets() {
         let value = MetricValue::Histogram { buckets: vec![(0.5, 1), (f64::INFINITY, 3)], sum: 7.25 };
-        let series = vec![Metric { labels: String::new(), value }];
+        let series = vec![Metric { labels: "".into(), value }];
         let family = Family { name: "h".to_string(), kind: "histogram", help: "Help.", series };
         let histogram = json!({"sampleCount": "3", "sampleSum": 7.25, "bucket": [{"cumulativeCount": "1", "upperBound": 0.5}]});
         assert_eq!(family_json(&family)["metric"], json!([{"histogram": histogram}]));

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use go_regex::AnchoredRegex;
+use model::labels::METRIC_NAME;
+use model::matcher::{MatchOp, Matcher};
 use proto::raft as wire;
 use storage::{EngineStats, ShardStats};
 
 use crate::http::App;
-use crate::http::admin::metric_families::family_json;
+use crate::http::admin::metric_families::write_families;
 use crate::http::admission::Read;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
-use crate::http::prometheus::envelope::small;
+use crate::http::prometheus::envelope::{ResponseAnnotations, respond, success};
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
@@ -22,18 +23,20 @@ use crate::system::process_stats::ProcessStats;
 use crate::version;
 
 /// `GET /metrics`
-pub async fn page(State(app): State<Arc<App>>) -> Response {
+pub async fn page(State(app): State<Arc<App>>, read: Read) -> Result<Response, Failure> {
     let page = collect(&app).await;
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()).into_response()
+    let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")].into_response();
+    respond(read, head, 0, move |out| page.write_text(out)).await
 }
 
 /// `GET /api/v1/status/self_metrics`: the same metrics as families in protobuf JSON form. `metric_name_pattern=` must match the whole name.
 pub async fn families(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
-    let pattern = params.get("metric_name_pattern").map(AnchoredRegex::new).transpose();
+    let pattern = params.get("metric_name_pattern").map(|pattern| Matcher::new(MatchOp::Regex, METRIC_NAME, pattern)).transpose();
     let pattern = pattern.map_err(|error| Failure::bad_data(format!("invalid metric_name_pattern: {error}")))?;
     let families = collect(&app).await.into_families();
-    let wanted = read.admitted.filter(&families, |family| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&family.name)))?;
-    Ok(small(&wanted.into_iter().map(family_json).collect()))
+    let filter = read.admitted.list_filter();
+    let wanted = filter.select(families, |family| filter.all_match(pattern.as_slice(), |_| &family.name))?;
+    success(read, ResponseAnnotations::default(), 0, move |out| write_families(out, &wanted)).await
 }
 
 fn write_reload(page: &mut Page, app: &App) {

@@ -81,11 +81,11 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let selector = params.get("match_target").filter(|text| !text.is_empty());
     let selector = selector.map(|text| app.queries.parse_selector(text, &mut PatternBudget::default())).transpose();
     let selector = selector.map_err(|failure| Failure::parameter("match_target", failure))?;
+    let filter = read.admitted.list_filter();
+    let is_wanted = |target: &&Arc<Target>| filter.all_match(selector.as_deref().unwrap_or_default(), |name| target.labels.get(name));
     for (job, pool) in app.scraper.pools().iter() {
-        let is_wanted = |target: &&Arc<Target>| selector.iter().flatten().all(|matcher| matcher.matches(target.labels.get(&matcher.name)));
-        wanted.extend(
-            read.admitted.filter(pool.active.iter(), is_wanted)?.into_iter().map(|target| ((job.clone(), target.hash), Arc::clone(target))),
-        );
+        let found = filter.select(pool.active.iter(), is_wanted)?;
+        wanted.extend(found.into_iter().map(|target| ((job.clone(), target.hash), Arc::clone(target))));
     }
     if wanted.is_empty() || limit == Some(0) {
         return Ok(small(&json!([])));

@@ -19,7 +19,8 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{ResponseAnnotations, small, success, write_array};
 use crate::http::request;
-use crate::query::admission::Admitted;
+use crate::query::admission::{Admitted, ListFilter};
+use crate::query::failure::QueryFailure;
 use crate::rules::GroupView;
 
 /// Estimated number of JSON values per rule. Large responses are serialized on a blocking thread.
@@ -121,27 +122,27 @@ impl Filter {
     }
 
     /// The indexes of the group's rules that pass the filter.
-    fn rules_of(&self, view: &GroupView, admitted: &Admitted) -> Result<Vec<usize>, Failure> {
+    fn rules_of(&self, view: &GroupView, limits: &ListFilter) -> Result<Vec<usize>, Failure> {
         let group = &view.group.group;
         let is_named = |names: &[String], name: &str| names.is_empty() || names.iter().any(|known| known == name);
         if !is_named(&self.groups, &group.name) || !is_named(&self.files, &group.file) {
             return Ok(Vec::new());
         }
         let passes = |rule: &Rule| {
-            self.is_alert.is_none_or(|is_alert| is_alert == rule.definition.is_alert())
+            let is_of_kind = self.is_alert.is_none_or(|is_alert| is_alert == rule.definition.is_alert());
+            Ok(is_of_kind
                 && is_named(&self.names, &rule.definition.name)
-                && (self.selectors.is_empty() || has_labels(rule, &self.selectors))
+                && (self.selectors.is_empty() || has_labels(rule, &self.selectors, limits)?))
         };
-        Ok(admitted.filter(0..group.rules.len(), |index| passes(&group.rules[*index]))?)
+        Ok(limits.select(0..group.rules.len(), |index| passes(&group.rules[*index]))?)
     }
 }
 
-fn has_labels(rule: &Rule, selectors: &[Vec<Matcher>]) -> bool {
+fn has_labels(rule: &Rule, selectors: &[Vec<Matcher>], limits: &ListFilter) -> Result<bool, QueryFailure> {
     // Match the redacted labels, or a client could guess a secret one character at a time.
     let mut labels = rule.definition.labels.clone();
     shown::hide_address(&mut labels);
-    let passes = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name));
-    selectors.iter().any(|selector| selector.iter().all(passes))
+    selectors.iter().try_fold(false, |found, selector| Ok(found || limits.all_match(selector, |name| labels.get(name))?))
 }
 
 /// Pagination of rule groups.
@@ -170,9 +171,9 @@ impl Page {
                 Failure::parameter("group_next_token", format!("invalid group_next_token '{token}'. were rule groups changed?"))
             })?,
         };
-        let mut shown = Vec::new();
+        let (mut shown, limits) = (Vec::new(), admitted.list_filter());
         for view in groups.into_iter().skip(start) {
-            let rules = filter.rules_of(&view, admitted)?;
+            let rules = filter.rules_of(&view, &limits)?;
             if rules.is_empty() {
                 continue;
             }

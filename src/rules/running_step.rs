@@ -1,0 +1,224 @@
+//! Limits the part of a rule's evaluation that runs on a blocking thread, where templates may take minutes and hundreds of megabytes.
+//!
+//! What it holds counts against `rules.memory_bytes`. It ends soon after its group was changed or deleted. And once it is slow, another
+//! group may run in its place, so that slow templates do not delay the alerts of others.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::heap;
+use promql::value::{Sample, Value};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio_util::sync::CancellationToken;
+
+use super::memory::{EvaluationBudget, out_of_memory};
+use crate::fairness::Lease;
+use crate::system::throttle;
+
+/// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
+const GROUPS_PER_QUERY: usize = 16;
+/// The steps of a group that has run for this long let another group start.
+const SLOW: Duration = Duration::from_millis(500);
+/// How many steps may do so at once. Each has a thread.
+const SLOW_STEPS_MAX: usize = 64;
+/// The results of all queries in one rendering of a template.
+const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
+/// A template gets a histogram as text. Each sample of its size stands for two buckets, of three numbers each.
+const HISTOGRAM_TEXT_BYTES: usize = 160;
+/// A rendering is charged in multiples of this, rounded down: most take far less, and need not touch the shared counter.
+const CHARGED_AT_ONCE: usize = 64 << 10;
+const CANCELED: &str = "the group was changed, or has moved to another node";
+
+/// Limits how many groups are evaluated at once.
+pub struct GroupPermits {
+    groups: Arc<Semaphore>,
+    slow_steps: Arc<Semaphore>,
+}
+
+/// While it exists, one more group may run.
+struct ExtraPermit<'a> {
+    groups: &'a Arc<Semaphore>,
+    slow_step: Option<OwnedSemaphorePermit>,
+}
+
+impl GroupPermits {
+    /// `queries` is `rules.concurrency`.
+    pub fn new(queries: usize) -> GroupPermits {
+        GroupPermits { groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)), slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)) }
+    }
+
+    /// Waits until one more group may run.
+    pub async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
+        self.groups.acquire().await.ok()
+    }
+
+    fn try_add(&self) -> Option<ExtraPermit<'_>> {
+        let extra = ExtraPermit { slow_step: Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?), groups: &self.groups };
+        self.groups.add_permits(1);
+        Some(extra)
+    }
+}
+
+impl Drop for ExtraPermit<'_> {
+    /// Removes a permit as soon as one is free. Until then it counts against [`SLOW_STEPS_MAX`].
+    fn drop(&mut self) {
+        let (groups, slow_step) = (Arc::clone(self.groups), self.slow_step.take());
+        tokio::spawn(async move {
+            let _slow_step = slow_step;
+            groups.acquire().await.map(SemaphorePermit::forget)
+        });
+    }
+}
+
+/// One step of one rule. It belongs to the blocking thread that runs the step.
+pub struct RunningStep<'a> {
+    /// For the rule's new state, which outlasts the step.
+    budget: &'a EvaluationBudget,
+    permits: &'a GroupPermits,
+    extra_permit: OnceCell<ExtraPermit<'a>>,
+    canceled: CancellationToken,
+    /// When the evaluation of the group began.
+    began: Instant,
+    /// For the result of the rule's query.
+    result: RefCell<Lease>,
+    /// For the template that is being rendered.
+    template: RefCell<Lease>,
+    /// [`heap::held_by_thread`] before that template.
+    heap_before: Cell<isize>,
+    /// The results of its queries, which other threads have allocated. Variables can hold them until the template ends.
+    queries_bytes: Cell<usize>,
+    /// Why a template did not fit. That fails the step: as the text of a label, it would make a different alert.
+    refusal: OnceCell<String>,
+}
+
+impl<'a> RunningStep<'a> {
+    pub fn new(budget: &'a EvaluationBudget, permits: &'a GroupPermits, began: Instant, canceled: CancellationToken) -> RunningStep<'a> {
+        RunningStep {
+            budget,
+            permits,
+            extra_permit: OnceCell::new(),
+            canceled,
+            began,
+            result: budget.lease().into(),
+            template: budget.lease().into(),
+            heap_before: heap::held_by_thread().into(),
+            queries_bytes: Cell::new(0),
+            refusal: OnceCell::new(),
+        }
+    }
+
+    /// Charges the result of the rule's query until the step ends.
+    pub fn hold_result(&self, result: Value) -> Result<Value, String> {
+        self.result.borrow_mut().grow(copied_bytes(&result)).map_err(out_of_memory).map(|()| result)
+    }
+
+    /// Runs a template's query, and charges its result until the template ends.
+    pub fn query(&self, query: impl Future<Output = Result<Value, String>>) -> Result<Value, String> {
+        self.check(0)?;
+        let answer = Handle::current().block_on(self.canceled.run_until_cancelled(query)).ok_or(CANCELED)??;
+        self.queries_bytes.set(self.queries_bytes.get() + copied_bytes(&answer));
+        if self.queries_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
+            return Err(format!(
+                "the queries of this template return more than {} MiB; select fewer series",
+                TEMPLATE_QUERIES_BYTES_MAX >> 20
+            ));
+        }
+        self.measure().map(|()| answer)
+    }
+
+    /// Charges what the current template holds; see [`alerting::rules::Iteration::checkpoint`].
+    pub fn measure(&self) -> Result<(), String> {
+        let allocated = usize::try_from(heap::held_by_thread().wrapping_sub(self.heap_before.get())).unwrap_or(0);
+        let bytes = allocated + self.queries_bytes.get();
+        if bytes < CHARGED_AT_ONCE {
+            return Ok(());
+        }
+        let resized = self.template.borrow_mut().resize(bytes - bytes % CHARGED_AT_ONCE);
+        resized
+            .map_err(|full| self.refusal.get_or_init(|| format!("{full}; let the templates make less text, or raise the setting")).clone())
+    }
+
+    /// See [`alerting::rules::Iteration::reserve`]. It is called after every template, whose memory is free by then.
+    pub fn reserve(&self, bytes: usize) -> Result<(), String> {
+        self.template.borrow_mut().resize(0).map_err(out_of_memory)?;
+        self.heap_before.set(heap::held_by_thread());
+        self.queries_bytes.set(0);
+        self.check(bytes)
+    }
+
+    fn check(&self, bytes: usize) -> Result<(), String> {
+        if let Some(refusal) = self.refusal.get() {
+            return Err(refusal.clone());
+        }
+        if self.canceled.is_cancelled() {
+            return Err(CANCELED.to_owned());
+        }
+        let now = Instant::now();
+        if now - self.began > SLOW {
+            if self.extra_permit.get().is_none()
+                && let Some(extra) = self.permits.try_add()
+            {
+                self.extra_permit.get_or_init(|| extra);
+            }
+            throttle::checkpoint(now);
+        }
+        self.budget.reserve(bytes)
+    }
+}
+
+/// The size of a histogram in samples; 0 for a float.
+pub fn histogram_size(sample: &Sample) -> usize {
+    sample.value.histogram().map_or(0, |histogram| histogram.size_in_samples())
+}
+
+/// About the memory that a query's result takes in a template.
+pub fn copied_bytes(value: &Value) -> usize {
+    let Value::Vector(samples) = value else { return 0 };
+    let labels = samples.iter().flat_map(|sample| sample.labels.iter()).map(|label| 64 + label.name.len() + label.value.len());
+    labels.chain(samples.iter().map(|sample| HISTOGRAM_TEXT_BYTES * histogram_size(sample))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use model::labels::Labels;
+
+    use super::*;
+    use crate::fairness::FairBudget;
+    use crate::rules::memory::GroupMemory;
+
+    #[test]
+    fn a_step_holds_its_result_and_ends_with_its_group() {
+        let (memory, permits, canceled) = (FairBudget::new(1 << 20, "setting"), GroupPermits::new(1), CancellationToken::new());
+        let budget = GroupMemory::new(&memory).allow(Duration::ZERO);
+        let result = || {
+            let labels = Labels::from_pairs([("long", "x".repeat(500_000))]);
+            Value::Vector(vec![Sample { labels, time_ms: 0, value: model::sample::SampleValue::Float(1.0) }])
+        };
+        // Never slow, so that it needs no runtime.
+        let step = RunningStep::new(&budget, &permits, Instant::now() + Duration::from_secs(3600), canceled.clone());
+        assert!(step.hold_result(result()).is_ok() && step.hold_result(result()).is_err());
+        assert_eq!(step.reserve(0), Ok(()));
+        canceled.cancel();
+        assert_eq!(step.reserve(0), Err(CANCELED.to_owned()));
+        drop(step);
+        assert_eq!(memory.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn an_extra_permit_is_taken_back() {
+        let permits = GroupPermits::new(1);
+        let free = || Vec::from_iter(std::iter::from_fn(|| permits.acquire().now_or_never().flatten()));
+        let (running, extra) = (free(), permits.try_add());
+        let in_its_place = free();
+        assert_eq!((running.len(), in_its_place.len()), (GROUPS_PER_QUERY, 1));
+        drop(extra);
+        tokio::task::yield_now().await;
+        assert_eq!(permits.slow_steps.available_permits(), SLOW_STEPS_MAX - 1, "one group too many still runs");
+        drop((running, in_its_place));
+        tokio::task::yield_now().await;
+        assert_eq!(free().len(), GROUPS_PER_QUERY);
+    }
+}
