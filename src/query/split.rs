@@ -75,7 +75,7 @@ fn value_bytes(value: &Value) -> usize {
 /// Approximate memory of one series of a result.
 pub fn bytes_of(series: &Series) -> usize {
     let labels: usize = series.labels.iter().map(|label| size_of_val(label) + label.name.len() + label.value.len()).sum();
-    let histograms: usize = series.histograms.iter().map(|(_, histogram)| histogram.size_in_samples() * POINT_BYTES).sum();
+    let histograms: usize = series.histograms.iter().map(|(_, histogram)| POINT_BYTES + histogram.memory_bytes()).sum();
     SERIES_BYTES + labels + series.floats.len() * POINT_BYTES + histograms
 }
 

@@ -13,7 +13,7 @@ pub(super) fn step(rule: &Rule, state: &RuleState, vector: Vec<Sample>, iteratio
     let rule_labels = rule.definition.labels.iter().map(|(name, text)| Label::new(name, text));
     let given: Vec<Label> = [Label::new(METRIC_NAME, rule.definition.name.as_str())].into_iter().chain(rule_labels).collect();
     let recorded = |sample: Sample| {
-        let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.size_in_samples() * 16 } else { 0 };
+        let buckets = if let SampleValue::Histogram(histogram) = &sample.value { histogram.memory_bytes() } else { 0 };
         iteration.take_memory(buckets + sample.labels.iter().chain(&given).map(label_bytes).sum::<usize>())?;
         Ok(Sample { labels: sample.labels.with_all(given.iter().cloned()), time_ms, value: sample.value })
     };

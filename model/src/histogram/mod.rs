@@ -107,10 +107,8 @@ impl FloatHistogram {
     /// Divides every count and the sum; dividing by zero also removes all buckets.
     pub fn div(&mut self, divisor: f64) {
         if divisor == 0.0 {
-            self.positive_buckets.clear();
-            self.negative_buckets.clear();
-            self.positive_spans.clear();
-            self.negative_spans.clear();
+            (self.positive_spans, self.positive_buckets) = (Vec::new(), Vec::new());
+            (self.negative_spans, self.negative_buckets) = (Vec::new(), Vec::new());
         }
         self.map_all(|value| value / divisor);
         if divisor < 0.0 {
@@ -160,6 +158,13 @@ impl FloatHistogram {
             + self.negative_buckets.len()
             + self.custom_values.len();
         (STRUCT_BYTES + 8 * elements + TIMESTAMP_BYTES) / 16
+    }
+
+    /// Its memory in bytes, with the spare capacity of its lists. Shared custom bounds count in full.
+    pub fn memory_bytes(&self) -> usize {
+        let spans = self.positive_spans.capacity() + self.negative_spans.capacity();
+        let numbers = self.positive_buckets.capacity() + self.negative_buckets.capacity() + self.custom_values.len();
+        size_of::<FloatHistogram>() + spans * size_of::<Span>() + numbers * size_of::<f64>()
     }
 
     /// Only count, sum, schema and the hint: enough for functions that do not look at buckets.

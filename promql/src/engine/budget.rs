@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
-use model::histogram::FloatHistogram;
+use model::histogram::{BUCKETS_MAX, FloatHistogram};
 
 use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
@@ -50,6 +50,18 @@ pub struct Budget {
 /// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
 /// windows.
 const STEP_BYTES: usize = 64;
+
+/// Fails for a sum or difference with far more buckets than a stored histogram may have. Work on one histogram, such as a quantile or its
+/// text, can be neither interrupted nor counted beforehand.
+pub fn check_buckets(histogram: &FloatHistogram) -> Result<(), QueryError> {
+    const COMPUTED_BUCKETS_MAX: usize = 2 * BUCKETS_MAX;
+    match histogram.positive_buckets.len() + histogram.negative_buckets.len() {
+        ..=COMPUTED_BUCKETS_MAX => Ok(()),
+        buckets => Err(QueryError::execution(format!(
+            "a histogram would have {buckets} buckets, and at most {COMPUTED_BUCKETS_MAX} are allowed; add fewer histograms whose buckets differ"
+        ))),
+    }
+}
 
 /// How many samples are processed between checks for timeout and cancellation.
 const SAMPLES_BETWEEN_CHECKS: usize = 10_000;

@@ -93,6 +93,39 @@ fn a_sum_of_histograms_is_charged_for_the_buckets_of_all() {
     }
 }
 
+/// Three series with three samples each, of 60 000 buckets that no other sample has.
+fn wide_histograms() -> MemorySource {
+    let mut source = MemorySource::new();
+    for number in 0..9 {
+        let (positive_spans, positive_buckets) = (vec![Span { offset: 60_000 * number, length: 60_000 }], vec![1.0; 60_000]);
+        let histogram = FloatHistogram { schema: 8, count: 60_000.0, positive_spans, positive_buckets, ..Default::default() };
+        let labels = Labels::from_pairs([("__name__", "h".to_owned()), ("n", (number / 3).to_string())]);
+        source.push_sample(&labels, i64::from(number % 3) * 1000, 0, SampleValue::Histogram(histogram.into()));
+    }
+    source
+}
+
+#[test]
+fn a_computed_histogram_has_at_most_twice_the_buckets_of_a_stored_one() {
+    let source = wide_histograms();
+    let run = |query| Engine::default().instant(&source, &parse(query, ParserOptions::default()).unwrap(), 2000, &QueryOptions::default());
+    for query in ["sum(h)", "avg(h)", "sum_over_time(h[1m])", "avg_over_time(h[1m])", r#"sum(h{n="0"}) + sum(h{n="1"}) - sum(h{n="2"})"#] {
+        assert!(run(query).is_err_and(|error| error.to_string().starts_with("a histogram would have 180000 buckets")), "{query}");
+    }
+    run(r#"sum(h{n!="0"})"#).expect("two fit");
+}
+
+#[test]
+fn a_histogram_that_loses_its_buckets_frees_their_memory() {
+    let source = wide_histograms();
+    for query in ["h / 0", "h * 0", "h - h", "h </ 0", "h >/ Inf"] {
+        let output = Engine::default().instant(&source, &parse(query, ParserOptions::default()).unwrap(), 2000, &QueryOptions::default());
+        let promql::value::Value::Vector(samples) = output.expect(query).value else { panic!("{query} gives no vector") };
+        let histogram = samples[0].value.histogram().expect(query);
+        assert!(histogram.memory_bytes() <= 2 * 16 * histogram.size_in_samples(), "{query}: {} bytes", histogram.memory_bytes());
+    }
+}
+
 #[test]
 fn a_window_of_histograms_checks_the_deadline_as_its_sum_grows() {
     static CHECKS: AtomicUsize = AtomicUsize::new(0);

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use model::labels::{Label, Labels};
 use model::sample::SampleValue;
 
-use super::super::budget::{Budget, Charge, Ticker};
+use super::super::budget::{Budget, Charge, Ticker, check_buckets};
 use super::super::column::{ABSENT, Column, SAMPLE_BYTES, is_absent};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
@@ -191,6 +191,7 @@ impl SeriesPairs<'_> {
             self.take(at, signature, step)?;
             if let Some(value) = given(operation, value, holds) {
                 if let SampleValue::Histogram(histogram) = &value {
+                    check_buckets(histogram)?;
                     self.charge.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
                 }
                 self.results[at].column.set(step, Some(value));

@@ -6,7 +6,7 @@ use model::histogram::FloatHistogram;
 use model::rollup::DownsampledRange;
 use model::sample::SampleValue;
 
-use super::super::budget::{Budget, Ticker};
+use super::super::budget::{Budget, Ticker, check_buckets};
 use super::super::column::{Column, SAMPLE_BYTES};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
@@ -125,6 +125,7 @@ impl<'a> RangeFunction<'a> {
             }
             // The sum of histograms with different buckets is larger than any of them.
             if let Some(SampleValue::Histogram(histogram)) = &value {
+                check_buckets(histogram)?;
                 made.add_bytes(histogram.size_in_samples() * SAMPLE_BYTES)?;
             }
             Ok::<_, QueryError>(value)
