@@ -391,7 +391,7 @@ async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> T
     Ok(())
 }
 
-fn many_series(_: u64, _: &str) -> Option<String> {
+pub fn many_series(_: u64, _: &str) -> Option<String> {
     text(&(0..100_000).map(|number| format!("m{number} 1\n")).collect::<String>())
 }
 

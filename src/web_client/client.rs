@@ -66,9 +66,14 @@ impl WebClient {
 
     /// Sends a GET and returns the body. Fails if the status is not 200 or the body exceeds `bytes_max`.
     pub async fn get_list(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap, bytes_max: usize) -> Result<Vec<u8>, String> {
+        read_whole(self.get_ok(url, unix_socket, headers).await?, bytes_max).await
+    }
+
+    /// Like [`Self::get`], but fails if the status is not 200.
+    pub async fn get_ok(&self, url: &str, unix_socket: Option<&str>, headers: HeaderMap) -> Result<Response, String> {
         let mut response = self.get(url, unix_socket, headers).await?;
         if response.status() == StatusCode::OK {
-            return read_whole(response, bytes_max).await;
+            return Ok(response);
         }
         let body = read_beginning(&mut response, ERROR_BYTES_MAX).await.unwrap_or_default();
         let words = quote(&response, &body);

@@ -5,8 +5,9 @@ use std::io::Read;
 use std::path::Path;
 
 use scraping::prometheus_config::{FilePath, Setting};
+use tokio::sync::Semaphore;
 
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::run_in_slot;
 
 /// Size limit for a secret or a certificate bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -17,9 +18,16 @@ pub async fn text_or_file(text: &str, file: &FilePath) -> Result<String, String>
         return Ok(text.to_owned());
     }
     let path = file.0.clone();
-    let content = spawn_blocking(move || read_file(&path)).await.map_err(|error| error.to_string())??;
+    let content = with_files(move || read_file(&path)).await??;
     // Blanks and line breaks around it do not count.
     Ok(String::from_utf8_lossy(&content).trim().to_owned())
+}
+
+/// Runs work that reads configured files on one of a few blocking threads. Such a file may block for ever, and every request that times out
+/// would leave one more thread behind.
+pub(super) async fn with_files<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    static SLOTS: Semaphore = Semaphore::const_new(64);
+    run_in_slot(&SLOTS, work).await.map_err(|error| error.to_string())
 }
 
 /// Blocks. Errors name the file.

@@ -8,8 +8,7 @@ use scraping::prometheus_config::{FilePath, Setting};
 use tls::{ClientSettings, ClientTls};
 use tokio::sync::Mutex;
 
-use super::secrets::read_file;
-use crate::system::blocking::spawn_blocking;
+use super::secrets::{read_file, with_files};
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,16 +50,18 @@ impl TlsFiles {
     pub async fn current(&self) -> Result<Tls, String> {
         let mut current = self.current.lock().await;
         if let Some(known) = current.as_mut() {
-            if known.checked_at.elapsed() >= POLL_INTERVAL && known.stamps == stamps(&self.config) {
-                known.checked_at = Instant::now();
+            if known.checked_at.elapsed() >= POLL_INTERVAL {
+                let config = self.config.clone();
+                if known.stamps.is_empty() || known.stamps == with_files(move || stamps(&config)).await? {
+                    known.checked_at = Instant::now();
+                }
             }
             if known.checked_at.elapsed() < POLL_INTERVAL {
                 return Ok(known.tls.clone());
             }
         }
         let config = self.config.clone();
-        let reading = spawn_blocking(move || (stamps(&config), read(&config)));
-        let (stamps, client) = reading.await.map_err(|error| error.to_string())?;
+        let (stamps, client) = with_files(move || (stamps(&config), read(&config))).await?;
         let client = client.map_err(|problem| format!("tls_config: {problem}"))?;
         let tls = Tls { client, generation: current.as_ref().map_or(0, |before| before.tls.generation + 1) };
         *current = Some(Current { tls: tls.clone(), stamps, checked_at: Instant::now() });

@@ -3,6 +3,7 @@
 
 mod attention;
 mod balancer;
+mod blocked_files;
 mod federation;
 mod reads;
 mod rule_memory;

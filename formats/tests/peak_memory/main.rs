@@ -134,7 +134,8 @@ fn answers_of_service_discovery() {
         if budget.check_json(body).is_ok() {
             drop(docker::group(&Default::default(), body, b"[]", budget));
             drop(docker_swarm::services(80, body, b"[]", budget));
-            drop(consul::group("service", "dc", ",", body));
+            drop(docker_swarm::nodes(80, body, budget));
+            drop(consul::group("service", "dc", ",", body, budget));
         }
     });
 }

@@ -40,7 +40,7 @@ pub async fn discover(config: &ConsulSd, client: &WebClient, results: &Discovery
         let url = format!("{base}/v1/health/service/{path}?{conditions}{tags}{}", parameter("filter", &config.health_filter));
         async move {
             let body = get(config, client, budget, &url).await?;
-            group(&name, datacenter, &config.tag_separator, &body).map_err(|error| error.to_string())
+            group(&name, datacenter, &config.tag_separator, &body, budget).map_err(|error| error.to_string())
         }
     };
     Ok(results.ask_each(&names, instances).await)

@@ -61,7 +61,7 @@ pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, budget: Discovery
     // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
     let group = match config.role.unwrap_or_default() {
-        SwarmRole::Nodes => docker_swarm::nodes(config.port, &engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?),
+        SwarmRole::Nodes => docker_swarm::nodes(config.port, &engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?, budget),
         SwarmRole::Services => {
             let services = engine.list(&format!("/services{}", of_role(SwarmRole::Services))).await?;
             docker_swarm::services(config.port, &services, &engine.list("/networks").await?, budget)

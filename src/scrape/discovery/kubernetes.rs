@@ -9,7 +9,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
-use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::kubernetes_access::Access;
@@ -29,6 +29,9 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// A watch that ends sooner has failed. Otherwise it would be repeated without a pause.
 const WATCH_DURATION_MIN: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many lists of a section are read beyond [`SMALL_LIST_BYTES`] at once.
+const LARGE_LISTS_MAX: usize = 2;
+const SMALL_LIST_BYTES: usize = 1 << 20;
 /// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// How many skipped objects a warning names.
@@ -42,6 +45,8 @@ struct Shared {
     cluster: AsyncMutex<Cluster>,
     /// A large cluster has some hundred megabytes of objects.
     list_bytes_max: usize,
+    /// There is a list for each kind and namespace, so only few may be large at once.
+    large_lists: Arc<Semaphore>,
     changed: Notify,
     /// Initial lists that have not arrived yet, with their namespaces.
     missing: Mutex<HashSet<(Kind, Option<String>)>>,
@@ -72,6 +77,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         client: WebClient::new(&access.http),
         cluster: AsyncMutex::new(Cluster::new(results.budget)),
         list_bytes_max: results.budget.answer_bytes_max(),
+        large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
         changed: Notify::new(),
         missing: Mutex::default(),
     });
@@ -169,15 +175,31 @@ impl Watch {
 
     /// Lists the objects and returns the resource version to watch from.
     async fn list(&self) -> Result<String, String> {
-        let url = self.url("resourceVersion=0");
-        let asking = self.shared.client.get_list(&url, None, HeaderMap::new(), self.shared.list_bytes_max);
-        let asking = tokio::time::timeout(LIST_TIMEOUT, asking);
-        let body = asking.await.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))?;
-        let too_large = ReadFailure::TooLarge(self.shared.list_bytes_max).to_string();
-        let body = body.map_err(|error| if error == too_large { error + "; raise scraping.discovery_bytes_max" } else { error })?;
+        let answer = tokio::time::timeout(LIST_TIMEOUT, self.read_list()).await;
+        let (body, permit) = answer.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
-        let taking = spawn_blocking(move || shared.cluster.blocking_lock().replace(kind, namespace.as_deref(), &body));
+        let taking = spawn_blocking(move || {
+            let _permit = permit;
+            shared.cluster.blocking_lock().replace(kind, namespace.as_deref(), &body)
+        });
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// The text of the list, and for a large one its permit of [`Shared::large_lists`].
+    async fn read_list(&self) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), String> {
+        let Shared { client, list_bytes_max, large_lists, .. } = &*self.shared;
+        let mut response = client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
+        let (mut body, mut permit) = (Vec::new(), None);
+        while let Some(piece) = next_piece(&mut response).await? {
+            if body.len() + piece.len() > *list_bytes_max {
+                return Err(format!("{}; raise scraping.discovery_bytes_max", ReadFailure::TooLarge(*list_bytes_max)));
+            }
+            if body.len() > SMALL_LIST_BYTES && permit.is_none() {
+                permit = Arc::clone(large_lists).acquire_owned().await.ok();
+            }
+            body.extend_from_slice(&piece);
+        }
+        Ok((body, permit))
     }
 
     /// Watches until the resource version expires. Then the objects must be listed again.

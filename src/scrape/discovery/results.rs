@@ -1,10 +1,12 @@
 //! The latest result of one discovery section. A source without an answer keeps its last targets, also those that an earlier leader found.
 //! A source is a file, a DNS name, a Consul service or a Kubernetes namespace.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use raft::RateLimitedLog;
 use scraping::discovery::fair_groups::FairGroups;
 use scraping::discovery::limits::DiscoveryBudget;
@@ -66,9 +68,13 @@ impl DiscoveryResults {
     {
         let (mut groups, mut unanswered) = (FairGroups::new(self.budget, self.budget), BTreeSet::new());
         for sources in sources.chunks(AT_ONCE) {
-            let asking: Vec<_> = sources.iter().map(|source| in_time(ask(source.clone()))).collect();
-            let answers = futures::future::join_all(asking).await;
-            for (source, answer) in sources.iter().zip(answers) {
+            let mut asking = FuturesUnordered::new();
+            for source in sources {
+                let answer = in_time(ask(source.clone()));
+                asking.push(async move { (source, answer.await) });
+            }
+            // Each group is counted as it arrives: one alone may fill the budget.
+            while let Some((source, answer)) = asking.next().await {
                 match answer {
                     Ok(group) => unanswered.extend(self.add(&mut groups, group)),
                     Err(error) => {
@@ -78,7 +84,10 @@ impl DiscoveryResults {
                 }
             }
         }
-        Refresh { groups: groups.finish(), unanswered }
+        let positions: HashMap<&str, usize> = sources.iter().map(String::as_str).zip(0..).collect();
+        let mut groups = groups.finish();
+        groups.sort_by_cached_key(|group| positions.get(self.source_of(group)).copied());
+        Refresh { groups, unanswered }
     }
 
     /// Like [`FairGroups::add`], and names the groups that are left out in the log.

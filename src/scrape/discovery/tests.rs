@@ -78,6 +78,22 @@ async fn a_kubernetes_namespace_fails_alone_and_keeps_its_targets() {
 }
 
 #[tokio::test]
+async fn large_kubernetes_lists_all_arrive_in_turns() {
+    static PADDED: std::sync::LazyLock<[String; 5]> = std::sync::LazyLock::new(|| {
+        let list =
+            |namespace| format!(r#"{{"items": [{{"metadata": {{"namespace": "n{namespace}", "name": "p"}}}}]{}}}"#, " ".repeat(3 << 20));
+        std::array::from_fn(list)
+    });
+    let list_of =
+        |line: &str| (0..5).find(|namespace| line.contains(&format!("/n{namespace}/pods?resourceVersion"))).map(|at| PADDED[at].as_str());
+    let (address, _) = serve(list_of).await;
+    let config = format!("{{api_server: 'http://{address}', role: pod, namespaces: {{names: [n0, n1, n2, n3, n4]}}}}");
+    let discoverer = Discoverer::begin(Provider::Kubernetes(section(&config)), None, Arc::default(), 16 << 20);
+    let look = || std::future::ready(discoverer.groups().filter(|groups| groups.len() == 5).ok_or_else(String::new));
+    wait::until("the pods of all namespaces", LIMIT, look).await.expect("all pods");
+}
+
+#[tokio::test]
 async fn ec2_keeps_the_ids_of_zones_that_cannot_be_listed() {
     const INSTANCES: &str = "<r><reservationSet><item><instancesSet><item><privateIpAddress>10.0.0.1</privateIpAddress>
         <placement><availabilityZone>a</availabilityZone></placement></item></instancesSet></item></reservationSet></r>";

@@ -8,4 +8,5 @@ pub mod request;
 pub mod reachability;
 pub mod failure_log;
 mod parsers;
+mod cache;
 pub mod target_loop;

@@ -1,17 +1,16 @@
 //! Scrapes one target on its schedule, for as long as this node owns it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::labels::LabelSet;
-use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, ScrapeState, Target};
+use scraping::scrape_target::{Batch, Failure, Report, Scrape, ScrapeResponse, Target};
 use storage::Metadata;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::cache::ScrapeCache;
 use super::failure_log;
-use super::keys::SeriesKeys;
 use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
 use super::parsers::Parsers;
@@ -42,8 +41,6 @@ const HAND_OVER_MS: i64 = 1000;
 /// If the timer fires more than this before a scrape's time, the scrape is rescheduled.
 const EARLY_MS_MAX: i64 = 1000;
 
-/// A scrape costs time in proportion to the cache too, for example for stale markers. Up to this size that is negligible.
-const SMALL_CACHE_BYTES: usize = 256 << 10;
 /// The CPU time that an inline parse may take: enough for some thousand cached series.
 const QUICK_PARSE: Duration = Duration::from_millis(2);
 
@@ -96,37 +93,13 @@ pub struct TargetLoop {
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
     cache_lease: Mutex<Lease>,
+    /// That of the cache, for readers: the cache is locked for a whole parse, which may take many seconds.
+    metadata: Mutex<Arc<[Metadata]>>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
     withheld: Mutex<Vec<Vec<SampleColumns>>>,
     /// Resolves when the stale markers of the last failed scrape are written. After newer samples they would be rejected.
     markers_written: Mutex<Option<oneshot::Receiver<()>>>,
-}
-
-/// What is kept from one scrape to the next.
-struct ScrapeCache {
-    state: ScrapeState<u32>,
-    keys: SeriesKeys,
-    /// The job whose relabeling rules `state` has cached.
-    job: Arc<Job>,
-    metadata_sent: u64,
-    scrapes_since: u32,
-    /// See [`staging::keep_new_exemplars`].
-    exemplars: HashSet<u64>,
-    /// Whether the last scrape had samples, and was parsed within [`QUICK_PARSE`].
-    was_quick: bool,
-}
-
-impl ScrapeCache {
-    fn new(Assignment { job, target, .. }: &Assignment) -> ScrapeCache {
-        let (state, keys) = (ScrapeState::new(rand::random()), SeriesKeys::new(&target.labels));
-        ScrapeCache { state, keys, job: Arc::clone(job), metadata_sent: 0, scrapes_since: 0, exemplars: HashSet::new(), was_quick: false }
-    }
-
-    /// A series that must be relabelled costs many times more than a cached one.
-    fn expects_quick_parse(&self, job: &Arc<Job>, has_response: bool) -> bool {
-        self.state.heap_bytes() <= SMALL_CACHE_BYTES && (!has_response || self.was_quick && Arc::ptr_eq(&self.job, job))
-    }
 }
 
 /// A parsed scrape.
@@ -147,7 +120,8 @@ impl TargetLoop {
             cache_lease: Mutex::new(context.caches.share().lease()),
             context,
             outcome: Mutex::default(),
-            cache: Mutex::new(ScrapeCache::new(first)),
+            cache: Mutex::new(ScrapeCache::new(&first.job, &first.target)),
+            metadata: Mutex::default(),
             withheld: Mutex::default(),
             markers_written: Mutex::default(),
         }
@@ -160,7 +134,8 @@ impl TargetLoop {
 
     /// The target's metadata for the metric families that `is_wanted` selects.
     pub fn metadata(&self, is_wanted: impl Fn(&Metadata) -> bool) -> Vec<Metadata> {
-        self.cache.lock().state.metadata().iter().filter(|family| is_wanted(family)).cloned().collect()
+        let metadata = Arc::clone(&self.metadata.lock());
+        metadata.iter().filter(|family| is_wanted(family)).cloned().collect()
     }
 
     /// Runs until the target has moved, or has been gone for a while.
@@ -177,7 +152,7 @@ impl TargetLoop {
 
     /// Reports an internal error, and drops the cache, which it may have left inconsistent.
     fn recover(&self, assignment: &Assignment, cause: &str) {
-        *self.cache.lock() = ScrapeCache::new(assignment);
+        *self.cache.lock() = ScrapeCache::new(&assignment.job, &assignment.target);
         let failure = format!("an internal error has ended the scrape, please report it with the node's log: {cause}");
         self.context.outbox.lose(&self.origin, RefusalCause::Aborted, 0, &failure);
         *self.outcome.lock() = Some(Outcome { failure: Some(failure), warning: None, began_ms: clock::now_ms(), duration: Duration::ZERO });
@@ -407,7 +382,7 @@ impl TargetLoop {
         *was_quick = report.failure.is_none() && report.scraped > 0 && !timer.exceeds(QUICK_PARSE);
         *scrapes_since += 1;
         let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
-        let metadata = if is_metadata_current { &[][..] } else { state.metadata() };
+        let metadata = if is_metadata_current { &[][..] } else { &state.metadata()[..] };
         if report.failure.is_none() || report.malformed > 0 {
             staging::keep_new_exemplars(&mut batch, exemplars);
         }
@@ -419,10 +394,11 @@ impl TargetLoop {
         keys.tidy(state);
         let mut lease = self.cache_lease.lock();
         if let Err(refusal) = lease.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes()) {
-            (*cache, *lease) = (ScrapeCache::new(assignment), self.context.caches.share().lease());
+            (*cache, *lease) = (ScrapeCache::new(&assignment.job, &assignment.target), self.context.caches.share().lease());
             let warning = format!("the scrape cache is not kept, so series that disappear get no stale markers: {}", too_large(&refusal));
             self.context.outbox.refusals().record_request(&self.origin, RefusalCause::Warning, &warning);
         }
+        *self.metadata.lock() = Arc::clone(cache.state.metadata());
         let held = std::mem::replace(held, self.share.lease());
         let pending =
             PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address, list, parse, parse_list, text};
+use super::limits::DiscoveryBudget;
 
 /// The services of a catalogue to watch: those in `wanted` (all if it is empty) that have all the tags.
 pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<String>, DiscoveryError> {
@@ -20,12 +21,18 @@ pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<S
 
 /// The instances of one service. The tag list starts and ends with the separator, so that a relabel rule need not consider a tag's
 /// position.
-pub fn group(service: &str, datacenter: &str, tag_separator: &str, body: &[u8]) -> Result<TargetGroup, DiscoveryError> {
+pub fn group(
+    service: &str,
+    datacenter: &str,
+    tag_separator: &str,
+    body: &[u8],
+    mut budget: DiscoveryBudget,
+) -> Result<TargetGroup, DiscoveryError> {
     let instances = parse_list(body, "the list of instances")?;
     let mut common = MetaLabels::new("__meta_consul_");
     common.set("service", service);
     common.set("dc", datacenter);
-    let targets = instances.iter().map(|instance| target(instance, tag_separator)).collect();
+    let targets = budget.collect(instances.iter().map(|instance| target(instance, tag_separator)))?;
     Ok(TargetGroup { source: service.to_owned(), labels: common.labels, targets })
 }
 

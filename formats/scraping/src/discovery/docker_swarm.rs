@@ -43,7 +43,7 @@ fn node_labels(node: &Value) -> MetaLabels<'static> {
 }
 
 /// Role `nodes`: each node with the port of the configuration.
-pub fn nodes(port: u16, nodes: &[u8]) -> Result<TargetGroup, DiscoveryError> {
+pub fn nodes(port: u16, nodes: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let target = |node: &Value| {
         let mut meta = node_labels(node);
         meta.set("node_engine_version", text(node, "/Description/Engine/EngineVersion"));
@@ -58,7 +58,7 @@ pub fn nodes(port: u16, nodes: &[u8]) -> Result<TargetGroup, DiscoveryError> {
         meta.labels.set(ADDRESS, address(&text(node, "/Status/Addr"), port));
         meta.labels
     };
-    Ok(group(parse_list(nodes, "the list of nodes")?.iter().map(target).collect()))
+    budget.collect(parse_list(nodes, "the list of nodes")?.iter().map(target)).map(group)
 }
 
 fn service_labels(service: &Value) -> MetaLabels<'static> {

@@ -12,6 +12,7 @@ const VALUE_BYTES: usize = 80;
 const OBJECT_BYTES: usize = 640;
 /// The same for a tag or an attribute of XML.
 const XML_NODE_BYTES: usize = 64;
+const XML_PAIR_BYTES: usize = 16;
 
 /// One object of many may take this fraction of a budget.
 const OBJECT_SHARE: usize = 16;
@@ -95,9 +96,12 @@ impl DiscoveryBudget {
         self.take(bytes)
     }
 
-    /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a `=`.
+    /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a `=` and a quote. Attributes count in pairs too,
+    /// because their cost is not linear; an answer of EC2 has only a few.
     pub fn check_xml(self, text: &str) -> Result<(), DiscoveryError> {
-        self.check_bytes(text.bytes().filter(|byte| matches!(*byte, b'<' | b'=')).count().saturating_mul(XML_NODE_BYTES))
+        let attributes = text.split('=').skip(1).filter(|rest| rest.trim_ascii_start().starts_with(['"', '\''])).count();
+        let nodes = text.bytes().filter(|byte| *byte == b'<').count() + attributes;
+        self.check_bytes(nodes.saturating_mul(XML_NODE_BYTES).saturating_add(attributes.saturating_pow(2).saturating_mul(XML_PAIR_BYTES)))
     }
 
     /// Fails if this many targets would not fit. Reserves nothing.

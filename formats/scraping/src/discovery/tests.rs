@@ -41,7 +41,7 @@ fn consul_services_have_framed_tags_and_the_worst_health() {
     let body = br#"[{"Node": {"Node": "n1", "Address": "10.0.0.1", "Meta": {"rack-no": "7"}, "TaggedAddresses": {"lan": "10.0.0.1"}},
         "Service": {"ID": "web1", "Tags": ["a", "b"], "Address": "", "Port": 80, "Meta": {"v": "2"}},
         "Checks": [{"Status": "passing"}, {"Status": "warning"}]}]"#;
-    let group = consul::group("web", "dc1", ",", body).unwrap();
+    let group = consul::group("web", "dc1", ",", body, ample()).unwrap();
     let expected = [
         (ADDRESS, "10.0.0.1:80"),
         ("tags", ",a,b,"),
@@ -98,7 +98,7 @@ fn a_swarm_has_nodes_services_and_tasks() {
         "Platform": {"Architecture": "x86_64", "OS": "linux"}, "Engine": {"EngineVersion": "29"}}, "Status": {"State": "ready", "Addr": "10.0.0.1"},
         "ManagerStatus": {"Leader": true, "Reachability": "reachable", "Addr": "10.0.0.1:2377"}}]"#;
     let expected = [(ADDRESS, "10.0.0.1:80"), ("node_manager_leader", "true"), ("node_label_l", "1"), ("node_engine_version", "29")];
-    expect(&docker_swarm::nodes(80, nodes).unwrap().targets[0], "__meta_dockerswarm_", &expected);
+    expect(&docker_swarm::nodes(80, nodes, ample()).unwrap().targets[0], "__meta_dockerswarm_", &expected);
     let services = br#"[{"ID": "s1", "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 2}}, "TaskTemplate": {"ContainerSpec": {"Image": "i"}}},
         "Endpoint": {"Ports": [{"Name": "http", "Protocol": "tcp", "PublishedPort": 8080, "PublishMode": "ingress"}],
         "VirtualIPs": [{"NetworkID": "n1", "Addr": "10.1.0.5/24"}]}}]"#;
@@ -374,7 +374,7 @@ proptest! {
                 cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ());
             }
         }
-        let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes());
+        let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes(), ample());
         let _ = docker::group(&DockerSd::default(), format!("[{pod}]").as_bytes(), b"[]", ample());
         let _ = target_list::read_answer("u", pod.as_bytes(), ample());
         let _ = ec2::page("r", 1, &HashMap::new(), &pod, &mut ample());
@@ -384,4 +384,15 @@ proptest! {
 #[test]
 fn external_names_become_label_names() {
     assert_eq!(super::json::sanitized("app.kubernetes.io/né"), "app_kubernetes_io_n_");
+}
+
+#[test]
+fn instances_nodes_and_attributes_count_against_the_budget() {
+    let (budget, list) = (DiscoveryBudget::new(1 << 20), |count| format!("[{}]", vec!["{}"; count].join(",")));
+    for (count, fits) in [(10, true), (1000, false)] {
+        assert_eq!(consul::group("a", "b", ",", list(count).as_bytes(), budget).is_ok(), fits);
+        assert_eq!(docker_swarm::nodes(80, list(count).as_bytes(), budget).is_ok(), fits);
+        assert_eq!(budget.check_xml(&format!("<a>{}</a>", "<b c = 'd'/>".repeat(count))).is_ok(), fits);
+    }
+    assert!(budget.check_xml(&"<value>a=b</value>".repeat(1000)).is_ok(), "the text of a tag has no attributes");
 }

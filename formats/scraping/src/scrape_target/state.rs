@@ -3,6 +3,7 @@
 //! A malformed line fails the scrape as in Prometheus, so `up` is 0. Unlike there, the other samples of the body are stored. A limit of the
 //! job, and a body that is cut off, reject all samples.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::labels::{LabelSet, METRIC_NAME};
@@ -70,7 +71,7 @@ pub struct ScrapeState<S> {
     own_series: Vec<S>,
     /// Counts the scrapes, from 1.
     scrape: u32,
-    metadata: Vec<Metadata>,
+    metadata: Arc<[Metadata]>,
     metadata_bytes: usize,
     metadata_version: u64,
 }
@@ -83,7 +84,7 @@ impl<S: Copy> ScrapeState<S> {
             series: SeriesTable::new(),
             own_series: Vec::new(),
             scrape: 0,
-            metadata: Vec::new(),
+            metadata: Arc::default(),
             metadata_bytes: 0,
             metadata_version: 0,
         }
@@ -101,7 +102,7 @@ impl<S: Copy> ScrapeState<S> {
     }
 
     /// The metadata from the target's last response.
-    pub fn metadata(&self) -> &[Metadata] {
+    pub fn metadata(&self) -> &Arc<[Metadata]> {
         &self.metadata
     }
 
@@ -214,7 +215,7 @@ impl<S: Copy> ScrapeState<S> {
         }
         if let Some(metadata) = metadata {
             self.metadata_bytes = metadata.iter().map(|it| size_of::<Metadata>() + it.metric.len() + it.help.len() + it.unit.len()).sum();
-            self.metadata = metadata;
+            self.metadata = metadata.into();
             self.metadata_version += 1;
         }
         if report.malformed > 0 && read.is_ok() {
