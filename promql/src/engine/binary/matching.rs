@@ -157,6 +157,9 @@ impl SeriesPairs<'_> {
             for step in (0..self.grid.steps).filter(|step| left.is_present(*step) && right.is_present(*step)) {
                 ticker.tick(1)?;
                 let Some((value, holds)) = outcome(element, Side::Column(left), Side::Column(right), step, notes) else { continue };
+                if let SampleValue::Histogram(histogram) = &value {
+                    check_buckets(histogram)?;
+                }
                 column.set(step, given(operation, value, holds));
             }
         }
