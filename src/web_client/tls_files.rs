@@ -1,6 +1,7 @@
 //! A `tls_config` with the current contents of its files. Nothing is read before a connection needs TLS.
 
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use scraping::prometheus_config::http_config::{TlsConfig, TlsVersion};
@@ -52,7 +53,7 @@ impl TlsFiles {
         if let Some(known) = current.as_mut() {
             if known.checked_at.elapsed() >= POLL_INTERVAL {
                 let config = self.config.clone();
-                if known.stamps.is_empty() || known.stamps == with_files(move || stamps(&config)).await? {
+                if known.stamps.is_empty() || known.stamps == with_files(paths(&config), move || stamps(&config)).await? {
                     known.checked_at = Instant::now();
                 }
             }
@@ -61,7 +62,7 @@ impl TlsFiles {
             }
         }
         let config = self.config.clone();
-        let (stamps, client) = with_files(move || (stamps(&config), read(&config))).await?;
+        let (stamps, client) = with_files(paths(&config), move || (stamps(&config), read(&config))).await?;
         let client = client.map_err(|problem| format!("tls_config: {problem}"))?;
         let tls = Tls { client, generation: current.as_ref().map_or(0, |before| before.tls.generation + 1) };
         *current = Some(Current { tls: tls.clone(), stamps, checked_at: Instant::now() });
@@ -69,9 +70,13 @@ impl TlsFiles {
     }
 }
 
+fn paths(config: &TlsConfig) -> Vec<PathBuf> {
+    [&config.ca_file, &config.cert_file, &config.key_file].into_iter().filter(|file| !file.is_zero()).map(|file| file.0.clone()).collect()
+}
+
 fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
-    let files = [&config.ca_file, &config.cert_file, &config.key_file].into_iter().filter(|file| !file.is_zero());
-    files.map(|file| std::fs::metadata(&file.0).ok().map(|found| (found.mtime(), found.mtime_nsec(), found.ino(), found.size()))).collect()
+    let stamp = |path| std::fs::metadata(path).ok().map(|found| (found.mtime(), found.mtime_nsec(), found.ino(), found.size()));
+    paths(config).into_iter().map(stamp).collect()
 }
 
 fn read(config: &TlsConfig) -> Result<ClientTls, String> {

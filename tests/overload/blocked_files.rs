@@ -1,4 +1,4 @@
-//! A configured file that blocks for ever, as on a network file system, does not stop the scrapes that need no file.
+//! A configured file that blocks for ever, as on a network file system, does not stop the scrapes that do not need it.
 
 use std::sync::atomic::Ordering;
 
@@ -21,7 +21,9 @@ async fn files_that_block_do_not_stop_the_scrapes_of_another_job() -> TestResult
         "static_configs": targets,
     });
     assert!(std::process::Command::new("mkfifo").arg(folder.path().join("log")).status()?.success());
-    let jobs = json!([blocked, {"job_name": "good", "static_configs": [{"targets": [good.address]}]}]);
+    let token = folder.path().join("token");
+    std::fs::write(&token, "secret")?;
+    let jobs = json!([blocked, {"job_name": "good", "authorization": {"credentials_file": token}, "static_configs": [{"targets": [good.address]}]}]);
     let configuration = Configuration::new(&json!({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}).to_string())?;
     let cluster = cluster(1, &configuration.path()).await?;
     let scraped = || async { if good.requests.load(Ordering::Relaxed) >= 8 { Ok(()) } else { Err("fewer".to_owned()) } };

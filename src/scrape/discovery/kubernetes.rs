@@ -41,6 +41,8 @@ const NAMED_MAX: usize = 20;
 struct Shared {
     server: String,
     client: WebClient,
+    /// Without HTTP/2, where a list that waits for its turn would use up the flow-control window of other requests.
+    list_client: WebClient,
     /// Held while the targets are built, which can take long. Watches must not wait for it on the threads that all sections share.
     cluster: AsyncMutex<Cluster>,
     /// A large cluster has some hundred megabytes of objects.
@@ -72,9 +74,12 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     if namespaces.is_empty() {
         namespaces.push(None);
     }
+    let mut list_http = access.http.clone();
+    list_http.enable_http2 = false;
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
+        list_client: WebClient::new(&list_http),
         cluster: AsyncMutex::new(Cluster::new(results.budget)),
         list_bytes_max: results.budget.answer_bytes_max(),
         large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
@@ -187,8 +192,8 @@ impl Watch {
 
     /// The text of the list, and for a large one its permit of [`Shared::large_lists`].
     async fn read_list(&self) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), String> {
-        let Shared { client, list_bytes_max, large_lists, .. } = &*self.shared;
-        let mut response = client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
+        let Shared { list_client, list_bytes_max, large_lists, .. } = &*self.shared;
+        let mut response = list_client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
         let (mut body, mut permit) = (Vec::new(), None);
         while let Some(piece) = next_piece(&mut response).await? {
             if body.len() + piece.len() > *list_bytes_max {
