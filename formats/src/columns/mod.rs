@@ -225,7 +225,9 @@ impl SampleColumns {
         if let Some(label) = &self.left_out {
             out.retain(|(name, _)| *name != &**label);
         }
-        label_forms::sort_and_validate(out)
+        label_forms::sort_and_validate(out)?;
+        // Repeated fields or blanks can pad valid labels, and the key of an accepted series is parsed again to describe it.
+        if self.key(body, series).len() > 2 * label_forms::SERIES_BYTES_MAX { Err(LabelProblem::SeriesTooLong) } else { Ok(()) }
     }
 
     /// The raw labels, neither sorted nor validated.

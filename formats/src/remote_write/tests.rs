@@ -450,3 +450,20 @@ fn labels_of_one_series_are_bounded_together() {
     assert_eq!(sort_and_validate(&mut labels(3)), Ok(()));
     assert_eq!(sort_and_validate(&mut labels(4)), Err(LabelProblem::SeriesTooLong));
 }
+
+#[test]
+fn padded_labels_are_refused_and_not_searched_for_a_name() {
+    let name = Label { name: "__name__".to_owned(), value: "up".to_owned() };
+    for (padding, is_accepted) in [(10, true), (100_000, false)] {
+        // Messages that follow each other are merged, and the last of a repeated field counts.
+        let label = [Label { name: "x".to_owned(), value: String::new() }.encode_to_vec().repeat(padding), name.encode_to_vec()].concat();
+        let (mut series, mut body, mut columns) = (Vec::new(), Vec::new(), SampleColumns::new());
+        prost::encoding::bytes::encode(1, &label, &mut series);
+        prost::encoding::message::encode(4, &Histogram { schema: 100, ..Histogram::default() }, &mut series);
+        prost::encoding::bytes::encode(1, &series, &mut body);
+        v1::decode(&body, &mut columns).unwrap();
+        assert_eq!(columns.labels(&body, 0, &mut Vec::new()), if is_accepted { Ok(()) } else { Err(LabelProblem::SeriesTooLong) });
+        let reason = &columns.refused[0].reason;
+        assert_eq!(reason.split(':').next().is_some_and(|subject| subject.contains("up")), is_accepted, "{reason}");
+    }
+}

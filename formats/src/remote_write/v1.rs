@@ -19,7 +19,7 @@ use storage::{Exemplar, Metadata, MetricType};
 
 use crate::columns::{KeyForm, Presumption, RefusalCause, SampleColumns};
 use crate::decode_error::{DecodeError, excerpt};
-use crate::label_forms::protobuf_label;
+use crate::label_forms::{SERIES_BYTES_MAX, protobuf_label};
 use crate::remote_write::histogram;
 
 pub(super) const SERIES: u32 = tag(1, LENGTH);
@@ -179,13 +179,14 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
 #[cold]
 fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumns) {
     columns.refuse(RefusalCause::InvalidValue, 1, || {
-        let mut name = &[][..];
+        // The labels are not validated yet, and may fill the request.
+        let (mut name, end) = (&[][..], series.at() + SERIES_BYTES_MAX);
         while series.peek() == Some(LABEL as u8) && name.is_empty() {
             series.step();
-            match series.message().and_then(protobuf_label) {
-                Ok((b"__name__", value)) => name = value,
-                Ok(_) => {}
-                Err(_) => break,
+            match series.message().ok().filter(|_| series.at() <= end).map(protobuf_label) {
+                Some(Ok((b"__name__", value))) => name = value,
+                Some(Ok(_)) => {}
+                _ => break,
             }
         }
         format!("a histogram of {}: {reason}", excerpt(name))
