@@ -22,6 +22,8 @@ const BATCH_BYTES: usize = 16 << 20;
 const OPEN_BYTES_MAX: usize = 32 << 20;
 /// The memory limit for records that were read again.
 const REREAD_BYTES_MAX: usize = 48 << 20;
+/// Of a record with more chunks, only those that a binary search finds in the range are opened.
+const OPENED_CHUNKS_MAX: usize = 16;
 
 /// Histograms of one series.
 #[derive(Default)]
@@ -31,6 +33,8 @@ pub(crate) struct EncodedSamples {
     held_bytes: usize,
     /// The samples in the order in which they are decoded. They may be filtered and sorted.
     pub rows: Vec<Row>,
+    /// Limit on the memory of the lists of samples and chunks; each sample may be a chunk of its own.
+    pub bytes_max: Option<usize>,
 }
 
 /// Reads a record from the database again; `None` if it is gone.
@@ -102,9 +106,17 @@ impl EncodedSamples {
 
     /// Appends the samples in `range` of chunks that [`chunk::encode`] wrote with this `base_ms`. With `reread`, the chunks are not copied.
     ///
-    /// Errors: a chunk's checksum or header is wrong. Then nothing is appended.
+    /// Errors: a chunk's checksum or header is wrong, or `SeriesTooLarge` beyond [`Self::bytes_max`]. Then nothing is appended.
     pub fn add(&mut self, record: &[u8], base_ms: i64, range: RangeInclusive<i64>, reread: Option<Reread>) -> Result<()> {
-        self.add_chunks(record, chunk::parts(record), base_ms, |time_ms| range.contains(time_ms), reread)
+        let is_wanted = |time_ms: &i64| range.contains(time_ms);
+        if chunk::parts(record).nth(OPENED_CHUNKS_MAX).is_none() {
+            return self.add_chunks(record, chunk::parts(record), base_ms, is_wanted, reread);
+        }
+        let all = chunk::parts(record).collect::<std::result::Result<Vec<_>, _>>()?;
+        let begun_by = |time_ms| partition_point(0..all.len(), |at| Ok(chunk::times(all[at], base_ms)?[0] <= time_ms));
+        let end = begun_by(*range.end())?;
+        let start = begun_by(*range.start())?.saturating_sub(1).min(end);
+        self.add_chunks(record, all[start..end].iter().copied().map(Ok), base_ms, is_wanted, reread)
     }
 
     /// Like [`Self::add`], for the samples at `times`, which are sorted. Their chunks are found by a binary search: each sample of a series
@@ -138,7 +150,8 @@ impl EncodedSamples {
                     last_ms: last.time_ms,
                 });
             }
-            Ok(())
+            let bytes = size_of_val(&self.rows[..]) + size_of_val(&self.chunks[..]);
+            self.bytes_max.filter(|bytes_max| bytes > *bytes_max).map_or(Ok(()), |bytes_max| Err(StorageError::SeriesTooLarge(bytes_max)))
         });
         if added.is_err() {
             self.chunks.truncate(first_chunk);
@@ -230,6 +243,21 @@ impl EncodedSamples {
             Ok(())
         })
     }
+}
+
+/// The time of the first sample of a record.
+pub(crate) fn first_time_ms(record: &[u8], base_ms: i64) -> Result<i64> {
+    let first = chunk::parts(record).next().ok_or_else(|| StorageError::corrupt("table", "a record of histograms is empty"))?;
+    Ok(chunk::times(first?, base_ms)?[0])
+}
+
+/// Like [`slice::partition_point`], for positions and a test that can fail.
+pub(crate) fn partition_point(mut range: Range<usize>, mut is_before: impl FnMut(usize) -> Result<bool>) -> Result<usize> {
+    while !range.is_empty() {
+        let middle = range.start.midpoint(range.end);
+        range = if is_before(middle)? { middle + 1..range.end } else { range.start..middle };
+    }
+    Ok(range.start)
 }
 
 /// Appends those of `chunks` that may have a sample at one of `wanted`. Both are in the order of time.

@@ -294,6 +294,7 @@ impl Reader {
         let deleted = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
             let from = self.state.fetching(self.is_cached, self.next.after(series));
+            rolled.histograms.bytes_max = self.found.bytes_max;
             let read = rolled.read(&self.state, from, &self.tables, series, (start_ms, end_ms), &deleted);
             read.or_else(|error| {
                 if self.skips_damage && error.is_damage() { self.state.record_damage(Err(error)).or(Ok(())) } else { Err(error) }
@@ -357,6 +358,7 @@ impl Reader {
             let from = timestamps.len();
             let histograms = &mut self.sealed_histograms;
             histograms.clear();
+            histograms.bytes_max = self.found.bytes_max;
             match source {
                 Source::Memory(chunks) => {
                     chunks.read(series, wanted, timestamps, values)?;
@@ -373,11 +375,7 @@ impl Reader {
                         self.found.check_fits(timestamps.len())
                     });
                     if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
-                        let chunks = TableChunks { table, kind: ChunkKind::Histograms };
-                        outcome = more.each(disk, &chunks, all_parts, |place, chunk| {
-                            let reread = state.reread(histograms, &chunks, place, chunk);
-                            wanted.add_histograms(chunk, bucket_start(table.key.bucket), reread, histograms)
-                        });
+                        outcome = state.read_histograms((table, more, disk), first, wanted, histograms);
                     }
                     if let Err(error) = outcome {
                         timestamps.truncate(from);

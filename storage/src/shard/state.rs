@@ -27,10 +27,11 @@ use crate::shard::series::ShardSeries;
 use crate::shard::tables::ShardTables;
 use crate::state_db::StateDb;
 use crate::state_db::catalog::{self, CatalogRecord};
-use crate::state_db::keys::{ChunkPosition, FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
+use crate::state_db::dense_histograms::{self, SCANNED_PARTS};
+use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
 use crate::state_db::rollups::{self, DayBytes, RolledDays};
-use crate::state_db::sorted_table::{SortedTable, TableList};
-use crate::state_db::window::{Entries, Fetching};
+use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
+use crate::state_db::window::{Entries, Fetching, TableChunks, Window};
 use crate::tombstones::Tombstones;
 
 /// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
@@ -241,6 +242,28 @@ impl ShardState {
     /// How a reader fetches from disk. `next` are the series that it will read after the current one, if known.
     pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
         Fetching { rocks: &self.db.rocks, cache: is_cached.then_some(&self.db.chunk_cache), next, metrics: &self.series }
+    }
+
+    /// Appends the wanted histograms that a table has on disk of the series at `first`.
+    pub fn read_histograms(
+        &self,
+        (table, window, disk): (&SortedTable, &mut Window, Fetching),
+        first: ChunkPosition,
+        wanted: WantedTimes,
+        histograms: &mut EncodedSamples,
+    ) -> Result<()> {
+        let (chunks, base_ms) = (TableChunks { table, kind: ChunkKind::Histograms }, bucket_start(table.key.bucket));
+        let mut add = |part, record: &[u8]| {
+            let reread = self.reread(histograms, &chunks, ChunkPosition { part, ..first }, record);
+            wanted.add_histograms(record, base_ms, reread, histograms)
+        };
+        let (last, mut is_dense) = (ChunkPosition { part: SCANNED_PARTS - 1, ..first }, false);
+        window.each(disk, &chunks, (first, last), |place, record| {
+            is_dense = place == last;
+            add(place.part, record)
+        })?;
+        let get = |part| self.db.rocks.get(&chunks.family(), &chunks.key(ChunkPosition { part, ..first }));
+        if is_dense { dense_histograms::each_wanted(wanted, base_ms, get, add) } else { Ok(()) }
     }
 
     /// How to read the record at `place` again, if `samples` should not hold that many more bytes.

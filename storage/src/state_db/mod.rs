@@ -8,6 +8,7 @@ pub mod rollups;
 mod chunk_table;
 pub mod sorted_table;
 pub mod window;
+pub mod dense_histograms;
 pub mod table_writer;
 
 use std::path::{Path, PathBuf};

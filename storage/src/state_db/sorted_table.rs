@@ -255,6 +255,14 @@ impl WantedTimes<'_> {
         }
     }
 
+    /// The first wanted time that is not before this one.
+    pub fn first_from(self, time_ms: i64) -> Option<i64> {
+        match self {
+            WantedTimes::Range(start_ms, end_ms) => Some(time_ms.max(start_ms)).filter(|first_ms| *first_ms <= end_ms),
+            WantedTimes::At(times) => times.get(times.partition_point(|wanted_ms| *wanted_ms < time_ms)).copied(),
+        }
+    }
+
     /// The range to decode of a chunk from `first_ms` to `last_ms`.
     #[inline]
     fn of_chunk(self, first_ms: i64, last_ms: i64) -> Option<(i64, i64)> {

@@ -282,3 +282,40 @@ fn samples_of_an_ha_pair_read_little_of_a_dense_series() {
         world.seal();
     }
 }
+
+/// The schema changes with every sample, so each is a chunk of its own, and a record has about fifty.
+#[test]
+fn a_series_of_many_tiny_chunks_is_read_in_part_and_within_the_limit() {
+    const SAMPLES: i64 = 100_000;
+    let mut world = World::new();
+    (world.engine, world.shard) = open_with(&world.disk, EngineOptions { spill_bytes: 2 << 20, recent_bytes_max: 0, ..options() });
+    let time_ms = |at: i64| FIRST_DAY * DAY_MS + 2 * at;
+    let histogram = |at: i64| Histogram { schema: at as i32 % 2, sum: at as f64, ..Histogram::stale() };
+    let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+    labels::canonicalize(&mut vec![("__name__", "dense")], &mut canonical).unwrap();
+    let series = builder.define(&canonical);
+    (0..SAMPLES).for_each(|at| builder.push_defined_histogram(series, time_ms(at), &histogram(at).encoded()));
+    world.apply(builder);
+    world.seal();
+    let read = |world: &World, (start_ms, end_ms): (i64, i64)| {
+        let (mut reader, mut times) = (world.shard.reader().at_most(256 << 10), Vec::new());
+        reader.read(0, start_ms, end_ms, &mut times, &mut Vec::new())?;
+        let found = reader.histograms().drain(..).map(|(at, histogram)| (times[at as usize], histogram));
+        Ok::<_, tern_storage::StorageError>(found.collect::<Vec<_>>())
+    };
+    let mut whole = None;
+    assert!(peak_of(|| whole = read(&world, (time_ms(0), time_ms(SAMPLES))).err()) < 3 << 20);
+    assert!(matches!(whole, Some(tern_storage::StorageError::SeriesTooLarge(_))));
+    // Ranges that together cover every sample, with ends on and between samples.
+    for first in (0..SAMPLES).step_by(331) {
+        let expected = Vec::from_iter((first..SAMPLES.min(first + 331)).map(|at| (time_ms(at), histogram(at))));
+        assert!(read(&world, (time_ms(first) - first % 2, time_ms(first + 330) + first % 3 % 2)).unwrap() == expected, "from {first}");
+    }
+    // A late sample finds the one that is stored at its time, and so is refused.
+    let mut late = BatchBuilder::new(ConflictPolicy::Reject);
+    (0..SAMPLES).step_by(997).for_each(|at| late.push(0, time_ms(at), 1.0));
+    world.apply(late);
+    for at in (0..SAMPLES).step_by(997) {
+        assert!(read(&world, (time_ms(at), time_ms(at))).unwrap() == [(time_ms(at), histogram(at))], "at {at}");
+    }
+}
