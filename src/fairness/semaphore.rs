@@ -8,7 +8,7 @@
 //! are.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -103,6 +103,11 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         Ok(permit)
     }
 
+    /// Whether the client holds a permit.
+    pub fn is_held_by(&self, client: &K) -> bool {
+        self.state.lock().clients.get(client).is_some_and(|queue| queue.held > 0)
+    }
+
     /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
     fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();
@@ -193,11 +198,6 @@ impl<K: Hash + Eq> Permit<K> {
     /// Who holds it.
     pub fn client(&self) -> &K {
         &self.client
-    }
-
-    /// Equal for permits of the same client of the same semaphore, so that another node can queue its work by client too.
-    pub fn queue_id(&self) -> u64 {
-        BuildHasherDefault::<DefaultHasher>::new().hash_one((Arc::as_ptr(&self.semaphore), &self.client))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Admission control for reads: before a read is parsed, it gets a slot and a deadline.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +40,8 @@ pub struct Admission {
 #[derive(Clone)]
 pub struct Admitted {
     slot: Arc<Permit<Client>>,
+    /// [`Admission::name`].
+    queue: &'static str,
     /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
     pub large_reads: Arc<FairSemaphore<u64>>,
     began: Instant,
@@ -74,6 +77,7 @@ impl Admission {
         match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
             Ok(Ok(slot)) => Ok(Admitted {
                 slot: Arc::new(slot),
+                queue: self.name,
                 large_reads: Arc::clone(&self.large_reads),
                 began,
                 waited: began.elapsed(),
@@ -108,9 +112,9 @@ impl Admitted {
         self.slot.client()
     }
 
-    /// See [`Permit::queue_id`].
+    /// Equal for reads of the same client and kind through any node, so that another node can queue their work by client too.
     pub fn queue_id(&self) -> u64 {
-        self.slot.queue_id()
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((self.queue, self.client()))
     }
 
     /// The deadline of the read.
@@ -261,6 +265,15 @@ mod tests {
         let third = admission.enter(&Client::Node).await.expect("free again");
         assert!(third.deadline_within(Some(Duration::ZERO)) < third.deadline());
         assert_eq!(third.deadline_within(Some(Duration::MAX)), third.deadline());
+    }
+
+    #[tokio::test]
+    async fn a_client_is_the_same_through_every_node() {
+        let queues = ["queries", "queries", "exports"].map(|name| Admission::new(name, 2, Duration::from_secs(60)));
+        let id = async |queue: usize, client| queues[queue].enter(&Client::numbered(client)).await.expect("free").queue_id();
+        assert_eq!(id(0, 1).await, id(1, 1).await);
+        assert_ne!(id(0, 1).await, id(0, 2).await);
+        assert_ne!(id(0, 1).await, id(2, 1).await);
     }
 
     #[tokio::test]

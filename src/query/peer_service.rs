@@ -46,6 +46,8 @@ const FRAME_BYTES: usize = 256 * 1024;
 const FRAMES_WAITING: usize = 4;
 /// A failover takes one to two seconds, so waiting longer for a quorum does not help.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// See [`evaluation_slot`].
+const FIRST_SLOT_WAIT: Duration = Duration::from_millis(500);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 /// Lookups belong to writes, which must not wait for queries.
@@ -123,10 +125,23 @@ where
 
 /// An evaluation keeps its slot while its result is unread, because it keeps its memory. Its caller may be waiting for another evaluation
 /// that needs a slot. So after a quarter of the query's time the wait ends with `Unimplemented`, upon which the caller reads the samples and
-/// evaluates them itself. That costs much more, so it must not happen in an ordinary queue.
+/// evaluates them itself. That costs much more, so a client whose own queries fill the queue waits.
+///
+/// A client that has no slot here waits only [`FIRST_SLOT_WAIT`]: its query may be small, and those of others may take minutes.
 async fn evaluation_slot(slots: &Arc<FairSemaphore<u64>>, client: u64, deadline: Instant) -> Result<Permit<u64>, Status> {
-    let slot = tokio::time::timeout(deadline.saturating_duration_since(Instant::now()) / 4, slots.acquire(client)).await;
-    slot.ok().and_then(Result::ok).ok_or_else(|| Status::unimplemented("no slot is free to evaluate a part of a query (query.concurrency)"))
+    let giving_up = async {
+        let wait_max = deadline.saturating_duration_since(Instant::now()) / 4;
+        tokio::time::sleep(wait_max.min(FIRST_SLOT_WAIT)).await;
+        if slots.is_held_by(&client) {
+            tokio::time::sleep(wait_max.saturating_sub(FIRST_SLOT_WAIT)).await;
+        }
+    };
+    let slot = tokio::select! {
+        biased;
+        slot = slots.acquire(client) => slot.ok(),
+        () = giving_up => None,
+    };
+    slot.ok_or_else(|| Status::unimplemented("no slot is free to evaluate a part of a query (query.concurrency)"))
 }
 
 /// A selection resolved on this node.
@@ -454,5 +469,15 @@ mod tests {
         let (slots, deadline) = (FairSemaphore::new(1, usize::MAX), Instant::now() + Duration::from_secs(120));
         let _unread = evaluation_slot(&slots, 7, deadline).await.expect("free");
         assert_eq!(evaluation_slot(&slots, 7, deadline).await.err().map(|failure| failure.code()), Some(tonic::Code::Unimplemented));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_without_a_slot_does_not_wait_for_those_of_others() {
+        let (slots, deadline) = (FairSemaphore::new(1, usize::MAX), Instant::now() + Duration::from_secs(120));
+        let _all =
+            [evaluation_slot(&slots, 1, deadline).await.expect("free"), evaluation_slot(&slots, 2, deadline).await.expect("reserved")];
+        let waiting = |client| tokio::time::timeout(2 * FIRST_SLOT_WAIT, evaluation_slot(&slots, client, deadline));
+        assert!(waiting(1).await.is_err(), "still queued");
+        assert!(waiting(3).await.is_ok_and(|slot| slot.is_err()));
     }
 }

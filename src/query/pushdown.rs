@@ -8,11 +8,13 @@ use promql::source::{SelectRequest, SeriesCursor, Source, SourceError};
 use promql::subplan::Subplan;
 use proto::query as wire;
 use storage::Shard;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::local::LocalCursor;
+use crate::query::shards::remote::send_frame;
 use crate::self_metrics::SelfMetrics;
 use crate::system::throttle;
 
@@ -51,9 +53,10 @@ pub fn send_evaluated(
     let QueryDeadline { at, is_canceled } = source.deadline.clone();
     let limits =
         QueryOptions { cancel: Some(is_canceled), deadline: Some(at), checkpoint: Some(throttle::checkpoint), ..QueryOptions::default() };
+    let runtime = Handle::current();
     let send = |frame: Vec<u8>| {
-        let frame = wire::EvaluateFrame { frame: frame.into() };
-        sender.blocking_send(Ok(frame)).map_err(|_| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))
+        let is_sent = runtime.block_on(send_frame(sender, wire::EvaluateFrame { frame: frame.into() }));
+        is_sent.then_some(()).ok_or_else(|| QueryError::Source(SourceError::Canceled("the client has gone".to_string())))
     };
     // This fails only if the receiver was dropped, so the error cannot be reported.
     let _ = engine.evaluate_part(source, subplan, &limits, &send);

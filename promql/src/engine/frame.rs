@@ -6,7 +6,7 @@ use model::heap;
 use model::labels::Labels;
 
 use super::aggregate::groups::Accumulator;
-use super::column::Column;
+use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
 use super::notes::Notes;
 use super::wire::{Malformed, Reader, Wire, Writer};
@@ -21,6 +21,9 @@ const FAILED: u8 = 4;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
+/// Limit on the histograms of a column. A part sends any number of them, and while they are under way they count for no query. A histogram is
+/// written anew for each step, so 11 000 steps of 360 buckets reach it.
+const COLUMN_BYTES_MAX: usize = 32 << 20;
 
 /// A frame that was read.
 #[derive(Debug)]
@@ -86,6 +89,11 @@ impl<'s> FrameWriter<'s> {
     }
 
     pub fn column(&mut self, column: &Column) -> Result<(), QueryError> {
+        if column.histograms.iter().flatten().map(|histogram| histogram.size_in_samples() * SAMPLE_BYTES).sum::<usize>() > COLUMN_BYTES_MAX
+        {
+            let limit = COLUMN_BYTES_MAX >> 20;
+            return Err(QueryError::execution(format!("one series from another node would take more than {limit} MiB; use fewer steps")));
+        }
         self.begin();
         column.put(&mut self.out);
         self.flush_from(FRAME_BYTES)
@@ -141,6 +149,17 @@ mod tests {
     use model::sample::SampleValue;
 
     use super::*;
+
+    #[test]
+    fn a_column_that_repeats_a_wide_histogram_is_refused() {
+        let (positive_spans, positive_buckets) = (vec![model::histogram::Span { offset: 0, length: 4000 }], vec![0.5; 4000]);
+        let wide = std::sync::Arc::new(model::histogram::FloatHistogram { positive_spans, positive_buckets, ..Default::default() });
+        for (steps, fits) in [(500, true), (2000, false)] {
+            let mut column = Column::empty(Labels::empty(), steps);
+            (0..steps).for_each(|step| column.set(step, Some(SampleValue::Histogram(wide.clone()))));
+            assert_eq!(FrameWriter::columns(&|_| Ok(())).column(&column).is_ok(), fits);
+        }
+    }
 
     #[test]
     fn columns_and_the_end_come_back() {

@@ -7,6 +7,7 @@ use std::time::Instant;
 use formats::stored_series::StoredSeries;
 use model::rollup::{DownsampledRange, RollupBucket};
 use promql::source::{PartFrame, SelectHints, SeriesBuffer, SeriesCursor, SourceError};
+use prost::Message;
 use proto::query as wire;
 use storage::StorageError;
 use storage::chunk::ChunkView;
@@ -24,6 +25,8 @@ use crate::query::shards::local::SERIES_BYTES_MAX;
 
 /// Frames of about 256 KiB each that wait for the engine.
 const FRAMES_WAITING: usize = 4;
+/// See [`send_frame`].
+const LARGE_FRAME_BYTES: usize = 1 << 20;
 /// Completes "query timed out while …".
 pub const WAITING_FOR_PEER: &str = "waiting for another node";
 
@@ -180,7 +183,7 @@ impl SeriesCursor for RemoteCursor {
 }
 
 /// Forwards the frames of a call while the query needs them. Dropping the call resets its stream, which cancels the work on the peer.
-async fn pump<T>(
+async fn pump<T: Message>(
     answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
     deadline: &QueryDeadline,
     sender: mpsc::Sender<Result<T, Status>>,
@@ -195,17 +198,24 @@ async fn pump<T>(
 }
 
 /// Forwards frames until the stream ends or the engine stops reading. The reader checks whether the stream was complete.
-async fn pass_on<T>(
+async fn pass_on<T: Message>(
     answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
     sender: &mpsc::Sender<Result<T, Status>>,
 ) -> Result<(), Status> {
     let mut stream = answer.await?.into_inner();
     while let Some(frame) = stream.message().await? {
-        if sender.send(Ok(frame)).await.is_err() {
+        if !send_frame(sender, frame).await {
             break;
         }
     }
     Ok(())
+}
+
+/// Queues a frame; false if the receiver is gone. A frame never splits a series, so it can be far larger than usual. After such a one it
+/// waits until the queue is empty, so that the next is not made or received meanwhile.
+pub async fn send_frame<T: Message>(sender: &mpsc::Sender<Result<T, Status>>, frame: T) -> bool {
+    let is_large = frame.encoded_len() > LARGE_FRAME_BYTES;
+    sender.send(Ok(frame)).await.is_ok() && (!is_large || sender.reserve_many(sender.max_capacity()).await.is_ok())
 }
 
 /// The frames of a peer that evaluates a part of the query.
@@ -284,6 +294,19 @@ mod tests {
 
     use super::*;
     use crate::query::admission::Cancel;
+
+    #[test]
+    fn nothing_follows_a_large_frame_until_it_is_taken() {
+        let (sender, mut frames) = mpsc::channel(FRAMES_WAITING);
+        let frame = |bytes| wire::EvaluateFrame { frame: vec![0; bytes].into() };
+        assert_eq!(send_frame(&sender, frame(1000)).now_or_never(), Some(true));
+        let mut large = std::pin::pin!(send_frame(&sender, frame(2 * LARGE_FRAME_BYTES)));
+        for _ in 0..2 {
+            assert_eq!(large.as_mut().now_or_never(), None);
+            assert!(frames.try_recv().is_ok());
+        }
+        assert_eq!(large.now_or_never(), Some(true));
+    }
 
     fn answer(frames: Vec<wire::SamplesFrame>) -> Result<usize, SourceError> {
         let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
