@@ -128,9 +128,9 @@ impl Committer {
     }
 
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let (is_large, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch);
+        let (is_large, weight, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        let turn = self.turn(shard, &queue, samples, is_large, commit).await?;
+        let turn = self.turn(shard, &queue, weight, is_large, commit).await?;
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
         let written = self.node.write(shard, payload, turn.deadline).await.map_err(unavailable)?;
         queue.committed(turn);
@@ -145,13 +145,13 @@ impl Committer {
         &self,
         shard: ShardId,
         queue: &'q ShardQueue,
-        samples: u64,
+        weight: u64,
         is_large: bool,
         commit: &Commit<'_>,
     ) -> Result<Turn<'q>, WriteFailure> {
         let waited = tokio::select! {
             biased;
-            waited = queue.turn(commit.client, samples, is_large) => waited,
+            waited = queue.turn(commit.client, weight, is_large) => waited,
             // Fail all waiting batches at once, or they would hold write slots that other shards need.
             // In a block, so that only a batch that waits allocates it.
             error = async { Box::pin(self.node.quorum_lost(shard)).await } => return Err(unavailable(error)),

@@ -20,6 +20,11 @@ const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
 /// The same for histograms, in bytes.
 const BATCH_HISTOGRAM_BYTES_MAX: usize = 1 << 20;
 
+/// The same for their number. A late one takes up to a millisecond to apply, however small it is: a stored chunk is decoded for it.
+const BATCH_HISTOGRAMS_MAX: u64 = 1024;
+/// How many samples a histogram counts as in [`ShardBatch::weight`].
+const HISTOGRAM_WEIGHT: u64 = 16;
+
 /// Builders for reuse, of up to 5 MiB each. Fresh memory is faulted in page by page, which takes as long as filling it.
 static SPARE_BUILDERS: Mutex<Vec<BatchBuilder>> = Mutex::new(Vec::new());
 const SPARE_BUILDERS_MAX: usize = 6;
@@ -34,9 +39,16 @@ pub struct ShardBatch {
 }
 
 impl ShardBatch {
+    /// What it may cost to apply, in float samples.
+    pub fn weight(&self) -> u64 {
+        self.samples + (HISTOGRAM_WEIGHT - 1) * self.histograms
+    }
+
     /// Whether it may take more than some milliseconds to apply. The batches of Prometheus and vmagent usually do not.
     pub fn is_large(&self) -> bool {
-        self.samples as usize > BATCH_SAMPLES_MAX / 16 || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
+        self.samples as usize > BATCH_SAMPLES_MAX / 16
+            || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
+            || self.histograms >= BATCH_HISTOGRAMS_MAX
     }
 }
 
@@ -146,6 +158,7 @@ impl ShardEncoder {
     fn flush_if_full(&mut self) -> bool {
         let is_full = self.builder.len() >= BATCH_SAMPLES_MAX
             || self.builder.histogram_bytes() >= BATCH_HISTOGRAM_BYTES_MAX
+            || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
             || self.label_bytes >= BATCH_LABEL_BYTES_MAX;
         if is_full {
@@ -238,6 +251,17 @@ mod tests {
             batches.iter().map(|batch| (batch.samples, definitions(batch))).collect::<Vec<_>>(),
             [(BATCH_SAMPLES_MAX as u64, 1), (1, 1)]
         );
+    }
+
+    #[test]
+    fn tiny_histograms_fill_a_batch_by_their_number() {
+        use storage::histogram::Encoded;
+        let (mut encoder, encoded) = (ShardEncoder::new(0, ConflictPolicy::Reject), model::histogram::Histogram::stale().encoded());
+        encoder.push_known_mixed(7, (0..2500).map(|time_ms| (time_ms, Staged::Histogram(&encoded))));
+        let batches = encoder.finish();
+        assert_eq!(batches.iter().map(|batch| batch.histograms).collect::<Vec<_>>(), [1024, 1024, 452]);
+        assert_eq!(batches[0].weight(), 1024 * HISTOGRAM_WEIGHT);
+        assert!(batches[0].is_large() && !batches[2].is_large());
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::system::mutex::Mutex;
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;
 /// While a client's small batches in a shard's log have this many samples, its further ones queue like large ones. Size alone does not tell
-/// the time to apply them: a late sample may have to decode a chunk.
+/// the time to apply them: a late sample may have to decode a chunk. A histogram counts as several samples.
 const CLIENT_SAMPLES_MAX: u64 = 32 << 10;
 
 /// One per shard.

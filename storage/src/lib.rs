@@ -10,6 +10,7 @@
 
 pub mod error;
 pub mod fault;
+mod waiting;
 mod encoding;
 pub mod labels;
 pub mod chunk;
@@ -50,7 +51,6 @@ pub use shard::applied::journal::Skipped;
 pub use shard::apply::{EntryOutcome, PartOutcome};
 pub use shard::changes::ChangeMark;
 pub use shard::digest::{DayDigest, Digest, DigestPart};
-pub use shard::locks::set_block_in_place;
 pub use shard::reader::Reader;
 pub use shard::seal::Frozen;
 pub use shard::snapshot::SnapshotReader;
@@ -61,3 +61,4 @@ pub use state_db::keys;
 pub use state_db::rollups::{DayBytes, RollupRetention};
 pub use state_db::sorted_table::TableInfo;
 pub use state_db::window::NextSeries;
+pub use waiting::set_block_in_place;

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::HashMap;
-use parking_lot::RwLock;
 
 use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
@@ -29,6 +28,7 @@ use crate::histogram;
 use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
 use crate::tombstones::{DeletedIntervals, Tombstones};
+use crate::waiting::RwLock;
 pub(crate) use block::BLOCK_BYTES;
 use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, SampleOrder, Stripe};
 

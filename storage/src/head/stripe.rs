@@ -447,10 +447,17 @@ impl Generation {
 
     /// Replaces each NaN that stands for a histogram by a position in the list of histograms, and adds the histogram there.
     fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
+        // The times mostly rise, so the next one is usually the next entry.
+        let mut following = std::collections::btree_map::Range::default();
         for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
             if histogram::is_placeholder(value.to_bits()) {
+                let is_wanted = |(key, _): &(&(u32, i64), _)| **key == (place, *time);
+                let found = following.next().filter(is_wanted).or_else(|| {
+                    following = self.histograms.range((place, *time)..);
+                    following.next().filter(is_wanted)
+                });
                 // Invariant: a placeholder is accepted only with its histogram, in the same generation.
-                let encoded = self.histograms.get(&(place, *time)).expect("a placeholder with its histogram");
+                let (_, encoded) = found.expect("a placeholder with its histogram");
                 *value = histogram::mark_of_place(samples.histograms.len());
                 samples.histograms.push(encoded.clone());
             }

@@ -30,6 +30,11 @@ const VERSION: u8 = 0;
 const HAS_LAYOUT: u8 = 1 << 2;
 /// The most cells (columns × samples) in a chunk of several samples. This bounds a reader's memory.
 const CELLS_MAX: usize = 1 << 20;
+/// New chunks have fewer: `apply` decodes a whole chunk to compare one late sample, which takes about a millisecond at this size. Two hours
+/// of 200 buckets, scraped every 15 s, still fit.
+const WRITTEN_CELLS_MAX: usize = 96 << 10;
+/// Or this many for each bucket of their narrowest sample, so that wide ones still compress. Only a late sample that is as wide is compared.
+const WRITTEN_CELLS_PER_BUCKET: usize = 16;
 /// A chunk ends before its columns exceed twice the buckets of its largest layout, plus this many.
 const SPARE_COLUMNS: usize = 32;
 /// It also ends before its cells exceed this many times the buckets that its samples have, counting [`SPARE_COLUMNS`] extra per sample.
@@ -106,17 +111,19 @@ impl<'a> Layout<'a> {
 fn next_chunk_layout(samples: &[HistogramSample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
-    let (mut largest, mut present) = (layout.buckets(), layout.buckets());
+    let [mut smallest, mut largest, mut present] = [layout.buckets(); 3];
     let mut buckets = Buckets::default().with(layout);
     for (position, (_, histogram)) in samples.iter().enumerate().skip(1) {
         if position == SAMPLES_MAX || !same_frame(first, histogram) {
             return (position, buckets);
         }
         let (here, rows) = (Layout::of(histogram), position + 1);
-        (largest, present) = (largest.max(here.buckets()), present + here.buckets());
+        (smallest, largest, present) = (smallest.min(here.buckets()), largest.max(here.buckets()), present + here.buckets());
         let grown = (here != layout).then(|| buckets.with(here));
         let columns = grown.as_ref().unwrap_or(&buckets).count();
-        let cells_max = CELLS_MAX.min(CELLS_PER_BUCKET_MAX * (present + SPARE_COLUMNS * rows));
+        let cells_max = (WRITTEN_CELLS_PER_BUCKET * smallest)
+            .clamp(WRITTEN_CELLS_MAX, CELLS_MAX)
+            .min(CELLS_PER_BUCKET_MAX * (present + SPARE_COLUMNS * rows));
         if columns > 2 * largest + SPARE_COLUMNS || columns * rows > cells_max {
             return (position, buckets);
         }
@@ -515,6 +522,22 @@ mod tests {
             assert!((bucket_count(&histogram.positive_spans)..=histogram.encoded().len()).contains(&outline.bytes_min));
         }
         bytes.len()
+    }
+
+    #[test]
+    fn the_cells_of_a_chunk_are_few_unless_all_its_samples_are_wide() {
+        let rows_of_first_chunk = |count: i64, buckets: fn(i64) -> usize| {
+            let sample = |at| {
+                let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; buckets(at)], negative: Vec::new() };
+                let positive_spans = vec![Span { offset: 0, length: buckets(at) as u32 }];
+                (1_000 + at, Histogram { sum: 0.0, counts, positive_spans, ..Histogram::stale() })
+            };
+            times(&chunks_of(&Vec::from_iter((0..count).map(sample)))[0], 1_000).unwrap().len()
+        };
+        assert_eq!(rows_of_first_chunk(480, |_| 200), 480);
+        assert_eq!(rows_of_first_chunk(4000, |at| if at == 0 { 128 } else { 1 }), 768);
+        assert_eq!(rows_of_first_chunk(20, |_| BUCKETS_MAX), 16);
+        assert_eq!(rows_of_first_chunk(20, |at| if at < 4 { BUCKETS_MAX } else { 1 }), 4);
     }
 
     /// A counter that meets new buckets now and then.

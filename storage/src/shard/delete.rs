@@ -7,8 +7,8 @@ use model::matcher::Matcher;
 use crate::batch::Deletion;
 use crate::index::matching_in_steps;
 use crate::series_set::SeriesSet;
-use crate::shard::locks::block_in_place;
 use crate::shard::state::ShardState;
+use crate::waiting::block_in_place;
 
 impl ShardState {
     /// Applies one deletion and returns the matching series. No freeze may run concurrently.

@@ -5,39 +5,12 @@
 //!
 //! The head has its own locks and makes no calls while it holds them, so it may be called under any of these. The engine's table of shards
 //! is taken first.
-//!
-//! Async workers use shards too, because a thread switch costs more than most calls. But any lock may be held for long, so a thread that
-//! has waited for [`SHORT_WAIT`] gets the chance to hand over its other work first: see [`set_block_in_place`].
 
-use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
-use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
-/// How long a thread waits for a lock before it calls [`block_in_place`].
-const SHORT_WAIT: Duration = Duration::from_millis(10);
-
-/// Calls its argument once, on the same thread.
-type BlockInPlace = fn(&mut dyn FnMut());
-
-thread_local! {
-    static BLOCK_IN_PLACE: Cell<BlockInPlace> = const { Cell::new(|work| work()) };
-}
-
-/// From now on, the calling thread passes long waits for a shard's locks, and deletions, to `run`, which must call its argument once.
-/// It is meant for `tokio::task::block_in_place`, which moves the other tasks of an async worker to a new thread.
-pub fn set_block_in_place(run: BlockInPlace) {
-    BLOCK_IN_PLACE.set(run);
-}
-
-/// Runs work that may take long; see [`set_block_in_place`].
-#[cold]
-pub(super) fn block_in_place<T>(mut work: impl FnMut() -> T) -> T {
-    let mut result = None;
-    BLOCK_IN_PLACE.get()(&mut || result = Some(work()));
-    result.unwrap_or_else(work)
-}
+use crate::waiting::{Mutex, RwLock};
 
 /// The locks, from the first to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,8 +58,7 @@ impl<T> Ranked<Mutex<T>> {
     }
 
     pub fn lock(&self) -> Held<MutexGuard<'_, T>> {
-        let turn = turn::take(self.rank);
-        Held { _turn: turn, guard: self.lock.try_lock_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.lock())) }
+        Held { _turn: turn::take(self.rank), guard: self.lock.lock() }
     }
 
     /// Without waiting.
@@ -101,13 +73,11 @@ impl<T> Ranked<RwLock<T>> {
     }
 
     pub fn read(&self) -> Held<RwLockReadGuard<'_, T>> {
-        let turn = turn::take(self.rank);
-        Held { _turn: turn, guard: self.lock.try_read_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.read())) }
+        Held { _turn: turn::take(self.rank), guard: self.lock.read() }
     }
 
     pub fn write(&self) -> Held<RwLockWriteGuard<'_, T>> {
-        let turn = turn::take(self.rank);
-        Held { _turn: turn, guard: self.lock.try_write_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.lock.write())) }
+        Held { _turn: turn::take(self.rank), guard: self.lock.write() }
     }
 }
 

@@ -4,7 +4,7 @@
 //! `labels` (their labels) and a `Reader` (their samples). In the background the Raft layer seals: `freeze`, `persist`, its own marker,
 //! `release`.
 
-pub mod locks;
+mod locks;
 pub mod applied;
 mod series;
 mod tables;
@@ -31,7 +31,6 @@ use std::sync::Arc;
 use model::labels::Labels;
 use model::matcher::Matcher;
 use model::needs::Needs;
-use parking_lot::{Mutex, RwLock};
 
 use crate::exemplar::{Exemplar, Metadata};
 use crate::fault::{Result, StorageError};
@@ -54,6 +53,7 @@ use crate::state_db::StateDb;
 use crate::state_db::keys::{Owner, TimeBucket};
 use crate::state_db::rollups::DayBytes;
 use crate::state_db::sorted_table::TableInfo;
+use crate::waiting::{Mutex, RwLock};
 
 /// One shard's replica. Shared by all threads; `apply` and `freeze` exclude each other.
 pub struct Shard {

@@ -29,6 +29,8 @@ use crate::tombstones::DeletedIntervals;
 
 /// The memory of a sample in the columns.
 const SAMPLE_BYTES: usize = 16;
+/// A histogram moves through two lists into the engine's form. Its buckets move along, but each place has a header of its own.
+const HISTOGRAM_COPIES_BYTES: usize = 3 * size_of::<Histogram>();
 
 /// The histograms of the current series, in any order and including replaced ones; the values refer to them by position.
 #[derive(Default)]
@@ -51,7 +53,7 @@ impl Found {
         if let Some(as_float) = self.as_float {
             return Ok(as_float(&histogram));
         }
-        self.bytes += histogram.memory_bytes();
+        self.bytes += histogram.memory_bytes() + HISTOGRAM_COPIES_BYTES;
         self.check_fits(0)?;
         self.histograms.push(Some(histogram));
         Ok(histogram::mark_of_place(self.histograms.len() - 1))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::index::{Index, MetricId};
 use crate::labels::{self, HashKey, SeriesHash, SeriesId};
@@ -14,6 +14,7 @@ use crate::shard::applied::AppliedState;
 use crate::shard::applied::ha_tracker::HaTracker;
 use crate::shard::locks::{Held, Rank, Ranked};
 use crate::state_db::window::Metrics;
+use crate::waiting::{Mutex, RwLock};
 
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;

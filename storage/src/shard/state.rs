@@ -8,8 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-
 use crate::exemplars::ExemplarsAndMetadata;
 use crate::fault::{Result, StorageError};
 use crate::head::{Head, HeadSamples};
@@ -33,6 +31,7 @@ use crate::state_db::rollups::{self, DayBytes, RolledDays};
 use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
 use crate::state_db::window::{Entries, Fetching, TableChunks, Window};
 use crate::tombstones::Tombstones;
+use crate::waiting::Mutex;
 
 /// The content of one shard. Its fields are private to this folder; each has its own lock, taken in the order of `locks`.
 pub(crate) struct ShardState {
