@@ -262,7 +262,7 @@ impl ShardState {
             add(place.part, record)
         })?;
         let get = |part| self.db.rocks.get(&chunks.family(), &chunks.key(ChunkPosition { part, ..first }));
-        if is_dense { dense_histograms::each_wanted(wanted, base_ms, get, add) } else { Ok(()) }
+        if is_dense { dense_histograms::each_wanted(|time_ms| wanted.first_from(time_ms), base_ms, get, add) } else { Ok(()) }
     }
 
     /// How to read the record at `place` again, if `samples` should not hold that many more bytes.

@@ -1,30 +1,29 @@
-//! Finds the records of a series' histograms in a table by their times.
+//! Finds the records of a series' histograms in a table, on disk or in memory, by their times.
 //!
 //! A series has a record for every 256 KiB, and may have thousands. Their keys are numbered and have no time, so a reader would fetch them
 //! all for a single sample. But they are in the order of time, which allows a binary search.
 
 use crate::fault::Result;
 use crate::histogram::{first_time_ms, partition_point};
-use crate::state_db::sorted_table::WantedTimes;
 
 /// So many records are read in any case, together with those of the neighbouring series.
 pub const SCANNED_PARTS: u16 = 16;
 
 /// Calls `each` with those records from [`SCANNED_PARTS`] on that may have a wanted sample, in order. `get` reads the record with a number;
-/// the numbers have no gaps. Times in a record are relative to `base_ms`.
-pub fn each_wanted(
-    wanted: WantedTimes,
+/// the numbers have no gaps. `first_wanted` gives the first wanted time from a time on. Times in a record are relative to `base_ms`.
+pub fn each_wanted<R: AsRef<[u8]>>(
+    first_wanted: impl Fn(i64) -> Option<i64>,
     base_ms: i64,
-    get: impl Fn(u16) -> Result<Option<Vec<u8>>>,
+    get: impl Fn(u16) -> Result<Option<R>>,
     mut each: impl FnMut(u16, &[u8]) -> Result<()>,
 ) -> Result<()> {
     let read = |part: usize| match u16::try_from(part).ok().map(&get).transpose()?.flatten() {
-        Some(record) => first_time_ms(&record, base_ms).map(|first_ms| Some((first_ms, record))),
+        Some(record) => first_time_ms(record.as_ref(), base_ms).map(|first_ms| Some((first_ms, record))),
         None => Ok(None),
     };
     let mut part = usize::from(SCANNED_PARTS);
     while let Some((first_ms, record)) = read(part)?
-        && let Some(wanted_ms) = wanted.first_from(first_ms)
+        && let Some(wanted_ms) = first_wanted(first_ms)
     {
         let begins_in_time = |part| Ok(read(part)?.is_some_and(|(first_ms, _)| first_ms <= wanted_ms));
         // Wanted times that are close together are found in few steps: the distance doubles until it is too long.
@@ -33,7 +32,7 @@ pub fn each_wanted(
             distance *= 2;
         }
         if distance == 1 {
-            each(part as u16, &record)?;
+            each(part as u16, record.as_ref())?;
             part += 1;
         } else {
             part = partition_point(part + distance / 2 + 1..part + distance, begins_in_time)? - 1;
@@ -49,6 +48,7 @@ mod tests {
     use super::*;
     use crate::chunk::Encoder;
     use crate::histogram::{chunk, samples};
+    use crate::state_db::sorted_table::WantedTimes;
 
     /// The records that are found of 5000, each with the times `10 * part..10 * part + 10`, and how many were read.
     fn found(wanted: WantedTimes) -> (Vec<u16>, usize) {
@@ -63,7 +63,7 @@ mod tests {
             parts.push(part);
             Ok(())
         };
-        each_wanted(wanted, 0, get, each).unwrap();
+        each_wanted(|time_ms| wanted.first_from(time_ms), 0, get, each).unwrap();
         (parts, reads.get())
     }
 

@@ -6,9 +6,9 @@ pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
 mod chunk_table;
+pub mod dense_histograms;
 pub mod sorted_table;
 pub mod window;
-pub mod dense_histograms;
 pub mod table_writer;
 
 use std::path::{Path, PathBuf};

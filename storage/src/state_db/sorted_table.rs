@@ -19,6 +19,7 @@ use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
 use crate::state_db::chunk_table::ChunkTable;
+use crate::state_db::dense_histograms::{self, SCANNED_PARTS};
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -361,10 +362,12 @@ impl RecentChunks {
 
     /// Appends the wanted histograms of a series.
     pub fn read_histograms(&self, series: SeriesId, wanted: WantedTimes, samples: &mut EncodedSamples) -> Result<()> {
-        for chunk in self.histograms.of_series(series) {
-            wanted.add_histograms(chunk, bucket_start(self.bucket), None, samples)?;
-        }
-        Ok(())
+        let (mut records, base_ms) = (self.histograms.of_series(series), bucket_start(self.bucket));
+        let mut add = |record: &[u8]| wanted.add_histograms(record, base_ms, None, samples);
+        records.by_ref().take(SCANNED_PARTS.into()).try_for_each(&mut add)?;
+        let later: Vec<&[u8]> = records.collect();
+        let get = |part: u16| Ok(later.get(usize::from(part - SCANNED_PARTS)));
+        dense_histograms::each_wanted(|time_ms| wanted.first_from(time_ms), base_ms, get, |_, record| add(record))
     }
 
     /// How many chunks there are, and of how many series; one that has both kinds counts twice.

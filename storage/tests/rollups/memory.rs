@@ -283,12 +283,11 @@ fn samples_of_an_ha_pair_read_little_of_a_dense_series() {
     }
 }
 
-/// The schema changes with every sample, so each is a chunk of its own, and a record has about fifty.
-#[test]
-fn a_series_of_many_tiny_chunks_is_read_in_part_and_within_the_limit() {
+/// The schema changes with every sample, so each is a chunk of its own, and the series has hundreds of records.
+fn read_many_tiny_chunks(options: EngineOptions) {
     const SAMPLES: i64 = 100_000;
     let mut world = World::new();
-    (world.engine, world.shard) = open_with(&world.disk, EngineOptions { spill_bytes: 2 << 20, recent_bytes_max: 0, ..options() });
+    (world.engine, world.shard) = open_with(&world.disk, options);
     let time_ms = |at: i64| FIRST_DAY * DAY_MS + 2 * at;
     let histogram = |at: i64| Histogram { schema: at as i32 % 2, sum: at as f64, ..Histogram::stale() };
     let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
@@ -318,4 +317,11 @@ fn a_series_of_many_tiny_chunks_is_read_in_part_and_within_the_limit() {
     for at in (0..SAMPLES).step_by(997) {
         assert!(read(&world, (time_ms(at), time_ms(at))).unwrap() == [(time_ms(at), histogram(at))], "at {at}");
     }
+}
+
+#[test]
+fn a_series_of_many_tiny_chunks_is_read_in_part_and_within_the_limit() {
+    read_many_tiny_chunks(EngineOptions { spill_bytes: 2 << 20, recent_bytes_max: 0, ..options() });
+    // The table stays in memory.
+    read_many_tiny_chunks(EngineOptions { spill_bytes: 16 << 20, recent_bytes_max: 1 << 30, ..options() });
 }
