@@ -95,7 +95,7 @@ fn service_runtime(name: &'static str, threads: usize, pool: BlockingPool) -> an
         hand_over_long_waits();
     };
     let mut builder = Builder::new_multi_thread();
-    // A thread that `pool` has caused to start, to resolve a name, inherits its priority. So none stays idle to become a worker.
+    // No idle threads: one that a thread of `pool` has started, say for a DNS lookup, inherits its low priority and could become a worker.
     builder.worker_threads(threads).thread_name(name).on_thread_start(begin).thread_keep_alive(Duration::ZERO);
     builder.enable_all().build().context("start the worker threads")
 }

@@ -1,7 +1,7 @@
 //! Limits the part of a rule's evaluation that runs on a blocking thread, where templates may take minutes and hundreds of megabytes.
 //!
 //! What it holds counts against `rules.memory_bytes`. It ends soon after its group was changed or deleted. And once it is slow, another
-//! group may run in its place, so that slow templates do not delay the alerts of others.
+//! group may run in its place, so that up to [`SLOW_STEPS_MAX`] slow groups do not delay the alerts of others.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;

@@ -116,7 +116,7 @@ impl RemoteCursor {
         Ok(Some(StoredSeries { labels, timestamps, values, histograms }))
     }
 
-    /// Fills in the floats, and returns the histograms. The limit is that of a local series, but only the peer counts their copies.
+    /// Fills in the floats, and returns the histograms. The limit is that of a local series, without the reader's overhead per histogram.
     fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<HistogramSample>, SourceError> {
         let bytes_max = buffer.bytes_max.unwrap_or(usize::MAX).min(self.bytes_max);
         let too_large = || SourceError::TooLarge(format!("shard {}: {}", self.shard, StorageError::SeriesTooLarge(bytes_max)));

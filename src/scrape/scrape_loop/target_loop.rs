@@ -93,7 +93,7 @@ pub struct TargetLoop {
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
     cache_lease: Mutex<Lease>,
-    /// That of the cache, for readers: the cache is locked for a whole parse, which may take many seconds.
+    /// The cache's metadata, for the API: the cache is locked for a whole parse, which may take many seconds.
     metadata: Mutex<Arc<[Metadata]>>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.

@@ -29,7 +29,7 @@ use crate::tombstones::DeletedIntervals;
 
 /// The memory of a sample in the columns.
 const SAMPLE_BYTES: usize = 16;
-/// A histogram moves through two lists into the engine's form. Its buckets move along, but each place has a header of its own.
+/// A query holds a histogram's struct, but not its buckets, three more times: in the reader's two lists, and as a `FloatHistogram`.
 const HISTOGRAM_COPIES_BYTES: usize = 3 * size_of::<Histogram>();
 
 /// The histograms of the current series, in any order and including replaced ones; the values refer to them by position.
