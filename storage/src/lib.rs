@@ -61,4 +61,4 @@ pub use state_db::keys;
 pub use state_db::rollups::{DayBytes, RollupRetention};
 pub use state_db::sorted_table::TableInfo;
 pub use state_db::window::NextSeries;
-pub use waiting::set_block_in_place;
+pub use waiting::{block_in_place, set_block_in_place};

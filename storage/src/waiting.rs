@@ -26,7 +26,7 @@ pub fn set_block_in_place(run: BlockInPlace) {
 
 /// Runs work that may take long; see [`set_block_in_place`].
 #[cold]
-pub(crate) fn block_in_place<T>(mut work: impl FnMut() -> T) -> T {
+pub fn block_in_place<T>(mut work: impl FnMut() -> T) -> T {
     let mut result = None;
     BLOCK_IN_PLACE.get()(&mut || result = Some(work()));
     result.unwrap_or_else(work)

@@ -44,6 +44,8 @@ pub(crate) struct HeadSamples {
     pub parts: Vec<(u64, usize)>,
     /// A read may stop once there are more samples than this; they are incomplete then.
     pub samples_max: Option<usize>,
+    /// The same for histograms, which take much longer to copy under the stripe's lock.
+    pub histograms_max: Option<usize>,
     /// A buffer for the block numbers of one chain.
     blocks: Vec<u32>,
 }

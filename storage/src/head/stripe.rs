@@ -449,8 +449,9 @@ impl Generation {
     fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
         // The times mostly rise, so the next one is usually the next entry.
         let mut following = std::collections::btree_map::Range::default();
+        let histograms_max = samples.histograms_max.unwrap_or(usize::MAX);
         for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
-            if histogram::is_placeholder(value.to_bits()) {
+            if histogram::is_placeholder(value.to_bits()) && samples.histograms.len() <= histograms_max {
                 let is_wanted = |(key, _): &(&(u32, i64), _)| **key == (place, *time);
                 let found = following.next().filter(is_wanted).or_else(|| {
                     following = self.histograms.range((place, *time)..);

@@ -239,3 +239,18 @@ fn a_freeze_frees_the_memory_of_deleted_samples() {
     assert!(head.freeze(1).is_none());
     assert_eq!(head.memory_bytes(), before);
 }
+
+#[test]
+fn a_read_copies_one_histogram_more_than_its_limit_and_no_others() {
+    let head = Head::default();
+    head.reserve(1);
+    let encoded: Arc<[u8]> = Arc::from([0; 4]);
+    let samples: Vec<_> = (0..100).map(|time| (0, time, histogram::sized_placeholder_of(&encoded))).collect();
+    let columns = Columns { histograms: vec![encoded; 100], ..columns(&samples) };
+    head.append(&columns, 1, ConflictPolicy::Reject, &mut nothing_sealed, &Tombstones::default(), &mut Vec::new()).unwrap();
+    for (histograms_max, copied) in [(None, 100), (Some(100), 100), (Some(10), 11)] {
+        let mut samples = HeadSamples { histograms_max, ..HeadSamples::default() };
+        head.read(0, 0, 100, &mut samples);
+        assert_eq!(samples.histograms.len(), copied);
+    }
+}

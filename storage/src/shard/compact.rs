@@ -27,10 +27,11 @@ use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
 use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
+use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
-use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
+use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::state_db::table_writer::TableWriter;
 use crate::state_db::window::TableChunks;
 use crate::tombstones::Tombstones;

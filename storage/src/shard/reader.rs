@@ -22,8 +22,9 @@ use crate::rocks::Rocks;
 use crate::rollup::Resolution;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
+use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, bucket_start};
-use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList, WantedTimes};
+use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
 use crate::state_db::window::{NextSeries, TableChunks, Window};
 use crate::tombstones::DeletedIntervals;
 
@@ -232,8 +233,10 @@ impl Reader {
     /// The first half of [`Self::read`]. Returns the number of samples in the head; the others are in [`Self::tables`].
     pub(super) fn read_head(&mut self, series: SeriesId, (start_ms, end_ms): (i64, i64)) -> Result<usize> {
         self.head.clear();
+        let kept_bytes = if self.found.as_float.is_none() { size_of::<Histogram>() + HISTOGRAM_COPIES_BYTES } else { 0 };
+        self.head.histograms_max = self.found.bytes_max.and_then(|bytes_max| bytes_max.checked_div(kept_bytes));
         let released = self.state.head.read(series, start_ms, end_ms, &mut self.head);
-        self.found.bytes = 0;
+        self.found.bytes = self.head.histograms.len() * kept_bytes;
         self.found.check_fits(self.head.timestamps.len())?;
         // Checked after reading the head: a deletion that removed something from it has been counted by then.
         if released > self.tables.sealed || self.state.tables.deletions() > self.tables.tombstones.last {
@@ -370,9 +373,8 @@ impl Reader {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
                     let rocks = &state.db.rocks;
                     let first = ChunkPosition { metric, series, part: 0 };
-                    let all_parts = (first, ChunkPosition { part: u16::MAX, ..first });
                     let chunks = TableChunks { table, kind: ChunkKind::Floats };
-                    let mut outcome = floats.each(disk, &chunks, all_parts, |_, chunk| {
+                    let mut outcome = floats.each_wanted(disk, &chunks, first, wanted, |_, chunk| {
                         table.decode(rocks, chunk, wanted, timestamps, values)?;
                         self.found.check_fits(timestamps.len())
                     });

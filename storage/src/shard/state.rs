@@ -25,10 +25,10 @@ use crate::shard::series::ShardSeries;
 use crate::shard::tables::ShardTables;
 use crate::state_db::StateDb;
 use crate::state_db::catalog::{self, CatalogRecord};
-use crate::state_db::dense_histograms::{self, SCANNED_PARTS};
+use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_RAW_PREFIX, Owner, TableKey, TimeBucket, bucket_start, day_of_bucket};
 use crate::state_db::rollups::{self, DayBytes, RolledDays};
-use crate::state_db::sorted_table::{SortedTable, TableList, WantedTimes};
+use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::state_db::window::{Entries, Fetching, TableChunks, Window};
 use crate::tombstones::Tombstones;
 use crate::waiting::Mutex;
@@ -252,17 +252,10 @@ impl ShardState {
         histograms: &mut EncodedSamples,
     ) -> Result<()> {
         let (chunks, base_ms) = (TableChunks { table, kind: ChunkKind::Histograms }, bucket_start(table.key.bucket));
-        let mut add = |part, record: &[u8]| {
+        window.each_wanted(disk, &chunks, first, wanted, |part, record| {
             let reread = self.reread(histograms, &chunks, ChunkPosition { part, ..first }, record);
             wanted.add_histograms(record, base_ms, reread, histograms)
-        };
-        let (last, mut is_dense) = (ChunkPosition { part: SCANNED_PARTS - 1, ..first }, false);
-        window.each(disk, &chunks, (first, last), |place, record| {
-            is_dense = place == last;
-            add(place.part, record)
-        })?;
-        let get = |part| self.db.rocks.get(&chunks.family(), &chunks.key(ChunkPosition { part, ..first }));
-        if is_dense { dense_histograms::each_wanted(|time_ms| wanted.first_from(time_ms), base_ms, get, add) } else { Ok(()) }
+        })
     }
 
     /// How to read the record at `place` again, if `samples` should not hold that many more bytes.

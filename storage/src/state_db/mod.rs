@@ -6,7 +6,7 @@ pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
 mod chunk_table;
-pub mod dense_histograms;
+pub mod dense_series;
 pub mod sorted_table;
 pub mod window;
 pub mod table_writer;

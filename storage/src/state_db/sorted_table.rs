@@ -14,12 +14,12 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::chunk::{ChunkView, TimesLocation, TimesView, positions_of};
 use crate::fault::{Result, StorageError};
-use crate::histogram::{EncodedSamples, Reread};
+use crate::histogram::{EncodedSamples, first_time_ms};
 use crate::labels::{SeriesId, ShardId};
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
 use crate::state_db::chunk_table::ChunkTable;
-use crate::state_db::dense_histograms::{self, SCANNED_PARTS};
+use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -164,6 +164,14 @@ impl SortedTable {
         decode(self.key.bucket, chunk, |id| self.times(rocks, id), wanted, timestamps, values)
     }
 
+    /// The time of the first sample in one record of this table on disk.
+    pub fn first_time(&self, rocks: &Rocks, kind: ChunkKind, record: &[u8]) -> Result<i64> {
+        match kind {
+            ChunkKind::Floats => first_time_of_floats(self.key.bucket, record, |id| self.times(rocks, id)),
+            ChunkKind::Histograms => first_time_ms(record, bucket_start(self.key.bucket)),
+        }
+    }
+
     /// Appends one series' samples in the range, from memory or from disk.
     pub fn read_one(
         &self,
@@ -238,42 +246,16 @@ fn times_bytes(times: &Arc<Vec<i64>>) -> u64 {
     (times.capacity() * size_of::<i64>()) as u64 + 80
 }
 
-/// Which samples of chunks are decoded.
-#[derive(Clone, Copy)]
-pub(crate) enum WantedTimes<'a> {
-    /// Both ends are inclusive.
-    Range(i64, i64),
-    /// Those at these times, which are sorted.
-    At(&'a [i64]),
-}
-
-impl WantedTimes<'_> {
-    /// Appends the wanted histograms of a record; see [`EncodedSamples::add`].
-    pub fn add_histograms(self, record: &[u8], base_ms: i64, reread: Option<Reread>, samples: &mut EncodedSamples) -> Result<()> {
-        match self {
-            WantedTimes::Range(start_ms, end_ms) => samples.add(record, base_ms, start_ms..=end_ms, reread),
-            WantedTimes::At(times) => samples.add_at(record, base_ms, times, reread),
-        }
-    }
-
-    /// The first wanted time that is not before this one.
-    pub fn first_from(self, time_ms: i64) -> Option<i64> {
-        match self {
-            WantedTimes::Range(start_ms, end_ms) => Some(time_ms.max(start_ms)).filter(|first_ms| *first_ms <= end_ms),
-            WantedTimes::At(times) => times.get(times.partition_point(|wanted_ms| *wanted_ms < time_ms)).copied(),
-        }
-    }
-
-    /// The range to decode of a chunk from `first_ms` to `last_ms`.
-    #[inline]
-    fn of_chunk(self, first_ms: i64, last_ms: i64) -> Option<(i64, i64)> {
-        match self {
-            WantedTimes::Range(start_ms, end_ms) => Some((start_ms, end_ms)),
-            WantedTimes::At(times) => {
-                let inside = times.get(times.partition_point(|time| *time < first_ms)..times.partition_point(|time| *time <= last_ms))?;
-                Some((*inside.first()?, *inside.last()?))
-            }
-        }
+/// The time of a chunk's first sample. `times` returns shared timestamps by number.
+fn first_time_of_floats<T: Deref<Target = Vec<i64>>>(
+    bucket: TimeBucket,
+    chunk: &[u8],
+    times: impl FnOnce(u32) -> Result<T>,
+) -> Result<i64> {
+    match ChunkView::parse(chunk, bucket_start(bucket))?.times() {
+        TimesLocation::Inline { first_ms, .. } => Ok(first_ms),
+        // Cannot fail: a block has at least one timestamp.
+        TimesLocation::Shared(id) => Ok(times(id)?[0]),
     }
 }
 
@@ -354,20 +336,14 @@ impl RecentChunks {
             let known = self.times.get(id as usize);
             known.ok_or_else(|| StorageError::corrupt("chunk", format!("there are no timestamps {id}")))
         };
-        for chunk in self.floats.of_series(series) {
-            decode(self.bucket, chunk, times, wanted, timestamps, values)?;
-        }
-        Ok(())
+        let first_time = |chunk: &[u8]| first_time_of_floats(self.bucket, chunk, times);
+        wanted.each_of(self.floats.of_series(series), first_time, |chunk| decode(self.bucket, chunk, times, wanted, timestamps, values))
     }
 
     /// Appends the wanted histograms of a series.
     pub fn read_histograms(&self, series: SeriesId, wanted: WantedTimes, samples: &mut EncodedSamples) -> Result<()> {
-        let (mut records, base_ms) = (self.histograms.of_series(series), bucket_start(self.bucket));
-        let mut add = |record: &[u8]| wanted.add_histograms(record, base_ms, None, samples);
-        records.by_ref().take(SCANNED_PARTS.into()).try_for_each(&mut add)?;
-        let later: Vec<&[u8]> = records.collect();
-        let get = |part: u16| Ok(later.get(usize::from(part - SCANNED_PARTS)));
-        dense_histograms::each_wanted(|time_ms| wanted.first_from(time_ms), base_ms, get, |_, record| add(record))
+        let (records, base_ms) = (self.histograms.of_series(series), bucket_start(self.bucket));
+        wanted.each_of(records, |record| first_time_ms(record, base_ms), |record| wanted.add_histograms(record, base_ms, None, samples))
     }
 
     /// How many chunks there are, and of how many series; one that has both kinds counts twice.

@@ -14,6 +14,7 @@ use crate::index::MetricId;
 use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::{Cache, CacheId, Cached};
+use crate::state_db::dense_series::{self, WantedTimes};
 use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry};
 use crate::state_db::rollups::{RollupMonth, RollupPosition, place_of};
 use crate::state_db::sorted_table::SortedTable;
@@ -211,7 +212,7 @@ impl ReadAheadBuffer {
         if !rocks.has_family(&family) {
             return Ok(buffer);
         }
-        let (mut left, mut ahead, mut unwanted) = (only.as_deref(), 0, 0);
+        let (mut left, mut ahead, mut unwanted, mut skipped_bytes) = (only.as_deref(), 0, 0, 0);
         // A reader that does not know its next series may come back to a block.
         let caching = if only.is_some() { entries.caching() } else { Caching::Fill };
         let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), caching)?;
@@ -227,7 +228,7 @@ impl ReadAheadBuffer {
             }
             ahead += usize::from(place > last);
             let bytes_max = if place > last { WINDOW_BYTES_MAX } else { SERIES_BYTES_MAX };
-            if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.bytes.len() >= bytes_max {
+            if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.bytes.len() + skipped_bytes >= bytes_max {
                 buffer.until = Some(place);
                 break;
             }
@@ -240,6 +241,9 @@ impl ReadAheadBuffer {
                 }
                 buffer.bytes.extend_from_slice(value);
                 buffer.entries.push((place, buffer.bytes.len()));
+            } else if left.is_none() {
+                // The later parts of a dense series may be gigabytes.
+                skipped_bytes += value.len();
             }
             unwanted = if next_wanted.is_some() { unwanted + 1 } else { 0 };
             match next_wanted {
@@ -315,6 +319,27 @@ impl Window {
             scan.advance();
         }
         Ok(())
+    }
+
+    /// Calls `each` with the number and content of those records of a series that may have a wanted sample. `first` is the place of its
+    /// first record. Every call must have the same variant of `wanted`.
+    #[inline]
+    pub fn each_wanted(
+        &mut self,
+        from: Fetching,
+        chunks: &TableChunks,
+        first: ChunkPosition,
+        wanted: WantedTimes,
+        mut each: impl FnMut(u16, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let (last, mut is_dense) = (ChunkPosition { part: wanted.scanned_parts() - 1, ..first }, false);
+        self.each(from, chunks, (first, last), |place, record| {
+            is_dense = place == last;
+            each(place.part, record)
+        })?;
+        let get = |part| from.rocks.get(&chunks.family(), &chunks.key(ChunkPosition { part, ..first }));
+        let first_time = |record: &[u8]| chunks.table.first_time(from.rocks, chunks.kind, record);
+        if is_dense { dense_series::each_wanted(wanted, first_time, get, each) } else { Ok(()) }
     }
 }
 

@@ -208,6 +208,29 @@ fn a_sparse_backfill_is_sealed_whole() {
     }
 }
 
+#[test]
+fn a_dense_series_is_found_by_time_in_memory_and_on_disk() {
+    let start_ms = FIRST_DAY * DAY_MS;
+    // Irregular, so that the timestamps are in shared blocks.
+    let samples: Vec<(i64, f64)> = (0..300_000).map(|at| (start_ms + at * 10 + at % 3, at as f64)).collect();
+    let mut world = World::new();
+    world.write(samples.iter().map(|(time_ms, value)| (1, *time_ms, *value)));
+    world.seal();
+    for is_on_disk in [false, true] {
+        if is_on_disk {
+            world.restart();
+        }
+        for positions in [0..1, 131_071..131_073, 139_264..139_265, 200_000..260_000, 299_999..300_000, 0..300_000] {
+            let (wanted, mut times, mut values) = (&samples[positions], Vec::new(), Vec::new());
+            world.shard.reader().read(1, wanted[0].0, wanted[wanted.len() - 1].0, &mut times, &mut values).unwrap();
+            assert!(times.into_iter().zip(values).eq(wanted.iter().copied()), "{:?}", wanted[0]);
+        }
+        let repeated = [0, 8192, 16_383, 16_384, 16_385, 150_000, 299_999];
+        world.write(repeated.into_iter().map(|at| (1, samples[at].0, samples[at].1)));
+        assert_eq!(world.shard.stats().head_samples, 0, "all are duplicates");
+    }
+}
+
 /// Decoded, the samples of this day take 69 MB.
 #[test]
 fn the_floats_of_a_dense_series_are_never_decoded_all_at_once() {
