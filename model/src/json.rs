@@ -1,4 +1,9 @@
-//! Repairs JSON that Go accepts and `serde_json` does not.
+//! Looks at JSON before `serde_json` does: repairs what only Go accepts, and tells how large its tree would be.
+
+/// The memory of the parts of a JSON tree; see [`tree_bytes`].
+pub const OBJECT_BYTES: usize = 1280;
+const ARRAY_BYTES: usize = 256;
+pub const VALUE_BYTES: usize = 96;
 
 /// Replaces the escapes of lone surrogates, which JavaScript writes for an emoji that was cut in half, by `\ufffd`.
 pub fn replace_lone_surrogates(json: &mut [u8]) {
@@ -16,5 +21,40 @@ pub fn replace_lone_surrogates(json: &mut [u8]) {
             }
             _ => 1 + usize::from(json[at] == b'\\'),
         };
+    }
+}
+
+/// An upper bound for the memory of a JSON text as a tree of `serde_json::Value`, and of a copy of it, without its strings. It can be two
+/// hundred times the text.
+pub fn tree_bytes(text: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut rest) = (0, false, text.iter());
+    while let Some(byte) = rest.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = rest.next(),
+            _ if is_in_string => {}
+            b'{' => bytes += OBJECT_BYTES,
+            b'[' => bytes += ARRAY_BYTES,
+            b',' | b':' => bytes += VALUE_BYTES,
+            _ => {}
+        }
+    }
+    bytes
+}
+
+/// Whether a JSON text from outside may be parsed into a tree without a budget: it has no more than a few thousand objects.
+pub fn is_small_tree(text: &[u8]) -> bool {
+    tree_bytes(text) <= 8 << 20
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_stands_outside_strings_makes_a_tree_large() {
+        let objects = "{},".repeat(100_000);
+        assert!(!is_small_tree(format!(r#"["\\",{objects}1]"#).as_bytes()));
+        assert!(is_small_tree(format!(r#"["\",{objects}"]"#).as_bytes()));
     }
 }

@@ -7,7 +7,7 @@ use model::number::{general, general_with_precision};
 use model::quote::quote;
 use model::time_text::rfc3339;
 
-use crate::position::{LineAndColumn, PositionRange};
+use crate::position::{LineAndColumn, Lines, PositionRange};
 
 /// The beginning of a label's value, to be quoted in an annotation. One may be formatted at every step, and a query can make long values.
 pub(crate) fn excerpt(value: &str) -> String {
@@ -410,12 +410,8 @@ impl Annotations {
     /// the number omitted.
     pub fn texts(&self, severity: Severity, query: &str, limit: usize) -> Vec<String> {
         let of_severity = self.list.iter().filter(|annotation| annotation.kind.severity() == severity);
-        // Finding a position reads the query, which may be long. Thousands of annotations can share one.
-        let mut positions = std::collections::HashMap::new();
-        let text = |annotation: &Annotation| {
-            let position = positions.entry(annotation.position.start).or_insert_with(|| annotation.position.line_and_column(query));
-            annotation.text_at(query, *position)
-        };
+        let lines = std::cell::LazyCell::new(|| Lines::of(query));
+        let text = |annotation: &Annotation| annotation.text_at(query, lines.start_of(annotation.position));
         let mut texts: Vec<String> = of_severity.map(text).collect();
         texts.sort_unstable();
         let limit = if limit == 0 { usize::MAX } else { limit };

@@ -27,15 +27,32 @@ impl PositionRange {
     /// An empty query and a start beyond the text have no position. Both are described with Prometheus' exact words, because clients match
     /// on them.
     pub fn line_and_column(self, query: &str) -> LineAndColumn {
-        if query.is_empty() {
+        Lines::of(query).start_of(self)
+    }
+}
+
+/// Where the lines of a query begin, so that it is read once for any number of positions.
+pub(crate) struct Lines {
+    starts: Vec<usize>,
+    query_bytes: usize,
+}
+
+impl Lines {
+    pub fn of(query: &str) -> Lines {
+        let starts = [0].into_iter().chain(query.match_indices('\n').map(|(at, _)| at + 1)).collect();
+        Lines { starts, query_bytes: query.len() }
+    }
+
+    /// See [`PositionRange::line_and_column`].
+    pub fn start_of(&self, range: PositionRange) -> LineAndColumn {
+        if self.query_bytes == 0 {
             return LineAndColumn::Unknown;
         }
-        let Some(before) = query.as_bytes().get(..self.start) else {
+        if range.start > self.query_bytes {
             return LineAndColumn::Invalid;
-        };
-        let line = 1 + before.iter().filter(|&&byte| byte == b'\n').count();
-        let line_start = before.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1);
-        LineAndColumn::At { line, column: self.start - line_start + 1 }
+        }
+        let line = self.starts.partition_point(|start| *start <= range.start);
+        LineAndColumn::At { line, column: range.start - self.starts[line - 1] + 1 }
     }
 }
 

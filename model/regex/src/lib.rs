@@ -25,7 +25,7 @@ pub use search::SearchRegex;
 pub const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 /// The compiled automaton of one pattern may take this much memory.
-const COMPILED_BYTES_MAX: usize = 10 << 20;
+pub const COMPILED_BYTES_MAX: usize = 10 << 20;
 
 /// A search with one pattern may take this much memory. See [`search_bytes`].
 const SEARCH_BYTES_MAX: usize = 64 << 20;
@@ -35,6 +35,10 @@ const SEARCH_BYTES_MAX: usize = 64 << 20;
 const DFA_BYTES: usize = 64 << 10;
 const DFA_BYTES_PER_PATTERN_BYTE: usize = 64;
 const DFA_BYTES_MAX: usize = 2 << 20;
+
+/// Only a pattern with at most so many bytes and steps of parsing gets a one-pass DFA, which finds groups faster. No limit of the library
+/// bounds the time to build one.
+const ONE_PASS_SIZE_MAX: usize = 1 << 10;
 
 /// A regular expression that matches a whole value or nothing; the dot matches newlines too, as in Prometheus 3.
 #[derive(Clone)]
@@ -69,7 +73,7 @@ impl AnchoredRegex {
 
     fn with_captures(pattern: &str, parsed: syntax::Parsed, captures: WhichCaptures) -> Result<Self, RegexError> {
         let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        let compiled = compile(&anchored, captures, pattern.len())?;
+        let compiled = compile(&anchored, captures, pattern.len(), parsed.steps)?;
         Ok(Self {
             pattern: pattern.to_owned(),
             compiled_bytes: compiled.memory_usage(),
@@ -106,6 +110,11 @@ impl AnchoredRegex {
         let literals = pattern.replace(".*", "").replace(".+", "");
         let may_grow = pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);
         self.memory_bytes() + self.parse_steps + if may_grow { dfa_bytes(self.pattern.len()) / 2 } else { 0 }
+    }
+
+    /// The most memory that the lazy DFAs of one thread's searches may keep.
+    pub fn cache_bytes_max(&self) -> usize {
+        2 * dfa_bytes(self.pattern.len())
     }
 
     /// About the longest that [`Self::is_match`] can take for `value`, if every byte visits every state. It cannot be interrupted, so
@@ -148,10 +157,11 @@ fn dfa_bytes(pattern_bytes: usize) -> usize {
     (DFA_BYTES + DFA_BYTES_PER_PATTERN_BYTE * pattern_bytes).min(DFA_BYTES_MAX)
 }
 
-fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize) -> Result<meta::Regex, RegexError> {
+fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize, parse_steps: usize) -> Result<meta::Regex, RegexError> {
     let dfa_bytes = dfa_bytes(pattern_bytes);
     let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(dfa_bytes).which_captures(captures);
-    let compiled = meta::Builder::new().configure(limits).build_from_hir(tree).ok();
+    let is_one_pass = matches!(captures, WhichCaptures::All) && pattern_bytes + parse_steps <= ONE_PASS_SIZE_MAX;
+    let compiled = meta::Builder::new().configure(limits.onepass(is_one_pass)).build_from_hir(tree).ok();
     compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
 }
 
@@ -287,6 +297,14 @@ mod tests {
             assert!(regex.compiled.search_half_with(&mut cache, &regex_automata::Input::new(&value)).is_none());
             assert!(cache.memory_usage() < 256 << 10, "{} bytes", cache.memory_usage());
         }
+    }
+
+    #[test]
+    fn only_small_patterns_that_capture_get_a_one_pass_dfa() {
+        let may_get_one = |regex: Result<AnchoredRegex, RegexError>| regex.unwrap().compiled.get_config().get_onepass();
+        assert!(may_get_one(AnchoredRegex::new(r"([^:]+)(?::\d+)?;(\d+)")));
+        assert!(!may_get_one(AnchoredRegex::for_matching("(a)b")) && !may_get_one(AnchoredRegex::of_log("(a)b")));
+        assert!(!may_get_one(AnchoredRegex::new("(abc){1000}")) && !may_get_one(AnchoredRegex::new(&format!("(a){}", "b".repeat(2000)))));
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl SearchRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
         let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
         Ok(Self {
-            compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len())?,
+            compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len(), parsed.steps)?,
             parse_steps: parsed.steps,
             width: width(&parsed.hir).saturating_mul(1 + parsed.hir.properties().explicit_captures_len() / 16),
             optional_bytes: optional_bytes(&parsed.hir),

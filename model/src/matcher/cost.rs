@@ -2,6 +2,8 @@
 //!
 //! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
 
+use std::collections::HashSet;
+
 use go_regex::AnchoredRegex;
 use regex_syntax::hir::{Hir, HirKind};
 
@@ -13,6 +15,12 @@ const SHORT_REPETITION: u32 = 8;
 const OPTIONAL_PARTS_MAX: usize = 32;
 /// Literals up to this length, one after the other, make so few states that the automaton keeps them all.
 const SHORT_LITERAL_BYTES: usize = 128;
+/// Literals after a loop make a state for each byte, and a state grows with the active branches. Up to this product they fit into the cache.
+const CACHED_SIZE: usize = 8 << 10;
+/// What a branch costs for each byte when they do not.
+const BRANCH_STEPS: usize = 4;
+/// The memory of a cached state, roughly.
+const STATE_BYTES: usize = 128;
 
 /// The results of a static analysis of a regular expression.
 #[derive(Debug)]
@@ -23,6 +31,8 @@ pub struct PatternCost {
     pub infix: Vec<u8>,
     /// An estimate of the worst case; 1 for usual patterns.
     pub steps_per_byte: usize,
+    /// An estimate of the most that its cache of states grows to, in bytes. The pattern keeps that memory.
+    pub cache_bytes: usize,
 }
 
 impl PatternCost {
@@ -43,7 +53,51 @@ impl PatternCost {
         }
         let states = 1 << positions.saturating_sub(6).min(20);
         let for_size = regex.pattern().len() / 512 + regex.memory_bytes() / (128 << 10);
-        PatternCost { prefix, infix, steps_per_byte: positions.saturating_mul(8).clamp(1, states) + for_size }
+        let literals = AfterLoop::of(shape, &mut (optional_parts(shape) > OPTIONAL_PARTS_MAX)).literal_bytes;
+        let branches = AfterLoop::of(&tree, &mut (optional_parts(shape) > OPTIONAL_PARTS_MAX)).branches;
+        let is_cached = (literals + 64).saturating_mul(branches.max(8)) <= CACHED_SIZE;
+        let for_branches = if is_cached { 0 } else { BRANCH_STEPS * (branches + longest.min(SHORT_LITERAL_BYTES)) };
+        let steps_per_byte = positions.saturating_mul(8).clamp(1, states) + for_size + for_branches;
+        let cached_states = (1 + literals) << positions.saturating_add(optional_parts(shape)).min(20);
+        PatternCost { prefix, infix, steps_per_byte, cache_bytes: cached_states.saturating_mul(STATE_BYTES).min(regex.cache_bytes_max()) }
+    }
+}
+
+/// What a pattern has in and after its first loop, where every byte of a value may begin a new attempt.
+#[derive(Default)]
+struct AfterLoop {
+    literal_bytes: usize,
+    /// The alternatives and assertions that one byte may have to try.
+    branches: usize,
+}
+
+impl AfterLoop {
+    fn of(tree: &Hir, after_loop: &mut bool) -> AfterLoop {
+        let (before, parts) = (*after_loop, tree.kind().subs());
+        let mut sum = AfterLoop::default();
+        let mut rounds = 1;
+        match tree.kind() {
+            HirKind::Literal(literal) if before => sum.literal_bytes = literal.0.len(),
+            HirKind::Look(_) => sum.branches = usize::from(before),
+            HirKind::Repetition(repetition) => {
+                *after_loop |= repetition.max.is_none_or(|max| max - repetition.min > SHORT_REPETITION);
+                rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+            }
+            // Literals are joined into a trie, in which only repeated ones are tried side by side.
+            HirKind::Alternation(_) if before && parts.iter().all(|part| matches!(part.kind(), HirKind::Literal(_))) => {
+                sum.branches = parts.len() - parts.iter().map(prefix).collect::<HashSet<_>>().len();
+            }
+            HirKind::Alternation(_) if before => sum.branches = parts.len(),
+            _ => {}
+        }
+        for part in parts {
+            let mut in_part = if matches!(tree.kind(), HirKind::Alternation(_)) { before } else { *after_loop };
+            let AfterLoop { literal_bytes, branches } = AfterLoop::of(part, &mut in_part);
+            *after_loop |= in_part;
+            sum.literal_bytes += literal_bytes * rounds;
+            sum.branches += branches * rounds;
+        }
+        sum
     }
 }
 
@@ -170,5 +224,20 @@ mod tests {
         for (text, prefix) in [("node-7.*", "node-7"), ("^(ab)c*", "ab"), ("ab?", "a"), ("ab|cd", ""), ("(?i)ab", ""), (".*a", "")] {
             assert_eq!(pattern(text).prefix, prefix.as_bytes(), "{text}");
         }
+    }
+
+    #[test]
+    fn many_branches_cost_for_each_byte_only_after_a_loop() {
+        let hosts = |ending: &str| (0..500).map(|number| format!("{number}-web{ending}")).collect::<Vec<_>>().join("|");
+        assert!(pattern(&format!("({}):.*", hosts("[ab]"))).steps_per_byte < 32);
+        assert!(pattern(&format!(".*({})", hosts(""))).steps_per_byte < 64, "a trie");
+        assert!(pattern(&format!(r".*({})", hosts(r"\b"))).steps_per_byte > 2000);
+        assert!(pattern(&format!("(?i).*({})", hosts(""))).steps_per_byte > 2000);
+    }
+
+    #[test]
+    fn only_a_pattern_with_many_states_fills_its_cache() {
+        assert!(pattern(".*disk.*").cache_bytes < 2 << 10 && pattern("node-7.*").cache_bytes < 1 << 10);
+        assert!(pattern(".*a.{14}").cache_bytes > 64 << 10 && pattern(".{0,8}a.{0,8}b.{8}").cache_bytes > 64 << 10);
     }
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 /// A match that may be slow begins only if this much time is left. The deadlines under a lock and on an HTTP thread are shorter, so no slow
 /// match runs there.
 pub(super) const SLOW_MATCH_TIME: Duration = Duration::from_millis(50);
+/// A match does not begin if it may end this much after the deadline. The margin is there because its time is a worst case.
+const OVERRUN_MAX: Duration = Duration::from_secs(1);
 
 /// A deadline for running regular expressions. After it matchers accept nothing, so their selection must be discarded.
 #[derive(Debug)]
@@ -32,9 +34,22 @@ impl RegexDeadline {
     /// Whether it is too late to begin a match that may take this long.
     pub(super) fn is_too_late_for(&self, time: Duration) -> bool {
         let is_canceled = self.is_canceled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
-        if !self.is_missed() && (is_canceled || Instant::now() + time.min(SLOW_MATCH_TIME) >= self.at) {
+        let needed = time.min(SLOW_MATCH_TIME).max(time.saturating_sub(OVERRUN_MAX));
+        if !self.is_missed() && (is_canceled || Instant::now() + needed >= self.at) {
             self.is_missed.store(true, Ordering::Relaxed);
         }
         self.is_missed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_match_that_may_end_long_after_the_deadline_does_not_begin() {
+        let hour = Duration::from_secs(3600);
+        let is_refused = |time| RegexDeadline::new(Instant::now() + hour, None, |_| ()).is_too_late_for(time);
+        assert_eq!([hour / 2, 2 * hour].map(is_refused), [false, true]);
     }
 }

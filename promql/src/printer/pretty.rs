@@ -1,11 +1,12 @@
 //! Trees as text over several lines, in the layout of `promtool promql format` and `/api/v1/format_query`.
 //!
 //! A node that fits in [`LINE_BYTES_MAX`] stays on one line; a longer one puts its parts on lines of their own, indented by two spaces.
-//! Every level measures its nodes again, which the bounds of the parser keep cheap.
+//! A node is measured only if all its parts fit, so a long part is not printed again at every depth.
 
+use std::fmt::Display;
 use std::io::Write;
 
-use crate::ast::{AggregateExpr, BinaryExpr, Call, Expr, ParenExpr, UnaryExpr};
+use crate::ast::Expr;
 use crate::printer::{Aggregation, Operator, SubquerySuffix};
 
 /// A node whose one-line form is longer than this is split.
@@ -18,68 +19,83 @@ pub fn pretty(expr: &Expr) -> String {
 
 /// The layout for another line length. What cannot be split may exceed it.
 pub fn pretty_within(expr: &Expr, line_bytes_max: usize) -> String {
-    Layout { line_bytes_max }.of(expr, 0)
+    let mut layout = Layout { line: vec![0; line_bytes_max], text: String::new() };
+    layout.write(expr, 0);
+    layout.text
 }
 
 struct Layout {
-    line_bytes_max: usize,
+    /// As long as a line may be.
+    line: Vec<u8>,
+    text: String,
 }
 
 impl Layout {
-    /// The layout at a depth, the indentation of the first line included.
-    fn of(&self, expr: &Expr, level: usize) -> String {
-        // Printing stops when the buffer is full, so that a long query is not printed again at every depth.
-        if write!(&mut vec![0; self.line_bytes_max][..], "{expr}").is_ok() {
-            let line = expr.to_string();
-            return match expr {
-                // Prometheus forgets the indentation here, and formatted files depend on it.
-                Expr::Subquery(_) => line,
-                Expr::Unary(unary) => self.signed(unary, level),
-                _ => indent(level) + &line,
-            };
+    /// Appends a node at a depth. Returns whether it fits on one line.
+    fn write(&mut self, expr: &Expr, level: usize) -> bool {
+        let start = self.text.len();
+        let fits = self.write_split(expr, level) && write!(&mut self.line[..], "{expr}").is_ok();
+        if fits && !matches!(expr, Expr::Unary(_)) {
+            self.text.truncate(start);
+            // Prometheus forgets the indentation of a subquery, and formatted files depend on it.
+            self.push(if matches!(expr, Expr::Subquery(_)) { 0 } else { level }, expr);
         }
+        fits
+    }
+
+    /// Appends a node with its parts on lines of their own. Returns whether each part fits on one.
+    fn write_split(&mut self, expr: &Expr, level: usize) -> bool {
         match expr {
-            Expr::Aggregate(aggregate) => self.aggregation(aggregate, level),
-            Expr::Binary(binary) => self.operation(binary, level),
-            Expr::Call(call) => self.function_call(call, level),
-            Expr::Paren(paren) => self.parenthesised(paren, level),
-            Expr::Subquery(subquery) => self.of(&subquery.expr, level) + &SubquerySuffix(subquery).to_string(),
-            Expr::Unary(unary) => self.signed(unary, level),
-            Expr::Number(_) | Expr::String(_) | Expr::Vector(_) | Expr::Matrix(_) => indent(level) + &expr.to_string(),
+            Expr::Aggregate(aggregate) => {
+                self.push(level, Aggregation(aggregate));
+                self.write_parenthesised(aggregate.param.iter().chain([&aggregate.expr]).map(|part| &**part), level)
+            }
+            Expr::Binary(binary) => {
+                let left_fits = self.write(&binary.left, level + 1);
+                self.text.push('\n');
+                self.push(level, format_args!("{}\n", Operator(binary)));
+                self.write(&binary.right, level + 1) && left_fits
+            }
+            Expr::Call(call) => {
+                self.push(level, call.function);
+                self.write_parenthesised(call.args.iter(), level)
+            }
+            Expr::Paren(paren) => self.write_parenthesised([&*paren.expr].into_iter(), level),
+            Expr::Subquery(subquery) => {
+                let fits = self.write(&subquery.expr, level);
+                self.push(level, SubquerySuffix(subquery));
+                fits
+            }
+            Expr::Unary(unary) => {
+                self.push(level, unary.op);
+                self.write(&unary.expr, level)
+            }
+            Expr::Number(_) | Expr::String(_) | Expr::Vector(_) | Expr::Matrix(_) => {
+                self.push(level, expr);
+                true
+            }
         }
     }
 
-    fn aggregation(&self, aggregate: &AggregateExpr, level: usize) -> String {
-        let head = Aggregation(aggregate);
-        let param = aggregate.param.as_ref().map_or(String::new(), |param| self.of(param, level + 1) + ",\n");
-        let (indent, expr) = (indent(level), self.of(&aggregate.expr, level + 1));
-        format!("{indent}{head}(\n{param}{expr}\n{indent})")
+    fn write_parenthesised<'e>(&mut self, parts: impl Iterator<Item = &'e Expr>, level: usize) -> bool {
+        self.push(level, "(\n");
+        let mut all_fit = true;
+        for (number, part) in parts.enumerate() {
+            self.text.push_str(if number == 0 { "" } else { ",\n" });
+            all_fit &= self.write(part, level + 1);
+        }
+        self.text.push('\n');
+        self.push(level, ')');
+        all_fit
     }
 
-    fn operation(&self, binary: &BinaryExpr, level: usize) -> String {
-        let (left, right) = (self.of(&binary.left, level + 1), self.of(&binary.right, level + 1));
-        format!("{left}\n{}{}\n{right}", indent(level), Operator(binary))
+    /// Appends text, indented if it begins a line.
+    fn push(&mut self, level: usize, text: impl Display) {
+        if self.text.is_empty() || self.text.ends_with('\n') {
+            self.text.push_str(&"  ".repeat(level));
+        }
+        self.text.push_str(&text.to_string());
     }
-
-    fn function_call(&self, call: &Call, level: usize) -> String {
-        let arguments: Vec<String> = call.args.iter().map(|argument| self.of(argument, level + 1)).collect();
-        let indent = indent(level);
-        format!("{indent}{}(\n{}\n{indent})", call.function, arguments.join(",\n"))
-    }
-
-    fn parenthesised(&self, paren: &ParenExpr, level: usize) -> String {
-        let indent = indent(level);
-        format!("{indent}(\n{}\n{indent})", self.of(&paren.expr, level + 1))
-    }
-
-    /// The sign comes between the indentation and the text of its operand.
-    fn signed(&self, unary: &UnaryExpr, level: usize) -> String {
-        format!("{}{}{}", indent(level), unary.op, self.of(&unary.expr, level).trim())
-    }
-}
-
-fn indent(level: usize) -> String {
-    "  ".repeat(level)
 }
 
 #[cfg(test)]

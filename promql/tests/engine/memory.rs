@@ -150,6 +150,18 @@ fn many_operators_on_scalars_check_the_deadline_although_the_steps_are_few() {
 }
 
 #[test]
+fn nested_operators_check_the_deadline_before_and_after_their_operand() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let checkpoint: fn(std::time::Instant) = |_| CHECKS.store(CHECKS.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    for operator in ["sort(", "sum without (z) (", "timestamp(", "abs("] {
+        let query = parse(&format!("{}vector(1){}", operator.repeat(20), ")".repeat(20)), ParserOptions::default()).unwrap();
+        Engine::default().instant(&MemorySource::new(), &query, 0, &options).unwrap();
+        assert!(CHECKS.swap(0, Ordering::Relaxed) >= 40, "{operator}");
+    }
+}
+
+#[test]
 fn a_label_that_doubles_ends_at_the_budget_or_at_one_mebibyte() {
     let doubled = |inner: String, _| format!(r#"label_join({inner}, "x", "", "x", "x")"#);
     let query = (0..36).fold(r#"label_replace(vector(1), "x", "a", "", "")"#.to_owned(), doubled);

@@ -35,7 +35,7 @@ pub fn select(
     let mut index = GroupIndex::new(GroupLabels::new(&aggregate.grouping));
     let mut groups = Vec::with_capacity(columns.len());
     for column in &columns {
-        ticker.tick(index.work(&column.labels))?;
+        ticker.tick(index.work(&column.labels) + series_bytes(&column.labels) / SAMPLE_BYTES)?;
         groups.push(index.group_of(&column.labels));
     }
     let mut selection = Selection { aggregate, columns: &columns, groups: &groups, group_count: index.len(), notes };

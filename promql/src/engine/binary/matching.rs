@@ -159,6 +159,7 @@ impl SeriesPairs<'_> {
                 let Some((value, holds)) = outcome(element, Side::Column(left), Side::Column(right), step, notes) else { continue };
                 if let SampleValue::Histogram(histogram) = &value {
                     check_buckets(histogram)?;
+                    ticker.tick(histogram.size_in_samples())?;
                 }
                 column.set(step, given(operation, value, holds));
             }

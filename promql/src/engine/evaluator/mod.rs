@@ -23,7 +23,7 @@ use crate::source::Source;
 
 use super::binary::{matching, sets};
 use super::budget::{Budget, Charge};
-use super::column::{Column, is_metadata};
+use super::column::{Column, SAMPLE_BYTES, is_metadata, series_bytes};
 use super::error::QueryError;
 use super::grid::Grid;
 use super::notes::Notes;
@@ -57,6 +57,12 @@ impl<'a> Evaluator<'a> {
     /// Evaluates a vector expression to all its series.
     pub fn vector(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         self.budget.check()?;
+        let vector = self.vector_of_node(node, grid, notes)?;
+        // Nested operators do all their work after the innermost has returned.
+        self.budget.check_time().map(|()| vector)
+    }
+
+    fn vector_of_node(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vector<'a>, QueryError> {
         if grid.steps == 0 {
             return self.charged(Vec::new());
         }
@@ -90,7 +96,7 @@ impl<'a> Evaluator<'a> {
         let mut state = (sink.parts.new)();
         let mut ticker = self.budget.ticker();
         for mut column in self.vector(node, grid, notes)?.columns {
-            ticker.tick(grid.steps)?;
+            ticker.tick(grid.steps + series_bytes(&column.labels) / SAMPLE_BYTES)?;
             (sink.push)(&mut state, &mut column, notes)?;
         }
         Ok(vec![state])

@@ -12,6 +12,11 @@ use crate::function_signatures::Function;
 impl Evaluator<'_> {
     /// The numbers, one per step.
     pub fn scalar(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vec<f64>, QueryError> {
+        let values = self.scalar_of_node(node, grid, notes)?;
+        self.budget.check_work(grid.steps).map(|()| values)
+    }
+
+    fn scalar_of_node(&self, node: &Node, grid: &Grid, notes: &mut Notes) -> Result<Vec<f64>, QueryError> {
         match node {
             Node::Number(value) => Ok(vec![*value; grid.steps]),
             Node::Negate(inner) => {
