@@ -11,9 +11,16 @@ use crate::decode_error::DecodeError;
 const STEP_BYTES: usize = 1024;
 /// The maximum output of one zstd step.
 const ZSTD_STEP_BYTES: usize = 256 << 10;
+/// The maximum compression ratio of a stream, or a few kilobytes would be hours of work. Exports of constant series compress far better
+/// than other bodies, so it is above what gzip can reach, and only zstd is limited by it.
+const RATIO_MAX: usize = 1100;
+/// The ratio is not limited up to this decompressed size.
+const RATIO_FROM_BYTES: usize = 128 << 20;
 
 pub struct StreamDecompressor {
     encoding: Encoding,
+    packed_bytes: usize,
+    plain_bytes: usize,
     state: State,
 }
 
@@ -34,11 +41,24 @@ impl StreamDecompressor {
             // The block format has to be whole before it can be read.
             Encoding::Snappy | Encoding::SnappyFramed => return Err(DecodeError::UnknownEncoding(encoding.name().to_string())),
         };
-        Ok(StreamDecompressor { encoding, state })
+        Ok(StreamDecompressor { encoding, packed_bytes: 0, plain_bytes: 0, state })
     }
 
     /// Decompresses a prefix of `packed` into `plain`, and returns how many bytes were consumed.
+    ///
+    /// Errors: the stream is damaged, or has expanded more than gzip can.
     pub fn step(&mut self, packed: &[u8], plain: &mut Vec<u8>) -> Result<usize, DecodeError> {
+        let before = plain.len();
+        let taken = self.decompress(packed, plain)?;
+        self.packed_bytes += taken;
+        self.plain_bytes += plain.len() - before;
+        if self.plain_bytes > RATIO_FROM_BYTES && self.plain_bytes / RATIO_MAX > self.packed_bytes {
+            return Err(DecodeError::Bomb { encoding: self.encoding.name(), limit: RATIO_MAX });
+        }
+        Ok(taken)
+    }
+
+    fn decompress(&mut self, packed: &[u8], plain: &mut Vec<u8>) -> Result<usize, DecodeError> {
         let encoding = self.encoding;
         let failed = |error: std::io::Error| damaged(encoding, error);
         match &mut self.state {
@@ -172,6 +192,14 @@ mod tests {
             let whole = packed(encoding, &b"some text ".repeat(1000));
             assert!(unpacked(encoding, &whole[..whole.len() - 1], 100).is_err(), "{encoding:?}");
         }
+    }
+
+    #[test]
+    fn a_long_stream_may_expand_only_as_much_as_gzip_can() {
+        let lines = vec![b'\n'; RATIO_FROM_BYTES + (1 << 20)];
+        let size = |encoding| unpacked(encoding, &packed(encoding, &lines), 64 << 10).map(|(plain, _)| plain.len());
+        assert_eq!(size(Encoding::Gzip), Ok(lines.len()));
+        assert_eq!(size(Encoding::Zstd), Err(DecodeError::Bomb { encoding: "zstd", limit: RATIO_MAX }));
     }
 
     #[test]

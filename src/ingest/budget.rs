@@ -106,6 +106,11 @@ impl WriteMemory {
         held.grow_to(bytes).map_err(|refusal| *self.refusal.get_or_init(|| refusal))
     }
 
+    /// Like [`Self::resize`], by `bytes` more than it holds.
+    pub fn grow(&self, bytes: usize) -> Result<(), OverBudget> {
+        self.resize(self.bytes() + bytes)
+    }
+
     /// Fails if memory was ever refused.
     pub fn check(&self) -> Result<(), OverBudget> {
         self.refusal.get().copied().map_or(Ok(()), Err)
@@ -121,6 +126,12 @@ impl MemoryBudget for WriteMemory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl WriteMemory {
+        pub fn unlimited() -> Arc<WriteMemory> {
+            WriteMemory::new(ByteBudget::new(usize::MAX / 16).reservation(Client::Node), 0)
+        }
+    }
 
     #[test]
     fn what_is_given_back_can_be_taken_again() {

@@ -12,6 +12,7 @@ use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
 
 use crate::fairness::Client;
+use crate::ingest::budget::WriteMemory;
 use crate::ingest::router::{Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
@@ -28,6 +29,7 @@ const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during
 /// What all batches of one request have in common.
 pub struct Commit<'a> {
     pub client: &'a Client,
+    pub memory: &'a WriteMemory,
     pub conflicts: ConflictPolicy,
     /// Whether a second value for one timestamp counts as a lost sample.
     pub reports_conflicts: bool,
@@ -113,7 +115,7 @@ impl Committer {
                 continue;
             }
             let mut again = PartOutcome::default();
-            for batch in self.router.encode_again(routed, shard, commit.conflicts) {
+            for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
                 let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));

@@ -18,7 +18,7 @@ use storage::labels::ShardId;
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::ingest::bounds::Bounds;
-use crate::ingest::budget::WriteMemory;
+use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
@@ -99,12 +99,12 @@ impl Router {
         // A request that was decoded again may need more.
         memory.resize(needed(routed.columns()))?;
         routed.is_reserve_used_up = routed.cache_misses() > 0 && self.limits.is_reserve_used_up(&self.node);
-        routed.resolve(&self.cache, |shard, hashes, ids| {
+        routed.resolve(&self.cache, memory, |shard, hashes, ids| {
             self.node
                 .replica_for_lookups(shard)
                 .map(|replica| self.limits.look_up(&self.node, &replica, topology.shards, hashes, ids))
                 .is_some()
-        });
+        })?;
         routed.leave_out_expired(&self.retention.by_selector, clock::earliest_now_ms());
         self.metrics.ingest.route.observe_since(start);
         let misses = routed.cache_misses() as u64;
@@ -135,7 +135,7 @@ impl Router {
     }
 
     /// Applies the selector limits and time bounds, and returns batches of the remaining samples, ordered by shard.
-    pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
+    pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy, memory: &WriteMemory) -> Result<Vec<ShardBatch>, OverBudget> {
         if self.limits.has_selectors() && routed.cache_misses() > 0 {
             let mut quotas = self.limits.selector_quotas(|shard| self.node.replica(shard), routed.topology.shards);
             routed.limit_new_series(|shard, hash, canonical| quotas.enter(shard, hash, canonical).map_err(str::to_owned));
@@ -143,16 +143,22 @@ impl Router {
         let start = Instant::now();
         routed.refuse_out_of_bounds();
         routed.refuse_exemplars();
-        let batches = routed.encode(conflicts, |metadata| !self.sent_metadata.knows(metadata));
+        let batches = routed.encode(conflicts, memory, |metadata| !self.sent_metadata.knows(metadata));
         self.metrics.ingest.route.observe_since(start);
         batches
     }
 
     /// Encodes a shard's part with labels, after the shard has reported unknown ids: their series were removed.
-    pub fn encode_again(&self, routed: &Routed, shard: ShardId, conflicts: ConflictPolicy) -> Vec<ShardBatch> {
+    pub fn encode_again(
+        &self,
+        routed: &Routed,
+        shard: ShardId,
+        conflicts: ConflictPolicy,
+        memory: &WriteMemory,
+    ) -> Result<Vec<ShardBatch>, OverBudget> {
         self.metrics.ingest.unknown_series_retries.add(1);
         self.cache.clear();
-        routed.encode_with_labels(shard, conflicts)
+        storage::block_in_place(|| routed.encode_with_labels(shard, conflicts, memory))
     }
 
     /// Caches the metadata and the new series ids of a committed request.

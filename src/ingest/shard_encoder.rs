@@ -6,6 +6,7 @@ use storage::batch::{BatchBuilder, ConflictPolicy, NewSeries};
 use storage::labels::{SeriesId, ShardId};
 use storage::{Exemplar, Metadata};
 
+use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::system::mutex::Mutex;
 
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
@@ -65,19 +66,21 @@ pub fn by_shard(batches: Vec<ShardBatch>) -> Vec<Vec<ShardBatch>> {
 }
 
 /// Collects one shard's batches.
-pub struct ShardEncoder {
+pub struct ShardEncoder<'m> {
     shard: ShardId,
+    /// Counts all batches but the last. They can be far larger than their request: each repeats the labels of its new series.
+    memory: &'m WriteMemory,
     builder: BatchBuilder,
     label_bytes: usize,
     histograms: u64,
     done: Vec<ShardBatch>,
 }
 
-impl ShardEncoder {
-    pub fn new(shard: ShardId, policy: ConflictPolicy) -> ShardEncoder {
+impl<'m> ShardEncoder<'m> {
+    pub fn new(shard: ShardId, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
         let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
         builder.restart(policy);
-        ShardEncoder { shard, builder, label_bytes: 0, histograms: 0, done: Vec::new() }
+        ShardEncoder { shard, memory, builder, label_bytes: 0, histograms: 0, done: Vec::new() }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -193,27 +196,30 @@ impl ShardEncoder {
         self.flush_if_full();
     }
 
+    /// Ends a full batch. Without memory for it, it is dropped, and [`Self::finish`] fails.
     fn flush(&mut self) {
-        if !self.builder.is_empty() {
-            let payload = Bytes::from(self.builder.encode());
-            self.done.push(ShardBatch {
-                shard: self.shard,
-                samples: self.builder.len() as u64,
-                histograms: std::mem::take(&mut self.histograms),
-                payload,
-            });
-            self.builder.clear();
-            self.label_bytes = 0;
-        }
+        let batch = self.take_batch();
+        self.done.extend(self.memory.grow(batch.payload.len()).is_ok().then_some(batch));
     }
 
-    pub fn finish(mut self) -> Vec<ShardBatch> {
-        self.flush();
+    fn take_batch(&mut self) -> ShardBatch {
+        let (payload, samples) = (Bytes::from(self.builder.encode()), self.builder.len() as u64);
+        self.builder.clear();
+        self.label_bytes = 0;
+        ShardBatch { shard: self.shard, samples, histograms: std::mem::take(&mut self.histograms), payload }
+    }
+
+    /// Errors: the write was refused memory.
+    pub fn finish(mut self) -> Result<Vec<ShardBatch>, OverBudget> {
+        if !self.builder.is_empty() {
+            let last = self.take_batch();
+            self.done.push(last);
+        }
         let mut spare = SPARE_BUILDERS.lock();
         if spare.len() < SPARE_BUILDERS_MAX && !self.builder.has_held_more_than_floats() {
             spare.push(self.builder);
         }
-        self.done
+        self.memory.check().map(|()| self.done)
     }
 }
 
@@ -223,7 +229,8 @@ mod tests {
 
     #[test]
     fn many_label_bytes_make_several_batches_and_lose_nothing() {
-        let mut encoder = ShardEncoder::new(3, ConflictPolicy::Reject);
+        let memory = WriteMemory::unlimited();
+        let mut encoder = ShardEncoder::new(3, ConflictPolicy::Reject, &memory);
         let value = "v".repeat(10_000);
         for number in 0..1_000 {
             let mut canonical = Vec::new();
@@ -231,7 +238,7 @@ mod tests {
             storage::labels::canonicalize(&mut vec![("__name__", name.as_str()), ("long", value.as_str())], &mut canonical).expect("valid");
             encoder.push_new(&canonical, [(&1_000, &1.0), (&2_000, &2.0)].into_iter());
         }
-        let batches = encoder.finish();
+        let batches = encoder.finish().expect("no limit");
         assert_eq!(batches.iter().map(|batch| batch.samples).sum::<u64>(), 2_000);
         assert!((18..=20).contains(&batches.len()), "{} batches", batches.len());
         assert!(batches.iter().all(|batch| batch.shard == 3 && batch.payload.len() < 2 * BATCH_LABEL_BYTES_MAX));
@@ -239,13 +246,14 @@ mod tests {
 
     #[test]
     fn a_long_series_is_defined_again_in_its_next_batch() {
+        let memory = WriteMemory::unlimited();
         let samples = BATCH_SAMPLES_MAX + 1;
         let timestamps: Vec<i64> = (0..samples as i64).collect();
         let mut canonical = Vec::new();
         storage::labels::canonicalize(&mut vec![("__name__", "long")], &mut canonical).expect("valid");
-        let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject);
+        let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
         encoder.push_new(&canonical, timestamps.iter().zip(std::iter::repeat(&1.0)));
-        let batches = encoder.finish();
+        let batches = encoder.finish().expect("no limit");
         let definitions = |batch: &ShardBatch| storage::batch::BatchReader::parse(&batch.payload).expect("good").definitions().len();
         assert_eq!(
             batches.iter().map(|batch| (batch.samples, definitions(batch))).collect::<Vec<_>>(),
@@ -255,10 +263,12 @@ mod tests {
 
     #[test]
     fn tiny_histograms_fill_a_batch_by_their_number() {
+        let memory = WriteMemory::unlimited();
         use storage::histogram::Encoded;
-        let (mut encoder, encoded) = (ShardEncoder::new(0, ConflictPolicy::Reject), model::histogram::Histogram::stale().encoded());
+        let (mut encoder, encoded) =
+            (ShardEncoder::new(0, ConflictPolicy::Reject, &memory), model::histogram::Histogram::stale().encoded());
         encoder.push_known_mixed(7, (0..2500).map(|time_ms| (time_ms, Staged::Histogram(&encoded))));
-        let batches = encoder.finish();
+        let batches = encoder.finish().expect("no limit");
         assert_eq!(batches.iter().map(|batch| batch.histograms).collect::<Vec<_>>(), [1024, 1024, 452]);
         assert_eq!(batches[0].weight(), 1024 * HISTOGRAM_WEIGHT);
         assert!(batches[0].is_large() && !batches[2].is_large());
@@ -274,11 +284,31 @@ mod tests {
 
     #[test]
     fn the_labels_of_exemplars_fill_a_batch_too() {
-        let (mut encoder, mut canonical) = (ShardEncoder::new(0, ConflictPolicy::Reject), Vec::new());
+        let memory = WriteMemory::unlimited();
+        let (mut encoder, mut canonical) = (ShardEncoder::new(0, ConflictPolicy::Reject, &memory), Vec::new());
         storage::labels::canonicalize(&mut vec![("__name__", &"m".repeat(10_000))], &mut canonical).expect("valid");
         for timestamp_ms in 0..500 {
             encoder.push_new_exemplars(&canonical, [Exemplar { timestamp_ms, value: 1.0, labels: Vec::new() }].iter());
         }
-        assert!(encoder.finish().iter().all(|batch| batch.payload.len() < 2 * BATCH_LABEL_BYTES_MAX));
+        assert!(encoder.finish().expect("no limit").iter().all(|batch| batch.payload.len() < 2 * BATCH_LABEL_BYTES_MAX));
+    }
+
+    #[test]
+    fn batches_that_repeat_long_labels_count_against_the_budget() {
+        use crate::fairness::Client;
+        use storage::histogram::Encoded;
+        let budget = crate::ingest::budget::ByteBudget::new(4 << 20);
+        let mut other = budget.reservation(Client::Node);
+        other.grow(1).expect("empty");
+        let (mut canonical, value) = (Vec::new(), "v".repeat(15_000));
+        storage::labels::canonicalize(&mut vec![("__name__", "h"), ("long", value.as_str())], &mut canonical).expect("valid");
+        let encoded = model::histogram::Histogram::stale().encoded();
+        let encode = |histograms: i64| {
+            let memory = WriteMemory::new(budget.reservation(Client::Node), 0);
+            let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+            encoder.push_new_mixed(&canonical, (0..histograms).map(|time_ms| (time_ms, Staged::Histogram(&encoded))));
+            encoder.finish().map(|batches| batches.len())
+        };
+        assert_eq!((encode(10 << 10).ok(), encode(400 << 10).ok()), (Some(10), None));
     }
 }

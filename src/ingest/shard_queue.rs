@@ -17,9 +17,9 @@ use crate::system::mutex::Mutex;
 
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;
-/// While a client's small batches in a shard's log have this many samples, its further ones queue like large ones. Size alone does not tell
-/// the time to apply them: a late sample may have to decode a chunk. A histogram counts as several samples.
-const CLIENT_SAMPLES_MAX: u64 = 32 << 10;
+/// While a client's small batches in a shard's log have this weight, its further ones queue like large ones. Size alone does not tell
+/// the time to apply them: a late sample may have to decode a chunk. A float weighs 1 and a histogram more; see `ShardBatch::weight`.
+const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
 
 /// One per shard.
 pub struct ShardQueue {
@@ -28,7 +28,7 @@ pub struct ShardQueue {
     timeout: Duration,
     /// When a queued batch was last committed. Others do not count: while seals are behind, only small ones are committed.
     committed: Mutex<Option<Instant>>,
-    /// The samples of each client's batches that did not queue.
+    /// The weight of each client's batches that did not queue.
     unqueued: Mutex<HashMap<Client, u64>>,
 }
 
@@ -44,14 +44,14 @@ pub struct Turn<'a> {
 struct Unqueued<'a> {
     queue: &'a ShardQueue,
     client: Client,
-    samples: u64,
+    weight: u64,
 }
 
 impl Drop for Unqueued<'_> {
     fn drop(&mut self) {
         let mut unqueued = self.queue.unqueued.lock();
         match unqueued.get_mut(&self.client) {
-            Some(samples) if *samples > self.samples => *samples -= self.samples,
+            Some(weight) if *weight > self.weight => *weight -= self.weight,
             _ => drop(unqueued.remove(&self.client)),
         }
     }
@@ -63,21 +63,21 @@ impl ShardQueue {
         ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued }
     }
 
-    /// `None` if the client has too many samples under way. The node's own writes have other bounds.
-    fn skip_queue(&self, client: &Client, samples: u64) -> Option<Unqueued<'_>> {
+    /// `None` if the client has too much weight under way. The node's own writes have other bounds.
+    fn skip_queue(&self, client: &Client, weight: u64) -> Option<Unqueued<'_>> {
         let mut unqueued = self.unqueued.lock();
         let under_way = unqueued.entry(client.clone()).or_default();
-        if *under_way >= CLIENT_SAMPLES_MAX && *client != Client::Node {
+        if *under_way >= CLIENT_WEIGHT_MAX && *client != Client::Node {
             return None;
         }
-        *under_way += samples;
-        Some(Unqueued { queue: self, client: client.clone(), samples })
+        *under_way += weight;
+        Some(Unqueued { queue: self, client: client.clone(), weight })
     }
 
     /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
-    pub async fn turn(&self, client: &Client, samples: u64, is_large: bool) -> Option<Turn<'_>> {
+    pub async fn turn(&self, client: &Client, weight: u64, is_large: bool) -> Option<Turn<'_>> {
         let arrived = Instant::now();
-        if !is_large && let Some(unqueued) = self.skip_queue(client, samples) {
+        if !is_large && let Some(unqueued) = self.skip_queue(client, weight) {
             return Some(Turn { deadline: arrived + self.timeout, permit: None, _unqueued: Some(unqueued) });
         }
         let mut acquiring = std::pin::pin!(self.turns.acquire(client.clone()));

@@ -223,7 +223,7 @@ impl Writer {
     }
 
     /// Writes one request and records its rejected samples. `parse` decodes the decompressed body into columns and returns the bytes
-    /// that they point into.
+    /// that they point into. If the future is dropped before the commit has begun, nothing is stored; after that the write runs to its end.
     pub async fn write<P>(
         self: &Arc<Self>,
         origins: Origins,
@@ -242,20 +242,14 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let (slot, writer) = (self.slot(origins.client(), body.size_class(), deadline).await?, Arc::clone(self));
-        // A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
-        let writing = Uncancellable::new(async move {
-            let _slot = slot;
-            let result = writer.write_admitted(&origins, body, rules, parse).await;
-            (result, origins)
-        });
-        let (result, origins) = writing.await;
+        let slot = self.slot(origins.client(), body.size_class(), deadline).await?;
+        let origins = Arc::new(origins);
+        let result = self.write_admitted(slot, &origins, body, rules, parse).await;
         match (&result, origins.all()) {
-            (Ok(report), origins) => self.refusals.record(origins, &report.refusals),
             // The sender retries, and rejections are recorded then.
             (Err(WriteFailure::Unavailable(_)), _) => self.metrics.ingest.requests_unavailable.add(1),
             (Err(WriteFailure::Decode(error)), [origin]) => self.refusals.record_request(origin, error.cause(), &error.to_string()),
-            (Err(_), _) => {}
+            _ => {}
         }
         result
     }
@@ -284,7 +278,8 @@ impl Writer {
 
     async fn write_admitted<P>(
         self: &Arc<Self>,
-        origins: &Origins,
+        slot: Permit<(Client, SizeClass)>,
+        origins: &Arc<Origins>,
         body: RawBody,
         rules: WriteRules,
         parse: P,
@@ -319,14 +314,25 @@ impl Writer {
         self.router.look_up_elsewhere(&mut routed).await;
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
-        let encode = move || (writer.router.encode(&mut routed, conflicts), routed, memory);
-        let (batches, mut routed, _memory) = if is_large { self.run(parser.max(Parser::Medium), client, encode).await? } else { encode() };
+        let encode = move || (writer.router.encode(&mut routed, conflicts, &memory), routed, memory);
+        let (batches, mut routed, memory) = if is_large { self.run(parser.max(Parser::Medium), client, encode).await? } else { encode() };
 
-        // Commit.
-        let commit = Commit { client, conflicts, reports_conflicts: rules.reports_conflicts, had_series_memory };
-        let report = self.committer.commit(&mut routed, batches, &commit).await;
-        self.keep(routed.into_columns());
-        report
+        // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
+        let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
+        let committing = Uncancellable::new(async move {
+            let _slot = slot;
+            let commit = Commit {
+                client: origins.client(),
+                memory: &memory,
+                conflicts,
+                reports_conflicts: rules.reports_conflicts,
+                had_series_memory,
+            };
+            let report = writer.committer.commit(&mut routed, batches, &commit).await;
+            writer.keep(routed.into_columns());
+            report.inspect(|report| writer.refusals.record(origins.all(), &report.refusals))
+        });
+        committing.await
     }
 
     /// Decompresses a prefix of `packed`, a piece of a streamed body, into `plain`, and leaves the rest in `packed`. It runs on a blocking

@@ -20,6 +20,7 @@ use crate::clock;
 use crate::config::{PushSettings, Settings};
 use crate::coordination::store::{self, StoreError};
 use crate::fairness::{Client, FairSemaphore};
+use crate::ingest::budget::Reservation;
 use crate::ingest::origin::{Origin, Origins};
 use crate::ingest::size_class::SizeClass;
 use crate::ingest::write_report::WriteReport;
@@ -98,16 +99,17 @@ impl Gateway {
     pub async fn change(self: &Arc<Self>, request: Request, body: Option<Body>) -> Result<(), PushFailure> {
         let deadline = Instant::now() + self.timeout;
         let Ok(Ok(place)) = timeout_at(deadline, self.places.acquire(request.origin.client.clone())).await else { return Err(too_busy()) };
-        let gateway = Arc::clone(self);
+        let (gateway, request) = (Arc::clone(self), Arc::new(request));
+        let (pushed, memory) = self.read(&request, body).await?;
         // The task holds its permit and runs to the end, even if the client disconnects.
         let task = tokio::spawn(async move {
-            let _place = place;
-            gateway.read_and_apply(Arc::new(request), body, deadline).await
+            let _held = (place, memory);
+            gateway.apply_and_report(request, pushed, deadline).await
         });
         task.await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?
     }
 
-    async fn read_and_apply(self: &Arc<Self>, request: Arc<Request>, body: Option<Body>, deadline: Instant) -> Result<(), PushFailure> {
+    async fn read(&self, request: &Arc<Request>, body: Option<Body>) -> Result<(Pushed, Reservation), PushFailure> {
         let mut memory = self.writer.budget().reservation(request.origin.client.clone());
         let sent = body.as_ref().map_or(RawBody::staged(0), |body| RawBody {
             bytes: body.bytes.clone(),
@@ -115,12 +117,15 @@ impl Gateway {
             claimed_bytes: compression::claimed_bytes(&body.encoding, &body.bytes),
             reservation: None,
         });
-        let (shared, bytes_max) = (Arc::clone(&request), self.decompressed_bytes_max);
+        let (shared, bytes_max) = (Arc::clone(request), self.decompressed_bytes_max);
         let read = move || -> Result<_, PushFailure> {
             let pushed = body.map(|body| body.read(&shared.grouping, bytes_max, &mut memory)).transpose()?;
             Ok((pushed.unwrap_or_default(), memory))
         };
-        let (pushed, _memory) = self.writer.parse(&request.origin.client, sent, read).await??;
+        self.writer.parse(&request.origin.client, sent, read).await?
+    }
+
+    async fn apply_and_report(self: &Arc<Self>, request: Arc<Request>, pushed: Pushed, deadline: Instant) -> Result<(), PushFailure> {
         let (report, earlier_push_time) = self.apply(&request, pushed, deadline).await?;
         let Some(refused) = report.refusals.errors().filter(|_| request.method != Method::Delete) else { return Ok(()) };
         // The writer checks series limits after the commit. The group keeps the rejected series, and every round retries them.

@@ -150,6 +150,7 @@ impl SampleColumns {
         self.series.len() * size_of::<StagedSeries>()
             + self.arena.len()
             + self.timestamps.len() * 16
+            + self.staged.len() * size_of::<StagedHistogram>()
             + self.histogram_bytes.len()
             + self.side_bytes
             + self.symbols.len() * 8

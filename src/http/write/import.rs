@@ -89,7 +89,7 @@ struct Format {
     hint: &'static str,
 }
 
-/// Imports a body block by block. If the client disconnects, this future is dropped.
+/// Imports a body block by block. A disconnect is noticed only when what has arrived before it is imported.
 async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Format) -> Result<Response, NativeFailure> {
     let origin = Arc::clone(&upload.origin);
     let abort = |failure: Failure, hint: &'static str| {

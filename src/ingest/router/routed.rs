@@ -22,6 +22,7 @@ use storage::{Metadata, UNKNOWN_SERIES};
 
 use crate::config::BySelector;
 use crate::ingest::bounds::Bounds;
+use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::refusals::{RefusalCause, Refusals};
 use crate::ingest::router::series_cache::{SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::OVER_LIMIT;
@@ -31,6 +32,8 @@ use exemplars::Exemplars;
 
 /// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
 const FETCHED_AT_ONCE: usize = 64;
+/// The labels of series that are not in the cache are counted in steps of this size.
+const COUNTED_LABEL_BYTES: usize = 256 << 10;
 
 const TOO_OLD: &str = "out of bounds: the timestamp is older than retention (storage.retention)";
 const TOO_FAR_IN_FUTURE: &str = "out of bounds: the timestamp is too far in the future (ingest.future_limit)";
@@ -154,9 +157,15 @@ impl Routed {
     }
 
     /// Pass 2. `lookup` queries the local replica of a shard and returns whether there is one.
-    pub(super) fn resolve(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) {
-        self.canonicalize_unknown();
+    pub(super) fn resolve(
+        &mut self,
+        cache: &SeriesCache,
+        memory: &WriteMemory,
+        lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool,
+    ) -> Result<(), OverBudget> {
+        self.canonicalize_unknown(memory)?;
         self.open_lookups = self.look_up(cache, lookup);
+        Ok(())
     }
 
     fn look_up_in_cache(&mut self, cache: &SeriesCache, secret: u64) {
@@ -191,11 +200,14 @@ impl Routed {
         }
     }
 
-    fn canonicalize_unknown(&mut self) {
-        let (topology, mut pairs) = (self.topology, Vec::new());
+    fn canonicalize_unknown(&mut self, memory: &WriteMemory) -> Result<(), OverBudget> {
+        let (topology, mut pairs, mut counted) = (self.topology, Vec::new(), 0);
         for at in 0..self.resolved.series.len() {
             let series = self.resolved.series[at] as usize;
             let start = self.resolved.bytes.len();
+            if start >= counted + COUNTED_LABEL_BYTES {
+                memory.grow(start - std::mem::replace(&mut counted, start))?;
+            }
             let canonical = self
                 .columns
                 .labels(&self.body, series, &mut pairs)
@@ -217,6 +229,7 @@ impl Routed {
                 }
             }
         }
+        Ok(())
     }
 
     fn look_up(&mut self, cache: &SeriesCache, lookup: impl Fn(ShardId, &[SeriesHash], &mut Vec<SeriesId>) -> bool) -> Vec<ShardLookup> {
@@ -356,8 +369,13 @@ impl Routed {
 
     /// Pass 3: encodes everything that was not rejected, in one batch per shard, or several if it is large. Includes only the metadata for
     /// which `should_send` is true.
-    pub(super) fn encode(&self, policy: ConflictPolicy, should_send: impl Fn(&Metadata) -> bool) -> Vec<ShardBatch> {
-        let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy)).collect();
+    pub(super) fn encode(
+        &self,
+        policy: ConflictPolicy,
+        memory: &WriteMemory,
+        should_send: impl Fn(&Metadata) -> bool,
+    ) -> Result<Vec<ShardBatch>, OverBudget> {
+        let mut encoders: Vec<ShardEncoder> = (0..self.topology.shards).map(|shard| ShardEncoder::new(shard, policy, memory)).collect();
         let share = self.columns.sample_count().saturating_sub(self.cache_misses()) / encoders.len();
         encoders.iter_mut().for_each(|encoder| encoder.reserve(share + share / 4));
         let check = [RefusalCause::TooOld, RefusalCause::TooFarInFuture].into_iter().any(|cause| self.refusals.has(cause))
@@ -385,12 +403,20 @@ impl Routed {
                 encoder.push_metadata(metadata);
             }
         }
-        encoders.into_iter().flat_map(ShardEncoder::finish).collect()
+        encoders.into_iter().try_fold(Vec::new(), |mut batches, encoder| {
+            batches.extend(encoder.finish()?);
+            Ok(batches)
+        })
     }
 
     /// Encodes a shard's part again with the labels of every series, after the shard reported unknown ids.
-    pub(super) fn encode_with_labels(&self, shard: ShardId, policy: ConflictPolicy) -> Vec<ShardBatch> {
-        let mut encoder = ShardEncoder::new(shard, policy);
+    pub(super) fn encode_with_labels(
+        &self,
+        shard: ShardId,
+        policy: ConflictPolicy,
+        memory: &WriteMemory,
+    ) -> Result<Vec<ShardBatch>, OverBudget> {
+        let mut encoder = ShardEncoder::new(shard, policy, memory);
         let exemplars = Exemplars::new(self);
         let mut pairs = Vec::new();
         let mut canonical = Vec::new();

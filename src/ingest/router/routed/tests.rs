@@ -34,7 +34,7 @@ fn route(lines: &[(&str, i64, f64)], cache: &SeriesCache, known: &[(SeriesHash, 
         true
     };
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, cache, 1).expect("nothing is presumed");
-    routed.resolve(cache, lookup);
+    routed.resolve(cache, &WriteMemory::unlimited(), lookup).expect("no limit");
     assert!(routed.open_lookups.is_empty());
     routed.refuse_out_of_bounds();
     routed
@@ -78,8 +78,8 @@ fn exemplars_go_with_their_series_and_metadata_to_the_shard_of_its_metric() {
     }
     let cache = SeriesCache::new(1024);
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
-    routed.resolve(&cache, |_, _, _| false);
-    let batches = routed.encode(ConflictPolicy::Reject, |metadata| metadata.metric != "told");
+    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
+    let batches = routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |metadata| metadata.metric != "told").expect("no limit");
     let mut exemplars = Vec::new();
     let mut metadata = Vec::new();
     for batch in &batches {
@@ -109,7 +109,7 @@ fn a_sample_is_left_out_when_its_series_is_not_kept_for_so_long() {
         let known = [("dev", 7), ("prod", 8), ("ci", 9)].map(|(env, id)| (hash_of(&[("__name__", "a"), ("env", env)]), id));
         let mut routed = route(&lines, &cache, &known);
         routed.leave_out_expired(&[rule("dev", 500), rule("ci", 300)], 2_000);
-        let mut values = decoded(&routed.encode(ConflictPolicy::Reject, |_| true)).1.values;
+        let mut values = decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1.values;
         values.sort_by(f64::total_cmp);
         assert_eq!(values, [2.0, 3.0]);
         assert_eq!((routed.refusals.errors(), routed.refusals.summary(|_| true).map(|expired| expired.samples)), (None, Some(2)));
@@ -120,17 +120,19 @@ fn a_sample_is_left_out_when_its_series_is_not_kept_for_so_long() {
 fn a_series_travels_with_labels_until_a_replica_knows_its_id() {
     let cache = SeriesCache::new(1024);
     let lines = [("up{job=\"a\"}", 1_500, 1.0), ("up{job=\"b\"}", 1_500, 0.0)];
-    let (definitions, columns) = decoded(&route(&lines, &cache, &[]).encode(ConflictPolicy::Reject, |_| true));
+    let (definitions, columns) =
+        decoded(&route(&lines, &cache, &[]).encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit"));
     assert_eq!((definitions, columns.values.len()), (2, 2));
 
     let known = [(hash_of(&[("__name__", "up"), ("job", "a")]), 17)];
-    let (definitions, columns) = decoded(&route(&lines, &cache, &known).encode(ConflictPolicy::Reject, |_| true));
+    let (definitions, columns) =
+        decoded(&route(&lines, &cache, &known).encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit"));
     assert_eq!(definitions, 1);
     assert!(columns.targets.contains(&17));
 
     let mut again = route(&lines, &cache, &[]);
     assert_eq!(again.cache_misses(), 1, "the known one came from the cache");
-    assert!(decoded(&again.encode(ConflictPolicy::Reject, |_| true)).1.targets.contains(&17));
+    assert!(decoded(&again.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1.targets.contains(&17));
 
     again.remember_new(&cache, |_, hashes, ids| {
         ids.extend(hashes.iter().map(|_| 18));
@@ -144,7 +146,8 @@ fn label_order_of_the_sender_does_not_make_two_series() {
     let cache = SeriesCache::new(1024);
     let known = [(hash_of(&[("__name__", "x"), ("a", "1"), ("b", "2")]), 5)];
     let lines = [("x{a=\"1\",b=\"2\"}", 1_100, 1.0), ("x{b=\"2\",a=\"1\"}", 1_200, 2.0)];
-    let (definitions, columns) = decoded(&route(&lines, &cache, &known).encode(ConflictPolicy::Reject, |_| true));
+    let (definitions, columns) =
+        decoded(&route(&lines, &cache, &known).encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit"));
     assert_eq!((definitions, columns.targets), (0, vec![5, 5]));
 }
 
@@ -157,7 +160,7 @@ fn samples_out_of_bounds_and_bad_labels_are_refused_with_their_place() {
     assert_eq!(found, [(RefusalCause::InvalidLabels, 1), (RefusalCause::TooOld, 1), (RefusalCause::TooFarInFuture, 1)]);
     let reasons = routed.refusals.errors().expect("three").reasons;
     assert!(reasons.starts_with(r#"line 1: duplicate label name "x": b{x="1", x="2"} 1 at 1970-01-01T00:00:01.5Z; "#), "{reasons}");
-    let (definitions, columns) = decoded(&routed.encode(ConflictPolicy::Reject, |_| true));
+    let (definitions, columns) = decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit"));
     assert_eq!((definitions, columns.values), (1, vec![3.0]), "only the good one is written");
 }
 
@@ -176,11 +179,13 @@ fn a_new_series_with_two_samples_keeps_both() {
         v1::decode_presuming(&request(2), &mut columns).expect("a request");
         assert!(columns.presumes());
         let mut routed = Routed::new(columns, request(2), TOPOLOGY, bounds, &cache, 1).expect("a request");
-        routed.resolve(&cache, |_, hashes, ids| {
-            ids.extend(hashes.iter().map(|_| 5));
-            true
-        });
-        let columns = decoded(&routed.encode(ConflictPolicy::Reject, |_| true)).1;
+        routed
+            .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
+                ids.extend(hashes.iter().map(|_| 5));
+                true
+            })
+            .expect("no limit");
+        let columns = decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1;
         assert_eq!((columns.timestamps, columns.values), (vec![1_500, time, 1_500, time], vec![1.0, 2.0, 1.0, 2.0]));
     }
     let mut columns = SampleColumns::new();
@@ -195,9 +200,10 @@ fn a_shards_part_can_be_sent_again_with_labels() {
     let hash = hash_of(&[("__name__", "up"), ("job", "a")]);
     let routed = route(&[("up{job=\"a\"}", 1_500, 1.0)], &cache, &[(hash, 9)]);
     let shard = labels::shard_of(hash, TOPOLOGY.shards);
-    let (definitions, columns) = decoded(&routed.encode_with_labels(shard, ConflictPolicy::Reject));
+    let (definitions, columns) =
+        decoded(&routed.encode_with_labels(shard, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit"));
     assert_eq!((definitions, columns.values), (1, vec![1.0]));
-    assert!(routed.encode_with_labels(shard + 1, ConflictPolicy::Reject).is_empty());
+    assert!(routed.encode_with_labels(shard + 1, ConflictPolicy::Reject, &WriteMemory::unlimited()).expect("no limit").is_empty());
 }
 
 #[test]
@@ -205,11 +211,11 @@ fn series_of_a_shard_without_a_replica_are_asked_for_elsewhere() {
     let cache = SeriesCache::new(1024);
     let (columns, body) = request(&[("up", 1_500, 1.0)]);
     let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
-    routed.resolve(&cache, |_, _, _| false);
+    routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
     let foreign = std::mem::take(&mut routed.open_lookups);
     assert_eq!(foreign.len(), 1);
     routed.learn(&cache, &foreign[0], &[3]);
-    assert_eq!(decoded(&routed.encode(ConflictPolicy::Reject, |_| true)).1.targets, [3]);
+    assert_eq!(decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1.targets, [3]);
 }
 
 /// Measures the cost per sample of each pass when all series are known: `cargo test --release -p tern routed::tests::speed -- --ignored
@@ -249,10 +255,10 @@ fn speed() {
         for (columns, body) in &mut requests {
             let start = std::time::Instant::now();
             let mut routed = Routed::new(std::mem::take(columns), body.clone(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
-            routed.resolve(&cache, lookup);
+            routed.resolve(&cache, &WriteMemory::unlimited(), lookup).expect("no limit");
             routing += start.elapsed().as_nanos();
             let start = std::time::Instant::now();
-            let batches = routed.encode(ConflictPolicy::Reject, |_| true);
+            let batches = routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit");
             encoding += start.elapsed().as_nanos();
             bytes += batches.iter().map(|batch| batch.payload.len()).sum::<usize>();
             misses += routed.cache_misses();
@@ -278,10 +284,12 @@ fn references_of_scraped_series_outlive_a_compaction_but_not_a_cleared_cache() {
         let mut columns = SampleColumns::new();
         (0..2).for_each(|series| columns.begin_kept_series(kept, series).expect("few"));
         let mut routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
-        routed.resolve(&cache, |_, hashes, ids| {
-            ids.extend(hashes.iter().map(|hash| first_id + u32::from(*hash != with_job)));
-            true
-        });
+        routed
+            .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
+                ids.extend(hashes.iter().map(|hash| first_id + u32::from(*hash != with_job)));
+                true
+            })
+            .expect("no limit");
         routed.locations.iter().map(|location| location.series).collect::<Vec<_>>()
     };
     let (mut swapped, kept) = (kept.without_series(), Arc::new(kept));
