@@ -330,7 +330,8 @@ rules:
   evaluation_interval: 1m
   # The default query_offset of rule groups: how far in the past their queries are evaluated.
   query_offset: 0s
-  # Maximum concurrent rule queries on this node, in addition to user queries; 0: half the cores.
+  # Maximum concurrent rule queries on this node, in addition to user queries; 0: half the cores. Queries that take more than half a second
+  # have as many slots again, at least two, so that they do not delay the others.
   concurrency: 0
   # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
   # of it. A rule that does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take

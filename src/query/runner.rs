@@ -335,6 +335,11 @@ impl Runner {
         }
     }
 
+    /// `query.timeout`.
+    pub fn timeout(&self) -> Duration {
+        self.settings.timeout
+    }
+
     /// `query.memory_bytes`.
     pub fn memory_bytes_max(&self) -> usize {
         self.settings.memory_bytes

@@ -19,6 +19,7 @@ use super::keys::{RULES, RuleGroupId, STATES};
 use super::loading::LastEvalTime;
 use super::metrics::RuleMetrics;
 use super::owner;
+use super::query_slots::QuerySlots;
 use super::running_step::GroupPermits;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
@@ -106,7 +107,8 @@ impl RuleDriver {
             states: BatchWriter::new(Arc::clone(&node)),
             node,
             permits: GroupPermits::new(rules.concurrency),
-            admission: Admission::new("queries of rules (rules.concurrency)", rules.concurrency, settings.query.timeout),
+            admission: Admission::new("queries of rules (rules.concurrency)", QuerySlots::count(rules.concurrency), settings.query.timeout),
+            slots: QuerySlots::new(rules.concurrency),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
             own_labels: settings.bulk_read.external_labels.pairs().collect(),

@@ -14,9 +14,10 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
+use super::query_slots::QuerySlots;
 use super::running_step::{GroupPermits, RunningStep, copied_bytes, histogram_size};
 use super::samples::{SampleWriter, WrittenSeries};
-use super::shared_barrier::SharedBarrier;
+use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
@@ -50,6 +51,8 @@ pub struct Evaluator {
     pub barrier: SharedBarrier,
     pub states: BatchWriter,
     /// Limits concurrent rule queries, separately from users' queries.
+    pub slots: QuerySlots,
+    /// As many as `slots`. A cancelled query keeps this one until its thread has stopped.
     pub admission: Admission,
     pub configured_labels: ConfiguredLabels,
     /// External labels from Tern's settings. They override the configured ones.
@@ -244,7 +247,8 @@ impl Evaluator {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
         let samples = result.as_ref().map_or(0, size_in_samples);
-        let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX && result.as_ref().map_or(0, copied_bytes) <= INLINE_BYTES_MAX;
+        let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX
+            && result.as_ref().map_or(0, copied_bytes) + samples * added_bytes(rule) + alert_bytes(&state) <= INLINE_BYTES_MAX;
         let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
             let reserve = |bytes| allowance.reserve(bytes);
@@ -312,11 +316,12 @@ impl Evaluator {
             let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
-            rule.restore_series(
-                state,
-                result,
-                &Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) },
-            );
+            let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) };
+            if result.as_ref().map_or(0, |value| copied_bytes(value) + size_in_samples(value) * added_bytes(rule)) <= INLINE_BYTES_MAX {
+                rule.restore_series(state, result, &iteration);
+            } else {
+                tokio::task::block_in_place(|| rule.restore_series(state, result, &iteration));
+            }
             if state.series.is_some() {
                 memory.keep(index, allowance);
             }
@@ -341,20 +346,21 @@ impl Evaluator {
     ) -> Result<Value, EvalError> {
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let query = Query {
+            let deadline = Instant::now() + timeout.min(self.queries.timeout());
+            let query = || Query {
                 text: text.to_owned(),
                 expression: Arc::clone(expression),
                 conditions: Vec::new(),
                 times: Times::At(time_ms),
                 consistency: Consistency::Strong,
-                timeout: Some(timeout),
+                timeout: Some(deadline.saturating_duration_since(Instant::now())),
                 lookback_ms: None,
                 count_first_value,
                 stats: StatsDetail::Totals,
                 no_cache: true,
                 client: None,
             };
-            match self.ask(query, since).await {
+            match self.ask(text, query, since, deadline).await {
                 Ok(value) => return Ok(value),
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -367,10 +373,17 @@ impl Evaluator {
         }
     }
 
-    async fn ask(&self, query: Query, since: Instant) -> Result<Value, QueryFailure> {
-        let admitted = self.admission.enter(&Client::Node).await?;
-        let replicas = self.barrier.pass(&self.queries, since, admitted.deadline_within(query.timeout)).await?;
-        Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
+    async fn ask(&self, text: &str, query: impl Fn() -> Query, since: Instant, deadline: Instant) -> Result<Value, QueryFailure> {
+        // Before the slot, so that an election does not make a query count as slow.
+        let (replicas, passed) = (self.barrier.pass(&self.queries, since, deadline).await?, Instant::now());
+        let run = || async {
+            let (query, admitted) = (query(), self.admission.enter(&Client::Node).await?);
+            let is_recent = passed.elapsed() < AGE_MAX;
+            let replicas = if is_recent { replicas.clone() } else { self.barrier.pass(&self.queries, since, deadline).await? };
+            Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
+        };
+        let answer = self.slots.run(text, &self.permits, deadline.into(), run).await;
+        answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))
     }
 
     /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
@@ -422,6 +435,18 @@ impl RuleQuery<'_> {
 /// The bit patterns of the values of pending and firing alerts.
 fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
+}
+
+/// The labels and annotations that a rule copies for each series of its result.
+fn added_bytes(rule: &Rule) -> usize {
+    let annotations = if let RuleKind::Alert { annotations, .. } = &rule.definition.kind { annotations.bytes() } else { 0 };
+    rule.definition.labels.bytes() + annotations
+}
+
+/// The texts of a rule's alerts, which are copied when they are sent.
+fn alert_bytes(state: &RuleState) -> usize {
+    let labels = state.alerts.iter().flat_map(|alert| alert.labels.iter()).map(|label| label.name.len() + label.value.len());
+    labels.chain(state.alerts.iter().map(|alert| alert.annotations.bytes())).sum()
 }
 
 /// The size of a query's result. A histogram counts as many samples.

@@ -19,6 +19,7 @@ mod samples;
 mod shared_barrier;
 mod unwritten;
 mod running_step;
+mod query_slots;
 mod evaluation;
 mod loading;
 mod owner;

@@ -20,8 +20,8 @@ use crate::system::throttle;
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
 const GROUPS_PER_QUERY: usize = 16;
 /// The steps of a group that has run for this long let another group start.
-const SLOW: Duration = Duration::from_millis(500);
-/// How many steps may do so at once. Each has a thread.
+pub const SLOW: Duration = Duration::from_millis(500);
+/// How many steps and slow queries may do so at once. Each step has a thread.
 const SLOW_STEPS_MAX: usize = 64;
 /// The results of all queries in one rendering of a template.
 const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
@@ -38,7 +38,7 @@ pub struct GroupPermits {
 }
 
 /// While it exists, one more group may run.
-struct ExtraPermit<'a> {
+pub struct ExtraPermit<'a> {
     groups: &'a Arc<Semaphore>,
     slow_step: Option<OwnedSemaphorePermit>,
 }
@@ -54,7 +54,8 @@ impl GroupPermits {
         self.groups.acquire().await.ok()
     }
 
-    fn try_add(&self) -> Option<ExtraPermit<'_>> {
+    /// Lets one more group run, unless too many are slow already.
+    pub fn try_add(&self) -> Option<ExtraPermit<'_>> {
         let extra = ExtraPermit { slow_step: Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?), groups: &self.groups };
         self.groups.add_permits(1);
         Some(extra)

@@ -13,7 +13,7 @@ use crate::query::replicas::Replicas;
 use crate::query::runner::Runner;
 
 /// An older barrier is not reused, because its replicas may have moved.
-const AGE_MAX: Duration = Duration::from_secs(1);
+pub const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The latest barrier of this node.
 #[derive(Default)]

@@ -1,6 +1,7 @@
 //! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: Prometheus' rule endpoints.
 
 use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -89,9 +90,9 @@ fn write_alerts<'a>(out: &mut dyn Write, alerts: impl Iterator<Item = &'a Alert>
 /// Which rules are asked for.
 struct Filter {
     is_alert: Option<bool>,
-    names: Vec<String>,
-    groups: Vec<String>,
-    files: Vec<String>,
+    names: HashSet<String>,
+    groups: HashSet<String>,
+    files: HashSet<String>,
     selectors: Vec<Vec<Matcher>>,
     excludes_alerts: bool,
 }
@@ -124,7 +125,7 @@ impl Filter {
     /// The indexes of the group's rules that pass the filter.
     fn rules_of(&self, view: &GroupView, limits: &ListFilter) -> Result<Vec<usize>, Failure> {
         let group = &view.group.group;
-        let is_named = |names: &[String], name: &str| names.is_empty() || names.iter().any(|known| known == name);
+        let is_named = |names: &HashSet<String>, name: &str| names.is_empty() || names.contains(name);
         if !is_named(&self.groups, &group.name) || !is_named(&self.files, &group.file) {
             return Ok(Vec::new());
         }

@@ -1,0 +1,117 @@
+//! Limits how many queries of rules run at once, so that slow ones do not delay quick ones.
+//!
+//! A query begins in a slot for quick queries. If it is still running after [`SLOW`], it moves to a slot for slow ones; if none is free,
+//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once.
+
+use std::collections::HashSet;
+
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout, timeout_at};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::running_step::{GroupPermits, SLOW};
+use crate::system::mutex::Mutex;
+
+/// At least two, so that one query that runs until its timeout does not stop those that take a second.
+const SLOW_SLOTS_MIN: usize = 2;
+/// The slow queries are forgotten when they are this many. Templates can make any number of texts.
+const REMEMBERED_MAX: usize = 10_000;
+
+/// One per node.
+pub struct QuerySlots {
+    quick: Semaphore,
+    slow: Semaphore,
+    /// Hashes of the texts of the queries that were slow the last time.
+    were_slow: Mutex<HashSet<u64>>,
+}
+
+impl QuerySlots {
+    /// `concurrency` is `rules.concurrency`.
+    pub fn new(concurrency: usize) -> QuerySlots {
+        QuerySlots {
+            quick: Semaphore::new(concurrency),
+            slow: Semaphore::new(concurrency.max(SLOW_SLOTS_MIN)),
+            were_slow: Mutex::default(),
+        }
+    }
+
+    /// The number of slots of both kinds.
+    pub fn count(concurrency: usize) -> usize {
+        concurrency + concurrency.max(SLOW_SLOTS_MIN)
+    }
+
+    /// Calls `query` up to twice. While it is slow, another group may run in the place of its own. `None` if no slot was free before the
+    /// `deadline`.
+    pub async fn run<F: Future>(&self, text: &str, groups: &GroupPermits, deadline: Instant, query: impl Fn() -> F) -> Option<F::Output> {
+        let hash = xxh3_64(text.as_bytes());
+        let was_slow = self.were_slow.lock().contains(&hash);
+        if !was_slow {
+            let quick = timeout_at(deadline, self.quick.acquire()).await.ok()?;
+            let mut running = Box::pin(query());
+            if let Ok(output) = timeout(SLOW, &mut running).await {
+                return Some(output);
+            }
+            self.record(hash, true);
+            drop(quick);
+            if let Ok(_slow) = self.slow.try_acquire() {
+                let _other_group = groups.try_add();
+                return Some(running.await);
+            }
+        }
+        let _other_group = groups.try_add();
+        let Ok(_slow) = timeout_at(deadline, self.slow.acquire()).await else {
+            // Perhaps it was slow only because the machine was busy.
+            self.record(hash, !was_slow);
+            return None;
+        };
+        let (began, output) = (Instant::now(), Box::pin(query()).await);
+        self.record(hash, began.elapsed() > SLOW);
+        Some(output)
+    }
+
+    fn record(&self, hash: u64, was_slow: bool) {
+        let mut were_slow = self.were_slow.lock();
+        if were_slow.len() >= REMEMBERED_MAX {
+            were_slow.clear();
+        }
+        _ = if was_slow { were_slow.insert(hash) } else { were_slow.remove(&hash) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::future::join_all;
+
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// How long a query that needs `time` takes, with its waiting.
+    async fn took(slots: &QuerySlots, text: &str, time: Duration) -> Option<Duration> {
+        let (began, groups) = (Instant::now(), GroupPermits::new(1));
+        slots.run(text, &groups, began + 5 * MINUTE, || tokio::time::sleep(time)).await.map(|()| began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_queries_delay_a_quick_one_briefly_and_less_once_they_are_known() {
+        let slots = QuerySlots::new(1);
+        for delay in [4 * SLOW, Duration::ZERO] {
+            let slow = join_all(["a", "b", "c", "d"].map(|text| took(&slots, text, MINUTE)));
+            let (slow, quick) = tokio::join!(biased; slow, took(&slots, "up", Duration::ZERO));
+            assert_eq!(quick, Some(delay));
+            assert!(slow.iter().all(Option::is_some) && slow[3] >= Some(2 * MINUTE), "two at a time: {slow:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_that_was_slow_once_times_out_behind_slow_ones_only_once() {
+        let slots = QuerySlots::new(1);
+        took(&slots, "up", MINUTE).await;
+        let _others = slots.slow.acquire_many(2).await;
+        assert_eq!(took(&slots, "up", Duration::ZERO).await, None);
+        assert_eq!(took(&slots, "up", Duration::ZERO).await, Some(Duration::ZERO));
+        assert_eq!(took(&slots, "slow", MINUTE).await, None);
+    }
+}
