@@ -48,6 +48,9 @@ pub async fn discover(config: &ConsulSd, client: &WebClient, results: &Discovery
 
 async fn own_datacenter(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, base: &str) -> Result<String, String> {
     let body = get(config, client, budget, &format!("{base}/v1/agent/self")).await?;
+    if !model::json::is_small_tree(&body) {
+        return Err("the agent's description is too large; set datacenter".to_owned());
+    }
     let agent: serde_json::Value = serde_json::from_slice(&body).map_err(|error| format!("the agent's description: {error}"))?;
     let name = agent.pointer("/Config/Datacenter").and_then(serde_json::Value::as_str);
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())

@@ -32,6 +32,9 @@ use formats::columns::SampleColumns;
 /// Metadata is written again after this many scrapes, in case a shard had no room for it.
 const METADATA_EVERY: u32 = 240;
 
+/// The memory of a known exemplar: its hash, with the hash table's overhead.
+const EXEMPLAR_BYTES: usize = 11;
+
 /// The number of scrapes whose stale markers are kept while this node has no contact with the leader.
 const WITHHELD_MAX: usize = 4;
 
@@ -43,6 +46,8 @@ const EARLY_MS_MAX: i64 = 1000;
 
 /// The CPU time that an inline parse may take: enough for some thousand cached series.
 const QUICK_PARSE: Duration = Duration::from_millis(2);
+/// The CPU time that any other parse may take, unless `scrape_timeout` is longer: enough for millions of series.
+const PARSE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// What all loops of a node share.
 pub struct LoopContext {
@@ -335,7 +340,16 @@ impl TargetLoop {
             }
         }
         let (target_loop, hash, assignment) = (Arc::clone(self), assignment.target.hash, Arc::clone(assignment));
-        let parse = move || target_loop.parse(&assignment, (time_ms, began), answer, &mut held, Duration::MAX);
+        let parse = move || {
+            let time_max = assignment.target.timeout.max(PARSE_TIME_MAX);
+            let parsed = target_loop.parse(&assignment, (time_ms, began), answer, &mut held, time_max)?;
+            let cure = "let the target expose less, use simpler metric_relabel_configs, or raise scrape_timeout";
+            let failure = || Failure::Refused(format!("parsing the answer takes more than {time_max:?} of CPU time; {cure}")).into();
+            parsed.map_or_else(
+                || target_loop.parse(&assignment, (time_ms, began), Err(failure()), &mut held, Duration::MAX),
+                |it| Ok(Some(it)),
+            )
+        };
         self.context.parsers.run(hash, parse).await??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
     }
 
@@ -393,7 +407,9 @@ impl TargetLoop {
         }
         keys.tidy(state);
         let mut lease = self.cache_lease.lock();
-        if let Err(refusal) = lease.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes()) {
+        if let Err(refusal) =
+            lease.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes() + exemplars.capacity() * EXEMPLAR_BYTES)
+        {
             (*cache, *lease) = (ScrapeCache::new(&assignment.job, &assignment.target), self.context.caches.share().lease());
             let warning = format!("the scrape cache is not kept, so series that disappear get no stale markers: {}", too_large(&refusal));
             self.context.outbox.refusals().record_request(&self.origin, RefusalCause::Warning, &warning);

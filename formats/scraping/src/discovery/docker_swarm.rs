@@ -121,6 +121,12 @@ pub fn tasks(
     let nodes = by_id(parse_list(nodes, "the list of nodes")?);
     let mut targets = Vec::new();
     for task in &parse_list(tasks, "the list of tasks")? {
+        let published = || list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
+        let has_address = |attachment: &Value| list(attachment, "/Addresses").iter().any(Value::is_string);
+        // Only targets are charged for the labels of their service and node.
+        if published().next().is_none() && !list(task, "/NetworksAttachments").iter().any(has_address) {
+            continue;
+        }
         let mut common = MetaLabels::new(PREFIX);
         let fields = [("task_id", "/ID"), ("task_desired_state", "/DesiredState"), ("task_state", "/Status/State")];
         common.set_all(task, &fields);
@@ -132,9 +138,8 @@ pub fn tasks(
         service.into_iter().for_each(|service| common.add(&service_labels(service).labels));
         node.into_iter().for_each(|node| common.add(&node_labels(node).labels));
         let mode = [("task_port_publish_mode", "/PublishMode")];
-        let published = list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
         let node_address = node.map(|node| text(node, "/Status/Addr")).unwrap_or_default();
-        for published in published {
+        for published in published() {
             budget.push(&mut targets, at_port(&common.labels, None, &node_address, published, &mode))?;
         }
         for attachment in list(task, "/NetworksAttachments") {

@@ -1,5 +1,6 @@
 //! From discovered labels to a target: defaults of the job, relabelling, checks.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
@@ -26,6 +27,10 @@ const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
 /// The longest URL that the HTTP library accepts.
 const URL_BYTES_MAX: usize = 65_534;
+/// Limit on the scrapes per second of a job's targets whose own interval is below the job's and below [`SHORT_INTERVAL`]. Whoever can add a
+/// target can often set its interval.
+const SHORT_SCRAPES_MAX: f64 = 1000.0;
+const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a discovered target cannot be scraped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +42,8 @@ pub enum TargetFailure {
     BadDuration(&'static str, String),
     ZeroDuration(&'static str),
     TimeoutTooLong,
+    /// Its own interval is short, and so are those of too many other targets of its job.
+    TooOften,
     BadSwitch(&'static str, String),
     Relabelling(LabelsTooLarge),
     /// Its URL is too long, or it has too many labels.
@@ -57,6 +64,10 @@ impl fmt::Display for TargetFailure {
             TargetFailure::BadDuration(label, value) => write!(formatter, "{label} is {value:?}, which is no duration such as 15s"),
             TargetFailure::ZeroDuration(label) => write!(formatter, "{label} is 0"),
             TargetFailure::TimeoutTooLong => write!(formatter, "{TIMEOUT} is longer than {INTERVAL}; relabel both"),
+            TargetFailure::TooOften => write!(
+                formatter,
+                "targets with a short {INTERVAL} may be scraped {SHORT_SCRAPES_MAX} times a second together; lengthen it, or set the job's scrape_interval"
+            ),
             TargetFailure::BadSwitch(label, value) => write!(formatter, "{label} is {value:?}, which is neither true nor false"),
             TargetFailure::TooLarge => {
                 write!(formatter, "a target may have {} labels and a URL of {URL_BYTES_MAX} bytes; relabel it", LABELS_MAX - 1)
@@ -102,7 +113,22 @@ pub fn targets_of<'g>(job: &ScrapeConfig, groups: impl IntoIterator<Item = &'g T
             Err(failure) => targets.failed.push((discovered, failure)),
         }
     }
+    limit_short_intervals(job, &mut targets);
     targets
+}
+
+/// Fails the targets with the shortest intervals until the others keep to [`SHORT_SCRAPES_MAX`].
+fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
+    let mut short: Vec<_> = targets.active.iter().filter(|it| it.interval < job.scrape_interval.min(SHORT_INTERVAL)).collect();
+    short.sort_by_key(|target| Reverse(target.interval));
+    let mut scrapes = 0.0;
+    let beyond = short.into_iter().skip_while(|target| {
+        scrapes += target.interval.as_secs_f64().recip();
+        scrapes <= SHORT_SCRAPES_MAX
+    });
+    let beyond: HashSet<u64> = beyond.map(|target| target.hash).collect();
+    let failed = targets.active.extract_if(.., |target| beyond.contains(&target.hash));
+    targets.failed.extend(failed.map(|target| (target.discovered, TargetFailure::TooOften)));
 }
 
 /// The labels of a target before relabelling: its own, those of its group, and the job's settings where

@@ -139,7 +139,7 @@ impl<S: Copy> ScrapeState<S> {
     }
 
     /// Like [`Self::apply`], but calls `is_late` before each new series and every few hundred samples, and returns `None` if that is true.
-    /// The same response must then be applied again; the aborted call does not affect the result.
+    /// Then the same response must be applied again, or a failure; the aborted call does not affect the result.
     pub fn try_apply(
         &mut self,
         scrape: &Scrape<'_>,

@@ -344,3 +344,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn discovery_cannot_have_a_job_scraped_far_more_often_than_configured() {
+    let counts = |job_interval: &str, interval: &str| {
+        let job = Bench::new(&format!("scrape_interval: {job_interval}\nscrape_timeout: 1ms")).job;
+        let labels = [("__scrape_interval__", interval)].into_iter().collect();
+        let targets = (0..1000).map(|port| TargetGroup::target(format!("h:{port}"))).collect();
+        let found = targets_of(&job, &[TargetGroup { targets, labels, ..TargetGroup::default() }]);
+        (found.active.len(), found.failed.iter().filter(|(_, failure)| *failure == TargetFailure::TooOften).count())
+    };
+    assert_eq!([counts("1m", "1s"), counts("1m", "250ms"), counts("250ms", "250ms")], [(1000, 0), (250, 750), (1000, 0)]);
+}
