@@ -45,9 +45,6 @@ const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 
-/// How long the response of an attempt may wait for memory in the read budget.
-const ATTEMPT_DELIVERY_TIME: Duration = Duration::from_secs(5);
-
 /// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
 /// wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -189,15 +186,16 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
         tokio::time::sleep(ATTEMPT_AFTER).await;
         app.lanes.query_attempt.enter(&delivery.client).await
     };
-    let attempt = tokio::select! {
+    let mut attempt = tokio::select! {
         biased;
         admitted = &mut turn => return call.run(app, admitted?).await,
         Ok(attempt) = attempt, if is_quick => attempt,
     };
     // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
-    let mut first = call.clone();
-    first.delivery.deadline = Instant::now() + ATTEMPT_DELIVERY_TIME;
-    if let Ok(response) = tokio::time::timeout(ATTEMPT_TIME, Box::pin(first.run(app, attempt))).await {
+    // It succeeds only if its slot is free again in time: a response that is still being written would keep it while its client stalls.
+    let released = attempt.watch_release();
+    let first = Box::pin(futures::future::join(call.clone().run(app, attempt), released));
+    if let Ok((response, ())) = tokio::time::timeout(ATTEMPT_TIME, first).await {
         return response;
     }
     Box::pin(call.run(app, turn.await?)).await

@@ -13,6 +13,8 @@ use promql::value::Value;
 use super::App;
 use crate::http::failure::Failure;
 use crate::http::params::Params;
+use crate::query::admission::QueryDeadline;
+use crate::query::failure::QueryFailure;
 use crate::query::patterns::PatternBudget;
 
 const PARAMETERS: [&str; 3] = ["extra_label", "extra_filters", "extra_filters[]"];
@@ -80,25 +82,29 @@ pub fn refuse_enforced(uri: &Uri) -> Result<(), Failure> {
     }
 }
 
-/// Rounds the values of a result to `round_digits` decimal places.
-pub fn round(value: &mut Value, params: &Params) -> Result<(), Failure> {
+/// Rounds the values of a result to `round_digits` decimal places. One value may take a microsecond, so the deadline counts.
+pub fn round(value: &mut Value, params: &Params, deadline: &QueryDeadline) -> Result<(), Failure> {
     let Some(text) = params.get("round_digits") else { return Ok(()) };
     let digits = text.parse().ok().filter(|&digits| digits <= DIGITS_MAX);
     let digits: usize =
         digits.ok_or_else(|| Failure::parameter("round_digits", format!("{text:?} is not a number from 0 to {DIGITS_MAX}")))?;
+    let check = || deadline.check("rounding").map_err(QueryFailure::from);
     match value {
         Value::Scalar { value, .. } => *value = rounded(*value, digits),
         Value::String { .. } => {}
         Value::Vector(samples) => {
             for sample in samples {
+                check()?;
                 if let SampleValue::Float(value) = &mut sample.value {
                     *value = rounded(*value, digits);
                 }
             }
         }
         Value::Matrix(series) => {
-            let floats = series.iter_mut().flat_map(|series| &mut series.floats);
-            floats.for_each(|(_, value)| *value = rounded(*value, digits));
+            for floats in series.iter_mut().flat_map(|series| series.floats.chunks_mut(1024)) {
+                check()?;
+                floats.iter_mut().for_each(|(_, value)| *value = rounded(*value, digits));
+            }
         }
     }
     Ok(())
@@ -126,13 +132,15 @@ mod tests {
         assert!(rounded(f64::NAN, 1).is_nan());
         let params = Params::from_query("round_digits=1");
         let mut vector = Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value: SampleValue::Float(0.26) }]);
-        round(&mut vector, &params).expect("valid");
+        let deadline = QueryDeadline::at(std::time::Instant::now() + std::time::Duration::from_secs(600));
+        round(&mut vector, &params, &deadline).expect("valid");
         assert!(matches!(&vector, Value::Vector(samples) if matches!(samples[0].value, SampleValue::Float(0.3))));
         let mut matrix = Value::Matrix(vec![Series { labels: Labels::empty(), floats: vec![(0, 0.26), (1, 0.24)], histograms: vec![] }]);
-        round(&mut matrix, &params).expect("valid");
+        round(&mut matrix, &params, &deadline).expect("valid");
+        assert!(round(&mut matrix, &params, &QueryDeadline::at(std::time::Instant::now())).is_err());
         assert!(matches!(&matrix, Value::Matrix(series) if series[0].floats == [(0, 0.3), (1, 0.2)]));
         for wrong in ["x", "-1", "101"] {
-            assert!(round(&mut matrix, &Params::from_query(&format!("round_digits={wrong}"))).is_err(), "{wrong}");
+            assert!(round(&mut matrix, &Params::from_query(&format!("round_digits={wrong}")), &deadline).is_err(), "{wrong}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use model::matcher::{Matcher, RegexDeadline};
 use promql::source::SourceError;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, oneshot};
 
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
@@ -40,6 +40,8 @@ pub struct Admission {
 #[derive(Clone)]
 pub struct Admitted {
     slot: Arc<Permit<Client>>,
+    /// See [`Self::watch_release`].
+    watched: Option<Arc<oneshot::Sender<()>>>,
     /// [`Admission::name`].
     queue: &'static str,
     /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
@@ -77,6 +79,7 @@ impl Admission {
         match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
             Ok(Ok(slot)) => Ok(Admitted {
                 slot: Arc::new(slot),
+                watched: None,
                 queue: self.name,
                 large_reads: Arc::clone(&self.large_reads),
                 began,
@@ -107,6 +110,13 @@ impl Admission {
 }
 
 impl Admitted {
+    /// A future that ends when this value, and all clones made from now on, are dropped.
+    pub fn watch_release(&mut self) -> impl Future<Output = ()> + use<> {
+        let (sender, receiver) = oneshot::channel();
+        self.watched = Some(Arc::new(sender));
+        async move { drop(receiver.await) }
+    }
+
     /// Who asks.
     pub fn client(&self) -> &Client {
         self.slot.client()
@@ -256,12 +266,15 @@ mod tests {
     #[tokio::test]
     async fn a_slot_is_free_when_all_tasks_of_the_read_are_done() {
         let admission = Admission::new("queries", 1, Duration::from_millis(50));
-        let first = admission.enter(&Client::Node).await.expect("free");
+        let mut first = admission.enter(&Client::Node).await.expect("free");
+        let mut released = pin!(first.watch_release());
         let worker = first.clone();
         drop(first);
+        assert!(futures::FutureExt::now_or_never(released.as_mut()).is_none());
         let second = admission.enter(&Client::Node).await.err();
         assert_eq!(second, Some(QueryFailure::Timeout("query timed out in query queue".to_string())));
         drop(worker);
+        released.await;
         let third = admission.enter(&Client::Node).await.expect("free again");
         assert!(third.deadline_within(Some(Duration::ZERO)) < third.deadline());
         assert_eq!(third.deadline_within(Some(Duration::MAX)), third.deadline());

@@ -175,23 +175,24 @@ impl SeriesStream {
         self.heads.first().is_some_and(|(next, _)| next.labels == series.labels)
     }
 
-    /// The next series with its pieces joined. Fails if it takes more than `bytes_max`.
-    pub fn next_joined(&mut self, read: &WholeSeries, bytes_max: usize) -> Result<Option<StoredSeries>, QueryFailure> {
-        let Some(mut series) = self.next()? else { return Ok(None) };
-        while self.continues(&series) {
-            if series.bytes() > bytes_max {
-                let labels = &series.labels;
+    /// All pieces of the next series. Fails if they take more than `bytes_max`.
+    pub fn next_pieces(&mut self, read: &WholeSeries, bytes_max: usize) -> Result<Option<Vec<StoredSeries>>, QueryFailure> {
+        let Some(first) = self.next()? else { return Ok(None) };
+        let (mut bytes, mut later) = (first.bytes(), Vec::new());
+        while self.continues(&first) {
+            if bytes > bytes_max {
+                let labels = &first.labels;
                 return Err(QueryFailure::Execution(format!(
                     "{labels} takes more than {bytes_max} bytes in this range; ask for a shorter one"
                 )));
             }
-            read.hold(series.bytes(), &self.deadline)?;
-            let mut piece = self.advance(0)?;
-            series.timestamps.append(&mut piece.timestamps);
-            series.values.append(&mut piece.values);
-            series.histograms.append(&mut piece.histograms);
+            read.hold(bytes, &self.deadline)?;
+            let piece = self.advance(0)?;
+            bytes += piece.bytes();
+            later.push(piece);
         }
-        Ok(Some(series))
+        later.insert(0, first);
+        Ok(Some(later))
     }
 
     fn position_of_first(&self) -> Option<usize> {

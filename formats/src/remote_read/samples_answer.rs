@@ -67,12 +67,38 @@ impl SamplesAnswer {
 
     /// Adds a series to the query begun last.
     pub fn add(&mut self, series: &StoredSeries, external: &Labels) -> Result<(), AnswerTooLarge> {
-        self.samples += series.timestamps.len() + series.histograms.len();
-        if self.samples > self.limits.samples {
-            return Err(AnswerTooLarge::Samples(self.limits.samples));
+        self.count(series)?;
+        self.write(|plain| put_message(plain, 1, |out| put_series(out, series, external)))
+    }
+
+    /// Like [`Self::add`], for the pieces of one series in the order of time. Each is freed as it is compressed. Several are encoded twice,
+    /// first for their length, so that the series is never in memory as a whole message.
+    pub fn add_pieces(&mut self, pieces: Vec<StoredSeries>, external: &Labels) -> Result<(), AnswerTooLarge> {
+        let [first, _, ..] = &pieces[..] else { return pieces.iter().try_for_each(|series| self.add(series, external)) };
+        let (mut labels, mut encoded) = (Vec::new(), Vec::new());
+        put_labels(&mut labels, 1, &with_external(&first.labels, external));
+        let mut length = labels.len();
+        for piece in &pieces {
+            self.count(piece)?;
+            encoded.clear();
+            put_samples(&mut encoded, piece);
+            length += encoded.len();
         }
+        self.write(|plain| {
+            put_length(plain, 1, length as u64);
+            plain.append(&mut labels);
+        })?;
+        pieces.into_iter().try_for_each(|piece| self.write(|plain| put_samples(plain, &piece)))
+    }
+
+    fn count(&mut self, series: &StoredSeries) -> Result<(), AnswerTooLarge> {
+        self.samples += series.timestamps.len() + series.histograms.len();
+        if self.samples > self.limits.samples { Err(AnswerTooLarge::Samples(self.limits.samples)) } else { Ok(()) }
+    }
+
+    fn write(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), AnswerTooLarge> {
         let Some(result) = self.results.last_mut() else { return Ok(()) };
-        put_message(&mut result.plain, 1, |out| put_series(out, series, external));
+        put(&mut result.plain);
         self.pack(false)
     }
 
@@ -132,6 +158,10 @@ impl QueryResult {
 /// `Sample { double value = 1; int64 timestamp = 2; }`
 pub(crate) fn put_series(out: &mut Vec<u8>, series: &StoredSeries, external: &Labels) {
     put_labels(out, 1, &with_external(&series.labels, external));
+    put_samples(out, series);
+}
+
+fn put_samples(out: &mut Vec<u8>, series: &StoredSeries) {
     for (&timestamp, &value) in series.timestamps.iter().zip(&series.values) {
         put_message(out, 2, |out| {
             put_double(out, 1, value);
@@ -155,6 +185,22 @@ fn pack_block(encoder: &mut snap::raw::Encoder, plain: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_series_is_compressed_in_pieces_to_the_same_message() {
+        let histograms = (0..5000).map(|time_ms| (time_ms, model::histogram::Histogram::stale())).collect();
+        let series = StoredSeries { timestamps: (0..200_000).collect(), values: vec![1.0; 200_000], histograms, ..StoredSeries::default() };
+        let mut answer = SamplesAnswer::new(AnswerLimits { samples: usize::MAX, bytes: usize::MAX });
+        answer.begin_query().expect("no limit");
+        let floats = |times: &[i64]| StoredSeries { timestamps: times.to_vec(), values: vec![1.0; times.len()], ..StoredSeries::default() };
+        let last = StoredSeries { histograms: series.histograms.clone(), ..StoredSeries::default() };
+        answer.add_pieces(series.timestamps.chunks(4000).map(floats).chain([last]).collect(), &Labels::default()).expect("no limit");
+        assert!(answer.results[0].plain.capacity() < 8 * BLOCK_BYTES);
+        let mut expected = Vec::new();
+        put_message(&mut expected, 1, |out| put_message(out, 1, |out| put_series(out, &series, &Labels::default())));
+        let packed = answer.finish().expect("no limit").concat();
+        assert!(snap::raw::Decoder::new().decompress_vec(&packed).expect("snappy") == expected);
+    }
 
     #[test]
     fn a_finished_query_keeps_only_compressed_bytes() {

@@ -10,7 +10,9 @@ pub fn parse(text: &str) -> Result<Vec<Matcher>, String> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    if let Ok(object) = serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(text) {
+    if model::json::is_small_tree(text.as_bytes())
+        && let Ok(object) = serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(text)
+    {
         return object.into_iter().map(|(name, value)| matcher(MatchOp::Equal, &name, &json_text(&value)?)).collect();
     }
     let inner = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);

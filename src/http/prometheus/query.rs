@@ -24,6 +24,7 @@ use crate::http::prometheus::{followed, freshness, largest};
 use crate::http::request;
 use crate::http::transport::client::PeerAddress;
 use crate::http::transport::encoding::Encoding;
+use crate::query::admission::Cancel;
 use crate::query::progress::Progress;
 use crate::query::runner::{Query, Times};
 use crate::system::blocking::spawn_blocking;
@@ -158,10 +159,11 @@ async fn run(app: &App, call: Call, times: Times, limit: Option<usize>, progress
     let mut answer = app.queries.run_followed(query, read.admitted.clone(), Arc::clone(&progress)).await?;
     let is_changed = limit.is_some() || params.get("round_digits").is_some();
     let is_quick = answer.output.annotations.is_empty() && (!is_changed || values(&answer.output.value) <= envelope::INLINE_VALUES_MAX);
-    let (params, admitted) = (call.params, call.read.admitted.clone());
+    let (params, admitted, cancel) = (call.params, call.read.admitted.clone(), Cancel::default());
+    let deadline = cancel.deadline(admitted.deadline_within(timeout));
     let finish = move || {
         let _held = admitted;
-        enforced_matchers::round(&mut answer.output.value, &params)?;
+        enforced_matchers::round(&mut answer.output.value, &params, &deadline)?;
         let is_reduced = largest::keep(&mut answer.output.value, &params, limit)?;
         let truncated = limit.is_some_and(|limit| truncate(&mut answer.output.value, limit)) || is_reduced;
         let annotations = annotations(&answer.warnings, &answer.output.annotations, &text, truncated);

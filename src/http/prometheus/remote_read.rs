@@ -104,8 +104,8 @@ fn collect_samples(series: &WholeSeries, selections: &Selections, deadline: &Que
     for query in &selections.queries {
         answer.begin_query().map_err(too_large)?;
         let mut selected = series.select(&selections.selectors(query), query.start_ms, query.end_ms, deadline)?;
-        while let Some(joined) = selected.next_joined(series, settings.answer_bytes)? {
-            answer.add(&joined, &settings.external_labels).map_err(too_large)?;
+        while let Some(pieces) = selected.next_pieces(series, settings.answer_bytes)? {
+            answer.add_pieces(pieces, &settings.external_labels).map_err(too_large)?;
             series.hold(answer.packed_bytes(), deadline)?;
         }
     }

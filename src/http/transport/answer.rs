@@ -30,6 +30,8 @@ use crate::system::throttle;
 
 /// The size of one piece of a streamed response.
 const PIECE_BYTES: usize = 32 << 10;
+/// A writer checks its deadline after so many bytes, before compression.
+const CHECKED_BYTES: usize = 256 << 10;
 /// The largest response that is sent with a `Content-Length` instead of being streamed.
 pub const WHOLE_BYTES_MAX: usize = 128 << 10;
 /// Up to this size a body may wait for the budget uncounted, holding its slot, so that `/metrics` is served when the budget is full.
@@ -52,13 +54,22 @@ pub struct Delivery {
 /// The writer for a response body.
 pub struct AnswerWriter {
     compressor: Compressor<Pieces>,
+    sender: Arc<AnswerSender>,
+    /// Bytes written since the deadline was checked. Those that are sent say little: zstd may make one piece of a gigabyte.
+    unchecked_bytes: usize,
     /// For work that writes nothing for a while. It also expires when the client disconnects.
     pub deadline: QueryDeadline,
 }
 
 impl Write for AnswerWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.compressor.write(bytes)
+        if self.unchecked_bytes >= CHECKED_BYTES {
+            self.deadline.check("writing the response").map_err(|error| abort(&self.sender, error.into()))?;
+            self.unchecked_bytes = 0;
+        }
+        let taken = self.compressor.write(&bytes[..bytes.len().min(CHECKED_BYTES)])?;
+        self.unchecked_bytes += taken;
+        Ok(taken)
     }
 
     /// Sends what was written so far, compressed or not.
@@ -91,13 +102,15 @@ impl Write for Pieces {
         self.buffer.shrink_to_fit();
         match std::mem::take(&mut self.buffer) {
             piece if piece.is_empty() => Ok(()),
-            piece => self.sender.send(piece, self.deadline).map_err(|failure| {
-                // Report this failure directly, because a serializer may replace or ignore the I/O error.
-                self.sender.end(Err(failure.clone()));
-                io::Error::other(failure)
-            }),
+            piece => self.sender.send(piece, self.deadline).map_err(|failure| abort(&self.sender, failure)),
         }
     }
+}
+
+/// Reports a failure directly, because a serializer may replace or ignore the I/O error.
+fn abort(sender: &AnswerSender, failure: QueryFailure) -> io::Error {
+    sender.end(Err(failure.clone()));
+    io::Error::other(failure)
 }
 
 /// Runs `write` on a blocking thread and responds with its output. `head` carries the status and headers.
@@ -134,7 +147,8 @@ fn write_whole<W>(encoding: Encoding, pieces: Pieces, deadline: QueryDeadline, w
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure>,
 {
-    let mut writer = AnswerWriter { compressor: Compressor::new(encoding, pieces)?, deadline };
+    let sender = Arc::clone(&pieces.sender);
+    let mut writer = AnswerWriter { compressor: Compressor::new(encoding, pieces)?, sender, unchecked_bytes: 0, deadline };
     write(&mut writer)?;
     Ok(writer.compressor.finish()?.flush()?)
 }
@@ -323,6 +337,13 @@ mod tests {
         assert!(budget.used() > length, "{}", budget.used());
         assert_eq!(pieces(unread).map(|piece| piece.to_vec()).concat().await.len(), length);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_writer_stops_at_its_deadline_although_it_has_sent_nothing() {
+        let delivery = Delivery { deadline: Instant::now(), ..to(Encoding::Zstd) };
+        let answer = respond(delivery, ().into_response(), |out| Ok(out.write_all(&vec![0; 4 * CHECKED_BYTES])?)).await;
+        assert!(matches!(answer, Err(QueryFailure::Timeout(_))));
     }
 
     #[tokio::test]

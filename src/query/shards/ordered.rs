@@ -93,7 +93,7 @@ impl OrderedCursor {
         metrics: Arc<SelfMetrics>,
         mut count: impl FnMut(usize) -> Result<(), E>,
     ) -> Result<OrderedCursor, E> {
-        let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, start_ms, end_ms))??;
+        let ids = select_any_until(selectors, deadline, |selectors| union(shard, selectors, (start_ms, end_ms), deadline))??;
         let mut memory = budget.share().lease();
         let mut hold = |bytes: usize| -> Result<(), E> {
             deadline.check("collecting labels")?;
@@ -209,8 +209,17 @@ fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, 
 }
 
 /// The union of the selectors' series. For a single selector it is in the best order for reading.
-fn union(shard: &Shard, selectors: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>, SourceError> {
-    let mut selections = selectors.iter().map(|matchers| shard.select(matchers, start_ms, end_ms).map_err(read_failed));
+fn union(
+    shard: &Shard,
+    selectors: &[Vec<Matcher>],
+    (start_ms, end_ms): (i64, i64),
+    deadline: &QueryDeadline,
+) -> Result<Vec<SeriesId>, SourceError> {
+    let mut selections = selectors.iter().map(|matchers| {
+        // A selector without matchers carries no deadline.
+        deadline.check("selecting series")?;
+        shard.select(matchers, start_ms, end_ms).map_err(read_failed)
+    });
     let mut united = selections.next().transpose()?.unwrap_or_default();
     if selectors.len() > 1 {
         let mut known: HashSet<SeriesId> = united.iter().copied().collect();
