@@ -179,7 +179,7 @@ impl ManagerMetrics {
         );
         let help = "Alerts of the largest sender that were dropped to make room for those of others.";
         page.counter("tern_alertmanager_dropped_total", help, stats.alerts_dropped);
-        let help = "Stored alerts that were routed again, and lacked quota for some of their groups or inhibition rules.";
+        let help = "Alerts that were routed, and lacked quota or time for some of their groups or inhibition rules.";
         page.counter("tern_alertmanager_partly_routed_total", help, stats.partly_routed);
         let Some(counts) = counts else { return };
         let by_state = |(state, count): (&str, usize)| (label_pair("state", state), count as f64);

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::Outcome;
+use alerting::manager::config::host_or_name;
 use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::mail_client;
 use super::receiver_clients::ReceiverClients;
@@ -39,8 +40,8 @@ pub struct Sender {
     /// Shared fairly among receivers, so that one that hangs does not delay the others.
     slots: Arc<FairSemaphore<String>>,
     memory_kib: Semaphore,
-    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
-    large_slots: Semaphore,
+    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones. Shared like `slots`.
+    large_slots: Arc<FairSemaphore<String>>,
     /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
@@ -61,7 +62,7 @@ impl Sender {
             timeout: settings.timeout,
             slots: FairSemaphore::new(settings.concurrency, usize::MAX),
             memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
-            large_slots: Semaphore::new(settings.concurrency.div_ceil(2)),
+            large_slots: FairSemaphore::new(settings.concurrency.div_ceil(2), usize::MAX),
             large_rendering: Semaphore::new(1),
             tokens: Mutex::default(),
         }
@@ -110,8 +111,10 @@ impl Sender {
         }
     }
 
-    async fn take_slots(&self, receiver: &str, is_large: bool) -> Option<(Option<SemaphorePermit<'_>>, Permit<String>)> {
-        let large_slot = if is_large { self.large_slots.acquire().await.ok() } else { None };
+    async fn take_slots(&self, receiver: &str, is_large: bool) -> Option<(Option<Permit<String>>, Permit<String>)> {
+        // Rules may name a thousand addresses of one host, which hang together.
+        let receiver = host_or_name(receiver);
+        let large_slot = if is_large { self.large_slots.acquire(receiver.to_owned()).await.ok() } else { None };
         Some((large_slot, self.slots.acquire(receiver.to_owned()).await.ok()?))
     }
 
@@ -176,8 +179,11 @@ mod tests {
     async fn a_receiver_that_hangs_leaves_a_slot_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
-        let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.slots.acquire(receiver.to_owned()));
-        let _hanging = slot("chat").expect("free");
-        assert!(slot("chat").is_none() && slot("pager").is_some());
+        for is_large in [false, true] {
+            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots(receiver, is_large));
+            let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
+            let _hanging = slot(&first).expect("free");
+            assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
+        }
     }
 }

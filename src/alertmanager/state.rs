@@ -183,7 +183,7 @@ impl ManagerState {
         if increments.partly_routed > 0 {
             tracing::error!(
                 alerts = increments.partly_routed,
-                "quota too small for all groups and inhibition rules of some alerts; \
+                "quota too small for all groups and inhibition rules of some alerts, or their labels too long to match; \
                  use fewer routes with continue, integrations or inhibit_rules"
             );
         }

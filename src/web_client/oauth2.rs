@@ -141,5 +141,9 @@ impl Tokens {
 
 /// An answer in JSON, or as a form.
 fn fields(body: &[u8]) -> Value {
-    serde_json::from_slice(body).unwrap_or_else(|_| form_urlencoded::parse(body).into_owned().collect())
+    const FIELDS_MAX: usize = 100;
+    let json = model::json::is_small_tree(body).then(|| serde_json::from_slice(body).ok()).flatten();
+    json.unwrap_or_else(|| {
+        form_urlencoded::parse(body).take(FIELDS_MAX).map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
+    })
 }

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use tokio::sync::{Semaphore, SemaphorePermit};
+
 use super::address::Origin;
 use super::connection::Connection;
 use super::destinations::Destinations;
@@ -14,6 +16,10 @@ const IDLE: Duration = Duration::from_secs(300);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// The most pooled connections to one server. Many targets may share one, such as a blackbox exporter.
 const KEPT_MAX: usize = 64;
+/// The most servers with pooled connections, unless the pool is for scrapes. Redirects and templates can name any number of them.
+const SERVERS_MAX: usize = 64;
+/// Permits for the pooled connections of notifications, in all pools together: every receiver may have its own.
+static KEPT_FOR_NOTIFICATIONS: Semaphore = Semaphore::const_new(1024);
 
 /// Requests with the same key may share a connection.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -31,9 +37,15 @@ pub struct Pool(Arc<Mutex<Kept>>);
 
 #[derive(Default)]
 struct Kept {
-    /// With the time of their last use, the newest last.
-    connections: HashMap<Key, Vec<(Connection, Instant)>>,
+    /// The one used last is last.
+    connections: HashMap<Key, Vec<Idle>>,
     has_sweeper: bool,
+}
+
+struct Idle {
+    connection: Connection,
+    used: Instant,
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
 impl Pool {
@@ -41,18 +53,27 @@ impl Pool {
     pub fn take(&self, key: &Key) -> Option<Connection> {
         let mut kept = self.0.lock();
         let connections = kept.connections.get_mut(key)?;
-        connections.retain(|(connection, _)| !connection.is_closed());
-        let ready = connections.iter().rposition(|(connection, _)| connection.is_ready())?;
-        Some(connections.remove(ready).0)
+        connections.retain(|idle| !idle.connection.is_closed());
+        let ready = connections.iter().rposition(|idle| idle.connection.is_ready())?;
+        Some(connections.remove(ready).connection)
     }
 
-    pub fn put(&self, key: Key, connection: Connection) {
+    /// Unless `has_any_number_of_servers`, it may close the connections to the server that was used least recently.
+    pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
+        let is_notification = matches!(key.destinations, Destinations::Notifications { .. });
+        let Ok(_permit) = is_notification.then(|| KEPT_FOR_NOTIFICATIONS.try_acquire()).transpose() else { return };
         let mut kept = self.0.lock();
+        if !has_any_number_of_servers && kept.connections.len() >= SERVERS_MAX && !kept.connections.contains_key(&key) {
+            let oldest = kept.connections.iter().min_by_key(|(_, connections)| connections.last().map(|idle| idle.used));
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                kept.connections.remove(&oldest);
+            }
+        }
         let connections = kept.connections.entry(key).or_default();
         if connections.len() >= KEPT_MAX {
             connections.remove(0);
         }
-        connections.push((connection, Instant::now()));
+        connections.push(Idle { connection, used: Instant::now(), _permit });
         if !std::mem::replace(&mut kept.has_sweeper, true) {
             tokio::spawn(sweep(Arc::downgrade(&self.0)));
         }
@@ -65,7 +86,7 @@ async fn sweep(pool: Weak<Mutex<Kept>>) {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let Some(pool) = pool.upgrade() else { return };
         pool.lock().connections.retain(|_, connections| {
-            connections.retain(|(connection, used)| !connection.is_closed() && used.elapsed() < IDLE);
+            connections.retain(|idle| !idle.connection.is_closed() && idle.used.elapsed() < IDLE);
             !connections.is_empty()
         });
     }

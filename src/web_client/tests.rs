@@ -251,3 +251,20 @@ async fn a_refused_token_is_replaced_unless_it_is_new() {
         assert_eq!(get(&client, &url).await.as_deref(), Ok(expected));
     }
 }
+
+#[tokio::test]
+async fn connections_are_kept_to_a_limited_number_of_servers() {
+    let (client, (closed, mut was_closed)) = (client("{}"), tokio::sync::mpsc::unbounded_channel());
+    for number in 0..65 {
+        let closed = closed.clone();
+        let address = serve(move |mut stream| {
+            let closed = closed.clone();
+            async move {
+                while answer(&mut stream, PAGE).await.is_some() {}
+                closed.send(number).ok()
+            }
+        });
+        assert_eq!(get(&client, &format!("http://{}/", address.await)).await.as_deref(), Ok("page"));
+    }
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), was_closed.recv()).await, Ok(Some(0)));
+}

@@ -66,7 +66,7 @@ impl Transport {
             let sent = connection.send(&route, request).await;
             if !(is_kept && may_be_repeated(&request.method, &sent)) {
                 let response = sent.map_err(|broken| broken.cause)?;
-                self.pool.put(key, connection);
+                self.pool.put(key, connection, self.limits.leaves_file_reserve);
                 return Ok(response);
             }
         }

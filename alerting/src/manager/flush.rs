@@ -310,11 +310,7 @@ impl Manager {
             memory: entry.memory.clone(),
             fallback_reason,
             text_fault: None,
-            world: TemplateContext {
-                templates: self.current.setup.templates.clone(),
-                external_url: self.current.setup.external_url.clone(),
-                now_ms,
-            },
+            world: TemplateContext { templates: self.templates.clone(), external_url: self.current.setup.external_url.clone(), now_ms },
         })
     }
 

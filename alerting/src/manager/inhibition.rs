@@ -7,7 +7,12 @@ use model::labels::LabelSet;
 
 use super::config::route::InhibitRule;
 use super::hash::fnv;
-use super::matcher::all_match_counting;
+use super::matcher::{TooMuchWork, Work, all_match_within};
+
+/// The steps of finding a label by its name.
+const NAME_STEPS: usize = 16;
+/// The most rules that one alert may match. A flush of each of its groups visits all of them.
+const ROLES_MAX: usize = 4000;
 
 /// An alert's role in one inhibition rule. It depends only on the labels, so it is computed once.
 #[derive(Clone, Copy, Debug)]
@@ -20,15 +25,22 @@ pub struct Role {
 
 /// The roles of an alert. It is a source of the rules whose source matchers it matches, even if it is silenced or not routed. Adds
 /// the cost of matching to `steps`.
-pub fn roles(rules: &[InhibitRule], labels: &LabelSet, steps: &mut u64) -> Vec<Role> {
-    let role = |(number, rule): (usize, &InhibitRule)| {
-        let is_source = all_match_counting(&rule.source_matchers, labels, steps);
-        let is_target = all_match_counting(&rule.target_matchers, labels, steps);
-        // A label that is missing on both sides is equal.
-        let equal = rule.equal.iter().map(|name| labels.get(name).as_bytes());
-        (is_source || is_target).then(|| Role { scope: (number, fnv(equal)), is_source, is_target })
-    };
-    rules.iter().enumerate().filter_map(role).collect()
+pub fn roles(rules: &[InhibitRule], labels: &LabelSet, steps: &mut u64) -> Result<Vec<Role>, TooMuchWork> {
+    Work::for_config(steps, |work| {
+        let mut roles = Vec::new();
+        for (number, rule) in rules.iter().enumerate() {
+            work.spend(2)?;
+            let is_source = all_match_within(&rule.source_matchers, labels, work)?;
+            let is_target = all_match_within(&rule.target_matchers, labels, work)?;
+            if is_source || is_target {
+                // A label that is missing on both sides is equal.
+                let equal = rule.equal.iter().map(|name| labels.get(name).as_bytes());
+                equal.clone().try_for_each(|value| work.spend(NAME_STEPS + value.len()))?;
+                roles.push(Role { scope: (number, fnv(equal)), is_source, is_target });
+            }
+        }
+        if roles.len() > ROLES_MAX { Err(TooMuchWork) } else { Ok(roles) }
+    })
 }
 
 /// The sources of all rules.
@@ -79,7 +91,7 @@ mod tests {
             equal: vec!["zone".to_owned()],
             ..InhibitRule::default()
         }];
-        let of = |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().copied().collect(), &mut 0);
+        let of = |pairs: &[(&str, &str)]| roles(&rules, &pairs.iter().copied().collect(), &mut 0).unwrap();
         let (both, source, other) = (of(&[("s", "1"), ("t", "1")]), of(&[("s", "1")]), of(&[("s", "1"), ("zone", "b")]));
         let mut inhibition = Inhibition::default();
         [(1, &both), (2, &source), (3, &other)].iter().for_each(|(fingerprint, roles)| inhibition.insert(*fingerprint, roles, 100));
@@ -91,5 +103,12 @@ mod tests {
         assert_eq!(sources(&inhibition, &of(&[("t", "1")]), 100), [0; 0], "resolved sources mute nobody");
         inhibition.remove(2, &source, 100);
         assert_eq!(sources(&inhibition, &both, 99), [0; 0]);
+    }
+
+    #[test]
+    fn the_values_that_must_be_equal_count_as_work() {
+        let rules = [InhibitRule { equal: vec!["long".to_owned(); 1000], ..InhibitRule::default() }];
+        let count = |bytes: usize| roles(&rules, &[("long", "x".repeat(bytes).as_str())].into_iter().collect(), &mut 0).map(|it| it.len());
+        assert_eq!((count(100), count(60_000)), (Ok(1), Err(TooMuchWork)));
     }
 }

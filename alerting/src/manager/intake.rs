@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::alert::{Alert, PostedAlert};
 use super::documents::{AlertRecord, Key, ROLE_BYTES, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
-use super::inhibition::roles;
+use super::inhibition::{Role, roles};
 use super::labels::fingerprint;
+use super::matcher::TooMuchWork;
 use super::quota::Sender;
 use super::state::{ALERTS_BYTES_MAX, Manager};
 
@@ -17,6 +18,8 @@ const PART_STEPS: u64 = 16_000_000;
 const STEPS_PER_BYTE: u64 = 8;
 /// The cost of parsing one byte of an alert's JSON, in steps.
 const STEPS_PER_TEXT_BYTE: u64 = 16;
+/// What an update of an alert may cost for each of its routes and inhibition rules, in steps.
+const STEPS_PER_ROUTE: u64 = 500;
 /// How many errors of one batch are reported individually.
 const ERRORS_MAX: usize = 100;
 /// The memory limit for inhibition roles and existing groups when alerts are routed again. It is above the normal limit, so that a reload
@@ -30,6 +33,8 @@ const OVERDRAWN_BYTES_MAX: usize = 2 * ALERTS_BYTES_MAX;
 const QUOTA_EXCEEDED: &str = "too many alerts; this sender's quota for alerts with this name is used up; send fewer or smaller ones";
 const TOO_MUCH_WORK: &str =
     "the labels of the alert are too long to be matched against the regular expressions of all silences; move long texts to annotations";
+const TOO_MUCH_ROUTING: &str =
+    "the alert matches too many routes or inhibition rules, or its labels are too long for them; move long texts to annotations";
 
 /// A batch of alerts from one sender.
 pub struct Batch {
@@ -122,6 +127,7 @@ impl Manager {
     }
 
     fn update(&mut self, fingerprint: u64, old: &AlertRecord, mut record: AlertRecord, now_ms: i64) -> Result<(), String> {
+        self.steps += (old.routes.len() + old.left.len() + old.roles.len()) as u64 * STEPS_PER_ROUTE;
         let is_resolved = record.alert.is_resolved(now_ms);
         let is_transition = old.alert.is_resolved(now_ms) != is_resolved;
         // An update that only extends the end is stored once half of the time to the stored end has passed.
@@ -150,8 +156,15 @@ impl Manager {
         let (positions, matched) = self.silences_matching(&record.alert.labels);
         matched.map_err(|_| TOO_MUCH_WORK)?;
         record.silences = Some(positions);
-        let routes = self.current.tree.route_indices(&record.alert.labels, &mut self.steps);
-        if !self.add_roles_and_routes(&mut record, &routes, 0) {
+        let (routes, roles) = (self.current.tree.try_route_indices(&record.alert.labels, &mut self.steps), self.roles(&record));
+        if routes.is_err() || roles.is_err() {
+            // A rule cannot react to a refusal, and the root's receiver is better than none.
+            if record.sender != Sender::RULES {
+                return Err(TOO_MUCH_ROUTING.to_owned());
+            }
+            self.increments.partly_routed += 1;
+        }
+        if !self.add_roles_and_routes(&mut record, roles.unwrap_or_default(), &routes.unwrap_or_else(|TooMuchWork| vec![0]), 0) {
             return Err(QUOTA_EXCEEDED.to_owned());
         }
         let opening_bytes = self.opening_bytes(&record);
@@ -186,9 +199,12 @@ impl Manager {
         Ok(())
     }
 
+    fn roles(&mut self, record: &AlertRecord) -> Result<Vec<Role>, TooMuchWork> {
+        roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps)
+    }
+
     /// Adds inhibition roles and then routes to an alert while they fit; `used` bytes are already in use. Returns whether all were added.
-    fn add_roles_and_routes(&mut self, record: &mut AlertRecord, routes: &[usize], mut used: usize) -> bool {
-        let found = roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps);
+    fn add_roles_and_routes(&mut self, record: &mut AlertRecord, found: Vec<Role>, routes: &[usize], mut used: usize) -> bool {
         let bytes = ROLE_BYTES * found.len();
         self.steps += bytes as u64 * STEPS_PER_BYTE;
         let has_roles = bytes == 0 || used + bytes <= KEPT_BYTES_MAX;
@@ -240,9 +256,13 @@ impl Manager {
         order.sort_by_cached_key(|(fingerprint, _)| {
             self.current.alerts.get(fingerprint).map(|record| (record.alert.is_resolved(now_ms), self.alert_quota.held(record.claim())))
         });
+        // Alerts that take too long to match. Free memory does not help them, so they are no reason to route again.
+        let mut too_costly = BTreeSet::new();
         for (fingerprint, has_more) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            let (routes, mut used) = (self.current.tree.route_indices(&record.alert.labels, &mut self.steps), self.alert_quota.used());
+            let routes = self.current.tree.try_route_indices(&record.alert.labels, &mut self.steps);
+            too_costly.extend(routes.is_err().then_some(*fingerprint));
+            let (routes, mut used) = (routes.unwrap_or_else(|TooMuchWork| vec![0]), self.alert_quota.used());
             if let Some(&first) = routes.first()
                 && !self.add_route(&mut record, first, &mut used)
             {
@@ -258,15 +278,16 @@ impl Manager {
             // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
             let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
             let more = routes.get(record.routes.len()..).unwrap_or_default();
-            let used = self.alert_quota.used();
-            if !self.add_roles_and_routes(&mut record, more, used) || record.is_ungrouped {
+            let (used, roles) = (self.alert_quota.used(), self.roles(&record));
+            too_costly.extend(roles.is_err().then_some(fingerprint));
+            if !self.add_roles_and_routes(&mut record, roles.unwrap_or_default(), more, used) || record.is_ungrouped {
                 lacking.insert(fingerprint);
             }
             self.put_back(fingerprint, record, now_ms);
         }
         self.is_partly_routed = !lacking.is_empty();
         self.retire_groups(&mut lacking);
-        self.increments.partly_routed += lacking.len() as u64;
+        self.increments.partly_routed += lacking.union(&too_costly).count() as u64;
     }
 
     fn put_back(&mut self, fingerprint: u64, record: AlertRecord, now_ms: i64) {

@@ -1,7 +1,7 @@
 //! A notification: all the data from which a receiver's message is rendered.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use model::labels::{LabelSet, Labels};
 
@@ -74,10 +74,28 @@ pub struct NotifiedAlert {
     pub firing: bool,
 }
 
+/// Templates that a reload replaces for all who share them. A notification may wait for an hour, and must not keep those of its own time.
+#[derive(Clone)]
+pub struct CurrentTemplates(Arc<RwLock<Arc<Templates>>>);
+
+impl CurrentTemplates {
+    pub fn new(templates: Arc<Templates>) -> CurrentTemplates {
+        CurrentTemplates(Arc::new(RwLock::new(templates)))
+    }
+
+    fn get(&self) -> Arc<Templates> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn replace(&self, templates: Arc<Templates>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = templates;
+    }
+}
+
 /// The template context apart from the group.
 #[derive(Clone)]
 pub struct TemplateContext {
-    pub templates: Arc<Templates>,
+    pub templates: CurrentTemplates,
     /// Has no trailing slash.
     pub external_url: Arc<str>,
     pub now_ms: i64,
@@ -177,10 +195,10 @@ impl Notification {
         let mut bytes = 0;
         let render = |(name, text): (&str, &str)| {
             let rendered = match bytes < ROUTE_LABELS_BYTES_MAX {
-                true => self.world.templates.expand_within(budget, name, text, &data, &context).map_err(|error| error.to_string()),
+                true => self.world.templates.get().expand_within(budget, name, text, &data, &context).map_err(|error| error.to_string()),
                 false => Err(format!("the route's labels have more than {} MiB; shorten them", ROUTE_LABELS_BYTES_MAX >> 20)),
             };
-            bytes += rendered.as_ref().map_or(0, String::len);
+            bytes += rendered.as_ref().map_or_else(String::len, String::len);
             (name.to_owned(), rendered.unwrap_or_else(|error| format!("<error expanding template: {error}>")))
         };
         self.route_labels.iter().map(render).collect()
@@ -193,7 +211,10 @@ impl TemplateContext {
     }
 
     pub fn expand(&self, budget: &SharedBudget, name: &str, text: &str, data: &Value, escaping: Escaping) -> Result<String, String> {
-        self.templates.expand_within(budget, name, text, data, &Context { escaping, ..self.context() }).map_err(|error| error.to_string())
+        self.templates
+            .get()
+            .expand_within(budget, name, text, data, &Context { escaping, ..self.context() })
+            .map_err(|error| error.to_string())
     }
 }
 

@@ -8,11 +8,13 @@ use model::matcher::Matcher;
 use super::config::Config;
 use super::config::route::{GroupBy, Route};
 use super::labels::label_set_text;
-use super::matcher::{all_match_counting, matchers_text};
+use super::matcher::{TooMuchWork, Work, all_match_within, matchers_text};
 
 const GROUP_WAIT_MS: i64 = 30_000;
 const GROUP_INTERVAL_MS: i64 = 300_000;
 const REPEAT_INTERVAL_MS: i64 = 4 * 3_600_000;
+/// The most routes that one alert may reach. Each of its changes and flushes visits all of them.
+const REACHED_MAX: usize = 1000;
 
 pub use crate::rules::NOTIFY_LABEL;
 
@@ -123,32 +125,41 @@ impl RoutingTree {
         self.route_indices(labels, &mut 0).into_iter().map(|index| &self.nodes[index]).collect()
     }
 
-    /// The same as indexes into [`RoutingTree::nodes`]. Adds the cost of matching to `steps`.
+    /// The same as indexes into [`RoutingTree::nodes`], for an alert that cannot be rejected: if matching takes too long, it goes to the root.
     pub fn route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Vec<usize> {
+        self.try_route_indices(labels, steps).unwrap_or_else(|TooMuchWork| vec![0])
+    }
+
+    /// The same for a new alert. Both add the cost of matching to `steps`.
+    pub fn try_route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Result<Vec<usize>, TooMuchWork> {
         if let Some(index) = labels.find(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
-            return vec![*index];
+            return Ok(vec![*index]);
         }
         let mut found = Vec::new();
-        self.descend(0, labels, &mut found, steps);
-        found
+        Work::for_config(steps, |work| self.descend(0, labels, &mut found, work))?;
+        Ok(found)
     }
 
     /// Depth first; the first child that matches ends the search unless it continues. Returns whether the node matches.
-    fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>, steps: &mut u64) -> bool {
+    fn descend(&self, index: usize, labels: &LabelSet, found: &mut Vec<usize>, work: &mut Work) -> Result<bool, TooMuchWork> {
         let node = &self.nodes[index];
-        if !all_match_counting(&node.matchers, labels, steps) {
-            return false;
+        work.spend(1)?;
+        if !all_match_within(&node.matchers, labels, work)? {
+            return Ok(false);
         }
         let before = found.len();
         for child in &node.children {
-            if self.descend(*child, labels, found, steps) && !self.nodes[*child].continues {
+            if self.descend(*child, labels, found, work)? && !self.nodes[*child].continues {
                 break;
             }
         }
         if found.len() == before {
+            // For `Node::group_pairs`.
+            let names = if let GroupBy::Labels(names) = &node.group_by { names.len() } else { 1 };
+            work.spend(names * labels.len())?;
             found.push(index);
         }
-        true
+        if found.len() > REACHED_MAX { Err(TooMuchWork) } else { Ok(true) }
     }
 }
 
@@ -239,5 +250,21 @@ receivers: [{name: a}]",
         let tree = tree("route: {receiver: a, routes: [{matchers: [], receiver: a}]}\nreceivers: [{name: a}, {name: b}]");
         assert_eq!(tree.route(&labels(&[(NOTIFY_LABEL, "b")]))[0].receiver, "b");
         assert_eq!(tree.route(&labels(&[(NOTIFY_LABEL, "unknown")]))[0].receiver, "a");
+    }
+
+    #[test]
+    fn matching_one_alert_against_the_routes_is_limited() {
+        let tree = tree(&format!("route: {{receiver: a, routes: [{}]}}\nreceivers: [{{name: a}}]", "{matchers: [l=~.*x]},".repeat(1000)));
+        let routes = |bytes: usize| tree.try_route_indices(&labels(&[("l", &"y".repeat(bytes))]), &mut 0);
+        assert_eq!((routes(1000), routes(60_000)), (Ok(vec![0]), Err(TooMuchWork)));
+        assert_eq!(tree.route_indices(&labels(&[("l", &"y".repeat(60_000))]), &mut 0), [0]);
+    }
+
+    #[test]
+    fn one_alert_reaches_a_limited_number_of_routes() {
+        let tree =
+            |routes| tree(&format!("route: {{receiver: a, routes: [{}]}}\nreceivers: [{{name: a}}]", "{continue: true},".repeat(routes)));
+        let reached = |routes: usize| tree(routes).try_route_indices(&labels(&[]), &mut 0).map(|found| found.len());
+        assert_eq!((reached(REACHED_MAX), reached(REACHED_MAX + 1)), (Ok(REACHED_MAX), Err(TooMuchWork)));
     }
 }

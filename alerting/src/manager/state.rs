@@ -7,7 +7,7 @@ use super::alert::Alert;
 use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
-use super::notification::NotificationId;
+use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::quota::Quota;
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
@@ -32,6 +32,8 @@ const OVERDUE_AT_ONCE: usize = 100;
 /// notification. If the commit fails, another leader may be active, so it drops the manager and loads it again when it next becomes leader.
 pub struct Manager {
     pub(super) current: Snapshot,
+    /// Those of `current`, shared with the notifications in flight.
+    pub(super) templates: CurrentTemplates,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
@@ -54,6 +56,7 @@ impl Manager {
     /// An empty manager.
     pub fn new(setup: Setup, now_ms: i64) -> Self {
         Manager {
+            templates: CurrentTemplates::new(Arc::clone(&setup.templates)),
             current: Snapshot::new(setup),
             groups: BTreeMap::new(),
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
@@ -118,6 +121,7 @@ impl Manager {
     /// Applies a new configuration. Alerts, silences, flush schedules and the notification log are kept.
     pub fn reload(&mut self, setup: Setup, now_ms: i64) {
         self.current.tree = Arc::new(RoutingTree::new(&setup.config));
+        self.templates.replace(Arc::clone(&setup.templates));
         self.current.setup = setup;
         self.regroup(now_ms);
     }
@@ -429,7 +433,7 @@ pub struct CounterIncrements {
     pub muted: u64,
     /// Alerts evicted from the largest share to make room for a smaller one.
     pub alerts_dropped: u64,
-    /// Stored alerts that were routed again, and lacked quota for some of their groups or inhibition rules.
+    /// Alerts that were routed, and lacked quota or time for some of their groups or inhibition rules.
     pub partly_routed: u64,
 }
 

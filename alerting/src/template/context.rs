@@ -182,11 +182,11 @@ impl SharedBudget {
             limits.steps_max = limits.steps_max.min(SMALL_MESSAGE_BYTES / COPIED_BYTES_PER_STEP);
             limits.output_bytes_max = limits.output_bytes_max.min(SMALL_MESSAGE_BYTES / TEXT_COPIES);
         }
-        let work = Work::new(limits);
+        let work = Work { is_overdrawn: self.steps_left.get() == 0, ..Work::new(limits) };
         let rendered = render(&work);
         // Steps beyond the limit were not run, so they are not charged. The output is, because the caller keeps it in memory.
         let steps = work.steps.get().min(work.limits.steps_max + 1) + rendered.as_ref().map_or(0, String::len) / SCANNED_BYTES_PER_STEP;
-        self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps)));
+        self.steps_left.set(self.steps_left.get().min(allowed.saturating_sub(steps.max(work.compile_steps.get()))));
         if steps > allowed {
             return Err(format!("{TOO_MANY_STEPS} is left of the steps for all templates together; use fewer or simpler ones"));
         }
@@ -198,6 +198,10 @@ impl SharedBudget {
 pub struct Work {
     limits: Limits,
     steps: Cell<usize>,
+    /// Those of compiling, which are known only afterwards, and so may be far beyond the limit.
+    compile_steps: Cell<usize>,
+    /// Whether a [`SharedBudget`] is used up. Then only patterns that are sure to be small are compiled.
+    is_overdrawn: bool,
     expressions: RefCell<HashMap<String, SearchRegex>>,
 }
 
@@ -217,7 +221,7 @@ const EXPRESSIONS_MAX: usize = 100;
 
 impl Work {
     pub fn new(limits: Limits) -> Work {
-        Work { limits, steps: Cell::new(0), expressions: RefCell::default() }
+        Work { limits, steps: Cell::new(0), compile_steps: Cell::new(0), is_overdrawn: false, expressions: RefCell::default() }
     }
 
     pub fn limits(&self) -> &Limits {
@@ -292,8 +296,17 @@ impl Work {
             return Ok(expression.clone());
         }
         self.spend(EXPRESSION_STEPS + 20 * pattern.len())?;
-        let expression = SearchRegex::new(pattern).map_err(|error| error.to_string())?;
-        self.spend(expression.cost_bytes().max(expression.search_bytes()) / BYTES_PER_STEP)?;
+        let may_be_large = ["{", "\\p", "\\P", "(?"].iter().any(|part| pattern.contains(part));
+        if may_be_large && self.is_overdrawn {
+            self.spend(self.limits.steps_max + 1)?;
+        }
+        let expression = SearchRegex::new(pattern);
+        let of_failure = if may_be_large { go_regex::COMPILED_BYTES_MAX } else { 0 };
+        let steps = expression.as_ref().map_or(of_failure, |it| it.cost_bytes().max(it.search_bytes())) / BYTES_PER_STEP;
+        self.compile_steps.set(self.compile_steps.get() + steps);
+        let spent = self.spend(steps);
+        let expression = expression.map_err(|error| error.to_string())?;
+        spent?;
         if known.len() >= EXPRESSIONS_MAX {
             known.clear();
         }
@@ -304,5 +317,19 @@ impl Work {
     /// The error for output that is too long.
     pub fn too_long(&self) -> String {
         format!("{TEXT_TOO_LONG} {} bytes", self.limits.output_bytes_max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_that_fail_to_compile_use_up_a_shared_budget() {
+        let budget = SharedBudget::for_small_message();
+        let compile = |pattern: &str| budget.run(1000, Limits::default(), |work| work.compiled(pattern).map(|_| String::new()));
+        assert!(compile("a{2}").is_ok_and(|compiled| compiled.is_ok()));
+        (0..20).for_each(|_| drop(compile("a{1001}")));
+        assert!(compile("a{2}").is_err() && compile("a+").is_ok_and(|compiled| compiled.is_ok()));
     }
 }

@@ -469,3 +469,48 @@ fn the_time_intervals_of_a_route_are_bounded() {
     assert!(config(50).is_ok());
     assert!(config(100).unwrap_err().to_string().contains("ranges together"));
 }
+
+#[test]
+fn expired_silences_count_with_the_caches_of_their_patterns() {
+    let mut world = World::new(CONFIG);
+    for _ in 0..30 {
+        let id = mute(&mut world, &vec!["a=~.*a.{9}x"; 100].join(",")).1["silenceID"].as_str().unwrap().to_owned();
+        assert_eq!(world.call("a", "DELETE", &format!("/silence/{id}"), &Value::Null).0, 200);
+    }
+    let kept = world.get("/silences").1.as_array().unwrap().len();
+    assert!((1..=5).contains(&kept), "{kept} silences of 13 MiB");
+}
+
+fn webhook_with(settings: &str) -> String {
+    format!("route: {{receiver: a}}\nreceivers: [{{name: a, webhook_configs: [{{url: 'http://hook.test', {settings}}}]}}]")
+}
+
+#[test]
+fn the_name_of_a_header_counts_once_for_each_value() {
+    for (values, is_accepted) in [(10, true), (2000, false)] {
+        let (name, list) = ("h".repeat(900), "a,".repeat(values));
+        let proxy = format!("proxy_url: 'http://proxy.test', proxy_connect_header: {{{name}: [{list}]}}");
+        for http in [format!("http_headers: {{{name}: {{values: [{list}]}}}}"), proxy] {
+            let error = Config::parse("test", &webhook_with(&format!("http_config: {{{http}}}"))).err().map(|error| error.to_string());
+            assert!(if is_accepted { error.is_none() } else { error.as_ref().is_some_and(|it| it.contains("1 MiB")) }, "{error:?}");
+        }
+    }
+}
+
+#[test]
+fn a_configuration_that_indentation_multiplies_is_not_printed() {
+    let lines = format!("[&lines \"{}a\"{}]", "a\\L".repeat(10_000), ",*lines".repeat(40));
+    let payload = format!("payload: {}{lines}{}", "{k: ".repeat(50), "}".repeat(50));
+    let printed = Config::parse("test", &webhook_with(&payload)).unwrap().print();
+    assert!(printed.starts_with("# The configuration is not shown"), "{} bytes", printed.len());
+}
+
+#[test]
+fn an_alert_that_reaches_too_many_routes_is_refused_unless_a_rule_sends_it() {
+    let routes = "{receiver: other, continue: true},".repeat(1001);
+    let mut world = World::new(&format!("route: {{receiver: root, routes: [{routes}]}}\nreceivers: [{{name: root}}, {{name: other}}]"));
+    assert!(post(&mut world, Sender::client("a"), [alert(&[("alertname", "A")], NEAR_MS)])[0].contains("too many routes"));
+    assert_eq!(post(&mut world, Sender::RULES, [alert(&[("alertname", "A")], NEAR_MS)]), [""; 0]);
+    assert_eq!(world.manager.take_increments().partly_routed, 1);
+    assert_eq!(world.get("/alerts").1[0]["receivers"][0]["name"], "root");
+}

@@ -81,7 +81,9 @@ fn a_payload_that_fails_only_with_max_alerts_gets_the_default_text() {
 #[test]
 fn the_default_text_needs_no_template_and_is_none() {
     let mut fires = notification("slack_configs", "{api_url: 'http://a.test', channel: '#{{ .CommonLabels.severity }}'}", false);
-    fires.world.templates = Arc::new(default_templates([("own", r#"{{ define "__subject" }}{{ index .Alerts 7 }}{{ end }}"#)]).unwrap());
+    fires.world.templates = alerting::manager::notification::CurrentTemplates::new(Arc::new(
+        default_templates([("own", r#"{{ define "__subject" }}{{ index .Alerts 7 }}{{ end }}"#)]).unwrap(),
+    ));
     Arc::make_mut(&mut fires.alerts[0].alert).annotations.put("summary", "{{ \"a\" }} \\ ä\n`".to_owned());
     let message = last_body(&send(fires, Vec::new()).0);
     assert_eq!((&message["channel"], &message["attachments"][0]["title"]), (&json!("#critical"), &json!("[FIRING:1] Disk critical")));

@@ -157,6 +157,17 @@ pub fn is_reserved_header(name: &str) -> bool {
     RESERVED_HEADERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(name))
 }
 
+/// Limit on the settings of one client. Every client has a copy of its settings, and every request one of each header's name per value.
+const SETTINGS_BYTES_MAX: usize = 1 << 20;
+
+fn check_size(fields: &Fields<'_>, names: &[&'static str]) -> Result<(), YamlError> {
+    let sizes = names.iter().map(|name| (fields.expanded_bytes(name), *name));
+    match sizes.clone().max().filter(|_| sizes.map(|(bytes, _)| bytes).sum::<usize>() > SETTINGS_BYTES_MAX) {
+        Some((_, name)) => Err(fields.error(name, "the HTTP client's settings take more than 1 MiB; shorten this field, or use a file")),
+        None => Ok(()),
+    }
+}
+
 /// Rejects a value that is given both inline and as a file.
 fn one_of(fields: &Fields<'_>, text: &'static str, text_given: bool, file: &'static str, file_given: bool) -> Result<(), YamlError> {
     let both = text_given && file_given;
@@ -185,6 +196,7 @@ impl OAuth2 {
 
 impl Check for HttpConfig {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
+        check_size(fields, &["basic_auth", "authorization", "oauth2", "bearer_token", "bearer_token_file", "tls_config", "http_headers"])?;
         let has_token = (!self.bearer_token.is_zero(), !self.bearer_token_file.is_zero());
         one_of(fields, "bearer_token", has_token.0, "bearer_token_file", has_token.1)?;
         let ways = [
@@ -209,6 +221,7 @@ impl Check for HttpConfig {
 
 impl Check for ProxyConfig {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
+        check_size(fields, &["proxy_url", "no_proxy", "proxy_connect_header"])?;
         let has_url = !self.proxy_url.is_zero();
         if self.proxy_from_environment && (has_url || !self.no_proxy.is_empty()) {
             let message = "proxy_from_environment takes proxy and exceptions from the environment; delete proxy_url and no_proxy, or it";

@@ -149,7 +149,9 @@ impl Builder {
 
     fn end(&mut self) -> Result<(), YamlError> {
         let Some(open) = self.open.pop() else { return Ok(()) };
-        let kind = if open.is_map { map(open.values)? } else { Kind::List(open.values.into()) };
+        let mut copied = 0;
+        let kind = if open.is_map { map(open.values, &mut copied)? } else { Kind::List(open.values.into()) };
+        self.count(copied, open.position)?;
         self.add(Node { position: open.position, kind }, open.anchor, open.nodes_before, open.height + 1);
         Ok(())
     }
@@ -181,7 +183,8 @@ fn scalar(text: &str, is_plain: bool, tag: &str) -> Result<Kind, &'static str> {
 }
 
 /// Builds a map from alternating keys and values. Its own keys override merged ones, and earlier merged ones override later ones.
-fn map(values: Vec<Node>) -> Result<Kind, YamlError> {
+/// Merged entries are copies, at every level of merging: `copied` gets their size in nodes.
+fn map(values: Vec<Node>, copied: &mut usize) -> Result<Kind, YamlError> {
     let mut entries: Vec<(Key, Node)> = Vec::with_capacity(values.len() / 2);
     let mut merged = Vec::new();
     let mut lines = HashMap::new();
@@ -197,6 +200,7 @@ fn map(values: Vec<Node>) -> Result<Kind, YamlError> {
         }
         entries.push((Key { position: key.position, name }, value));
     }
+    *copied = merged.iter().map(|(key, _)| 2 + key.name.len() / BYTES_PER_NODE).sum();
     let mut known: HashSet<String> = lines.into_keys().collect();
     entries.extend(merged.into_iter().filter(|(key, _)| known.insert(key.name.clone())));
     Ok(Kind::Map(entries.into()))

@@ -54,6 +54,16 @@ impl<'n> Fields<'n> {
         self.node.get(name).is_some_and(|node| !node.is_null() && node.elements().is_some_and(<[Node]>::is_empty))
     }
 
+    /// The size of a field's value in bytes, with the keys above each of its scalars counted again for it.
+    pub fn expanded_bytes(&self, name: &str) -> usize {
+        fn bytes(node: &Node, keys: usize) -> usize {
+            let elements = node.elements().unwrap_or_default().iter().map(|element| bytes(element, keys));
+            let entries = node.entries().unwrap_or_default().iter().map(|(key, value)| bytes(value, keys + key.name.len()));
+            size_of::<Node>() + keys + node.as_text().map_or(0, str::len) + elements.chain(entries).sum::<usize>()
+        }
+        self.node.get(name).map_or(0, |node| bytes(node, 0))
+    }
+
     /// An error at a field if it is written, else at the section.
     pub fn error(&self, name: &str, message: impl Into<String>) -> YamlError {
         let entry = self.node.entries().unwrap_or_default().iter().find(|(key, _)| key.name == name);

@@ -173,3 +173,11 @@ proptest! {
         let _ = parse(&text);
     }
 }
+
+#[test]
+fn merged_entries_count_at_every_level() {
+    let entries: String = (0..5000).map(|number| format!("k{number}: 1, ")).collect();
+    let merged = |levels: usize| format!("{}{{{entries}}}{}", "{<<: ".repeat(levels), "}".repeat(levels));
+    assert_eq!(parse(&merged(3)).unwrap().entries().unwrap().len(), 5000);
+    assert!(refusal(&merged(50)).contains("the document has more than"));
+}

@@ -12,7 +12,7 @@ use crate::manager::documents::AlertRecord;
 use crate::manager::intake::Batch;
 use crate::manager::labels::{label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
-use crate::manager::notification::{Notification, NotificationId, TemplateContext, notified_alerts};
+use crate::manager::notification::{CurrentTemplates, Notification, NotificationId, TemplateContext, notified_alerts};
 use crate::manager::notification_log::Reason;
 use crate::manager::quota::Sender;
 use crate::manager::routing::{NOTIFY_LABEL, Node};
@@ -211,7 +211,11 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Gettab
         memory: Default::default(),
         fallback_reason: None,
         text_fault: None,
-        world: TemplateContext { templates: setup.templates.clone(), external_url: setup.external_url.clone(), now_ms },
+        world: TemplateContext {
+            templates: CurrentTemplates::new(setup.templates.clone()),
+            external_url: setup.external_url.clone(),
+            now_ms,
+        },
     };
     notification.rendered_route_labels(budget)
 }

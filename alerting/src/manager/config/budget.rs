@@ -67,7 +67,8 @@ impl Budget {
             return Ok(matcher);
         }
         let matcher = new_matcher(name, operator, value)?;
-        self.search_bytes += matcher.regex().map_or(0, |regex| regex.cost_bytes() - regex.memory_bytes());
+        let usual_bytes = matcher.regex().map_or(0, |regex| regex.cost_bytes() - regex.memory_bytes());
+        self.search_bytes += matcher.cost().map_or(0, |cost| cost.cache_bytes).max(usual_bytes);
         self.matcher_bytes(pattern_bytes(&matcher).max(PATTERN_BYTES_MIN))?;
         self.compiled.insert(value.to_owned(), matcher.clone());
         Ok(matcher)

@@ -67,6 +67,8 @@ pub struct Config {
     pub route: Route,
     pub inhibit_rules: Vec<InhibitRule>,
     pub receivers: Vec<Receiver>,
+    /// The position of each receiver, by its name.
+    receiver_positions: BTreeMap<String, usize>,
     /// Glob patterns of template files, as written.
     pub templates: Vec<String>,
     /// From `time_intervals` and `mute_time_intervals`.
@@ -119,6 +121,7 @@ impl Config {
             return Ok(name);
         }
         let (receiver, budget) = self.read_direct(&name, address)?;
+        self.receiver_positions.insert(receiver.name.clone(), self.receivers.len());
         self.receivers.push(receiver);
         self.budget = budget;
         Ok(name)
@@ -148,7 +151,7 @@ impl Config {
     }
 
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
-        self.receivers.iter().find(|receiver| receiver.name == name)
+        self.receivers.get(*self.receiver_positions.get(name)?)
     }
 
     /// A receiver, its fallback receiver, the fallback receiver of that, and so on. Empty for an unknown name.
@@ -194,15 +197,37 @@ impl Config {
         if !self.time_intervals.is_empty() {
             add("time_intervals", Value::Sequence(self.time_intervals.iter().map(interval).collect()));
         }
-        // Invariant: maps with text as keys can always be written.
-        let text = serde_yaml_ng::to_string(&map).unwrap_or_default();
+        let mut printed = Printed(Vec::new());
+        let text = serde_yaml_ng::to_writer(&mut printed, &map).ok().and_then(|()| String::from_utf8(printed.0).ok());
+        let text = text.unwrap_or_else(|| format!("# The configuration is not shown: it has more than {} MiB.\n", PRINTED_BYTES_MAX >> 20));
         OWN_FIELDS.iter().fold(text, |text, name| text.replace(&format!("'#{name}':"), &format!("# {name}:")))
+    }
+}
+
+/// Limit on a printed configuration. Every line of a value repeats the indentation, so it can be forty times what was read.
+const PRINTED_BYTES_MAX: usize = 32 << 20;
+
+/// Fails beyond [`PRINTED_BYTES_MAX`].
+struct Printed(Vec<u8>);
+
+impl std::io::Write for Printed {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.write(&bytes[..bytes.len().min(PRINTED_BYTES_MAX - self.0.len())])
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
     }
 }
 
 /// Whether a string is a webhook URL or an email address, rather than a receiver's name.
 pub fn is_address(text: &str) -> bool {
     text.contains("://") || text.contains('@')
+}
+
+/// The part of a [`direct_name`] that names the host; any other name as it is.
+pub fn host_or_name(receiver: &str) -> &str {
+    receiver.split_once("/…").map_or(receiver, |(origin, _)| origin)
 }
 
 /// The name of a receiver that was created from an address. Anyone who knows a webhook URL can post to it, so only the host is shown. The
@@ -293,7 +318,9 @@ fn read(text: &str, context: &Context) -> Result<Config, YamlError> {
     let mut left_out = context.take_unknown();
     left_out.sort_by_key(|error| error.position);
     left_out.dedup();
-    Ok(Config { global, route, inhibit_rules, receivers, templates, time_intervals, warnings, left_out, budget: budget.without_patterns() })
+    let (receiver_positions, budget) =
+        (receivers.iter().map(|receiver| receiver.name.clone()).zip(0..).collect(), budget.without_patterns());
+    Ok(Config { global, route, inhibit_rules, receivers, receiver_positions, templates, time_intervals, warnings, left_out, budget })
 }
 
 /// Sections for Alertmanager features that Tern implements differently. Only their field names are checked.

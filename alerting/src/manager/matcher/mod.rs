@@ -87,6 +87,11 @@ pub fn pattern_bytes(matcher: &Matcher) -> usize {
     matcher.regex().map_or(0, |regex| regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps() / PARSE_STEPS_PER_BYTE))
 }
 
+/// [`pattern_bytes`], and what its searches may add and keep.
+pub fn used_pattern_bytes(matcher: &Matcher) -> usize {
+    pattern_bytes(matcher) + matcher.cost().map_or(0, |cost| cost.cache_bytes)
+}
+
 /// The steps per byte of a value for its regular expression; 0 without one.
 pub fn steps_per_byte(matcher: &Matcher) -> usize {
     matcher.cost().map_or(0, |cost| cost.steps_per_byte)
@@ -126,18 +131,7 @@ pub fn all_match(matchers: &[Matcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
 }
 
-/// [`all_match`] for the configuration's matchers, which have to run. Adds their cost to `taken`.
-pub fn all_match_counting(matchers: &[Matcher], labels: &LabelSet, taken: &mut u64) -> bool {
-    *taken += 1;
-    matchers.iter().all(|matcher| {
-        let value = labels.get(&matcher.name);
-        *taken = taken.saturating_add(steps(matcher, value) as u64);
-        matcher.matches(value)
-    })
-}
-
-/// [`all_match`] for client-supplied matchers. Fails before a matcher would exceed the remaining steps. Matchers without a regular
-/// expression run first.
+/// Like [`all_match`], but fails before a matcher would exceed the remaining steps. Matchers without a regular expression run first.
 pub fn all_match_within(matchers: &[Matcher], labels: &LabelSet, work: &mut Work) -> Result<bool, TooMuchWork> {
     work.spend(matchers.len())?;
     let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.op.is_regex() == wanted);
@@ -202,7 +196,7 @@ impl PatternBudget {
         let estimate = compile_bytes(text);
         self.spend(estimate)?;
         let matcher = make()?;
-        self.spend(pattern_bytes(&matcher).saturating_sub(estimate))?;
+        self.spend(used_pattern_bytes(&matcher).saturating_sub(estimate))?;
         Ok(matcher)
     }
 
@@ -279,7 +273,7 @@ mod tests {
         let mut budget = PatternBudget::default();
         let matcher = budget.compile(&class, || new_matcher("a", MatchOp::Regex, &class)).unwrap();
         assert!(pattern_bytes(&matcher) > 4 * compile_bytes(&class));
-        assert_eq!(budget.0, pattern_bytes(&matcher));
+        assert_eq!(budget.0, used_pattern_bytes(&matcher));
     }
 
     #[test]

@@ -23,6 +23,15 @@ impl Work {
         Ok(())
     }
 
+    /// Runs `task` with the limit for matching one alert against the routes, or against the inhibition rules. Adds what it took to `taken`.
+    pub fn for_config<T>(taken: &mut u64, task: impl FnOnce(&mut Work) -> T) -> T {
+        const STEPS_MAX: usize = 30_000_000;
+        let mut work = Work::new(STEPS_MAX);
+        let result = task(&mut work);
+        *taken += (STEPS_MAX - work.steps_left) as u64;
+        result
+    }
+
     pub fn steps_left(&self) -> usize {
         self.steps_left
     }

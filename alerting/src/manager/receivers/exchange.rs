@@ -112,8 +112,9 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
+    /// `None` if the body is no JSON, or far larger than a service's answer.
     pub fn json(&self) -> Option<Value> {
-        serde_json::from_slice(&self.body).ok()
+        model::json::is_small_tree(&self.body).then(|| serde_json::from_slice(&self.body).ok())?
     }
 
     /// The beginning of the body, for errors.

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use model::json::{OBJECT_BYTES, VALUE_BYTES, tree_bytes};
 use model::labels::LabelSet;
 use serde_json::Value as Json;
 use yaml::setting::{FilePath, Setting};
@@ -17,11 +18,6 @@ use super::exchange::refused;
 
 /// The prefix of the error when a template fails.
 pub const TEMPLATE_FAILED: &str = "template: ";
-
-/// The memory of the parts of a JSON tree, including their copy in the request body.
-const OBJECT_BYTES: usize = 1280;
-const ARRAY_BYTES: usize = 256;
-const VALUE_BYTES: usize = 96;
 
 /// Reads a secret file. This module trims the content.
 pub type ReadFile<'a> = &'a dyn Fn(&str) -> Result<String, String>;
@@ -81,13 +77,7 @@ impl<'a> Texts<'a> {
     /// Parses a text, if it is JSON. The tree may be a hundred times as large, and is charged first.
     pub fn json(&self, text: &str) -> Result<Option<Json>, Outcome> {
         if text.trim_start().starts_with(['{', '[']) {
-            let part_bytes = |byte: u8| match byte {
-                b'{' => OBJECT_BYTES,
-                b'[' => ARRAY_BYTES,
-                b',' | b':' => VALUE_BYTES,
-                _ => 0,
-            };
-            self.budget.hold(text.bytes().map(part_bytes).sum()).map_err(template_failed)?;
+            self.budget.hold(tree_bytes(text.as_bytes())).map_err(template_failed)?;
         }
         Ok(serde_json::from_str(text).ok())
     }

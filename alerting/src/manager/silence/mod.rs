@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::index::{SilenceSet, Silences};
 
 use super::labels::{json_bytes, pairs_bytes};
-use super::matcher::{fixed_steps, pattern_bytes, steps_per_byte};
+use super::matcher::{fixed_steps, steps_per_byte, used_pattern_bytes};
 use super::quota::{Claim, Sender};
 
 /// How long an expired silence is kept, in milliseconds.
@@ -104,7 +104,7 @@ impl Silence {
         let part = |amount: usize, most: usize| amount.saturating_mul(SILENCES_BYTES_MAX / most);
         let matchers = sum(|matcher| json_bytes(&matcher.name) + json_bytes(&matcher.value) + MATCHER_BYTES);
         let text = matchers + pairs_bytes(self.annotations.iter()) + json_bytes(&self.comment) + json_bytes(&self.created_by);
-        let kept = sum(pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
+        let kept = sum(used_pattern_bytes).max(part(SILENCE_BYTES + text, SILENCES_STORED_BYTES_MAX));
         if self.ends_ms <= now_ms {
             return kept;
         }
