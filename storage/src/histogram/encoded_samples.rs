@@ -40,6 +40,9 @@ pub(crate) struct EncodedSamples {
 /// Reads a record from the database again; `None` if it is gone.
 pub(crate) type Reread = Box<dyn Fn() -> Result<Option<Vec<u8>>> + Send + Sync>;
 
+/// Decodes the outline of one sample.
+pub(crate) type LazyOutline<'a> = dyn FnMut() -> Result<Outline> + 'a;
+
 /// Consecutive chunks.
 enum Record {
     Held(Box<[u8]>),
@@ -171,19 +174,26 @@ impl EncodedSamples {
         Ok(())
     }
 
-    /// Moves to the columns those samples for which `value_of`, given a time and an outline, has a value.
+    /// Moves to the columns those samples for which `value_of`, given a time, has a value. It may ask for the sample's outline, which
+    /// can take a millisecond for each chunk.
     pub fn extract(
         &mut self,
-        value_of: impl Fn(i64, Outline) -> Option<f64>,
+        value_of: impl Fn(i64, &mut LazyOutline) -> Result<Option<f64>>,
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) -> Result<()> {
         let mut reader = ChunkReader::new(&self.records);
         for rows in std::mem::take(&mut self.rows).chunk_by(|left, right| left.chunk == right.chunk) {
             let chunk = &self.chunks[rows[0].chunk as usize];
-            let outlines = chunk::outlines(reader.bytes(chunk)?, chunk.base_ms)?;
+            let mut outlines = Vec::new();
             for row in rows {
-                if let Some(value) = value_of(row.time_ms, outlines[row.row as usize]) {
+                let mut outline = || -> Result<Outline> {
+                    if outlines.is_empty() {
+                        outlines = chunk::outlines(reader.bytes(chunk)?, chunk.base_ms)?;
+                    }
+                    Ok(outlines[row.row as usize])
+                };
+                if let Some(value) = value_of(row.time_ms, &mut outline)? {
                     timestamps.push(row.time_ms);
                     values.push(value);
                 } else {

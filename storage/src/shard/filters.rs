@@ -76,7 +76,7 @@ impl<'a> Filter<'a> {
         let (timestamps, values) = Default::default();
         // The sum of a stale histogram is the stale marker of floats.
         let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
-        let reader = reader.outlines_as(Box::new(|_, _, outline| Some(outline.sum)));
+        let reader = reader.outlines_as(Box::new(|_, _, outline| Ok(Some(outline()?.sum))));
         Self { state, columns, reader, timestamps, values }
     }
 

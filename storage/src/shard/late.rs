@@ -10,13 +10,15 @@ use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram::{self, Encoded, size_class};
-use crate::index::day_of;
+use crate::index::{MetricId, day_of};
 use crate::labels::SeriesId;
 use crate::rollup::Resolution;
 use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
-use crate::state_db::keys::bucket_of;
+use crate::state_db::keys::{TimeBucket, bucket_of};
+use crate::state_db::window::NextSeries;
+use crate::waiting::block_in_place;
 
 impl ShardState {
     /// Counts the float samples in hours for which their series already has an aggregate. An aggregate cannot tell whether it includes a
@@ -60,22 +62,38 @@ impl ShardState {
             late.map(|&(series, time)| (bucket_of(time), metric(series), series, time)).collect()
         };
         late.sort_unstable();
+        // The first lookup after many entries without one is on an async worker.
+        if late.is_empty() { Ok(()) } else { block_in_place(|| self.read_late(&late, columns, policy, sealed)) }
+    }
+
+    /// `late` is sorted.
+    fn read_late(
+        self: &Arc<Self>,
+        late: &[(TimeBucket, MetricId, SeriesId, i64)],
+        columns: &Columns,
+        policy: ConflictPolicy,
+        sealed: &mut SealedValues,
+    ) -> Result<()> {
         // Where the last write wins, a value that cannot be read is simply replaced.
         let reader = Reader::new(Arc::clone(self), policy == ConflictPolicy::LastWriteWins)
             .histograms_as(|stored| histogram::sized_placeholder_of(&stored.encoded()));
         let sizes = histogram_sizes(columns);
         let mut reader = reader.outlines_as(Box::new(move |series, time_ms, outline| {
-            sizes
-                .get(&(series, time_ms))
-                .is_none_or(|bytes| size_class(*bytes) < size_class(outline.bytes_min))
-                .then(|| histogram::mark_of_place(0))
+            let differs = match sizes.get(&(series, time_ms)) {
+                Some(bytes) => size_class(*bytes) < size_class(outline()?.bytes_min),
+                None => true,
+            };
+            Ok(differs.then(|| histogram::mark_of_place(0)))
         }));
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
             // The same range for all, so that the reader moves forward through each table.
             let times = || bucket.iter().map(|sample| sample.3);
             let (start_ms, end_ms) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
-            for samples in bucket.chunk_by(|left, right| left.2 == right.2) {
+            let of_series = bucket.chunk_by(|left, right| left.2 == right.2);
+            let all: Arc<[SeriesId]> = of_series.clone().map(|samples| samples[0].2).collect();
+            reader.read_ahead(NextSeries::of(&all, 0..all.len()));
+            for samples in of_series {
                 let series = samples[0].2;
                 reader.read_at(
                     series,

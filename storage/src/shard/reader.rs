@@ -14,8 +14,7 @@ use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
-use crate::histogram::chunk::Outline;
-use crate::histogram::{self, Encoded, EncodedSamples};
+use crate::histogram::{self, Encoded, EncodedSamples, LazyOutline};
 use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
@@ -46,7 +45,7 @@ struct Found {
     of_outline: Option<Box<OutlineValue>>,
 }
 
-type OutlineValue = dyn Fn(SeriesId, i64, Outline) -> Option<f64> + Send + Sync;
+type OutlineValue = dyn Fn(SeriesId, i64, &mut LazyOutline) -> Result<Option<f64>> + Send + Sync;
 
 impl Found {
     /// The value that stands for a histogram.

@@ -23,6 +23,8 @@ use crate::state_db::sorted_table::SortedTable;
 const AHEAD_MIN: usize = 4;
 /// The read-ahead grows by this factor with each fetch.
 const AHEAD_GROWTH: usize = 4;
+/// It begins anew when a reader that does not know its next series has used less than one entry in so many: seeking is cheaper then.
+const FETCHED_PER_USED_MAX: usize = 10;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
 /// The most of the [`NextSeries`] that one fetch reads.
@@ -266,13 +268,17 @@ pub(crate) struct Window {
     ahead: usize,
     /// Where the next series probably begins in the buffer.
     next: usize,
+    /// How many entries the last fetch has buffered, and how many of them were read.
+    fetched: usize,
+    used: usize,
 }
 
 impl Window {
     /// A buffer that begins with `first..=last`.
     fn fetch(&mut self, from: Fetching, entries: &impl Entries, places: (ChunkPosition, ChunkPosition)) -> Result<Arc<ReadAheadBuffer>> {
         let (first, last) = places;
-        self.ahead = self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX);
+        let was_wasted = from.next.is_none() && std::mem::take(&mut self.used) * FETCHED_PER_USED_MAX < self.fetched;
+        self.ahead = if was_wasted { AHEAD_MIN } else { self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX) };
         // A reader without a cache may skip most of its next series: their summaries are cached instead.
         let count = if from.cache.is_some() { NEXT_SERIES_MAX } else { self.ahead.min(NEXT_SERIES_MAX) };
         let next = from.next.map(|next| &next[..next.len().min(count)]);
@@ -303,12 +309,13 @@ impl Window {
             Some(covering) => covering,
             None => (0, self.fetch(from, entries, (first, last))?),
         };
+        self.fetched = buffer.entries.len();
         let ReadAheadBuffer { bytes, entries: buffered, until, .. } = &**self.buffer.insert(buffer);
         self.next = position;
         let mut start = if position == 0 { 0 } else { buffered[position - 1].1 };
         for (place, end) in buffered[position..].iter().take_while(|(place, _)| *place <= last) {
             each(*place, &bytes[start..*end])?;
-            (start, self.next) = (*end, self.next + 1);
+            (start, self.next, self.used) = (*end, self.next + 1, self.used + 1);
         }
         let Some(rest) = until.filter(|until| *until <= last) else { return Ok(()) };
         let mut scan = from.rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
@@ -408,6 +415,21 @@ mod tests {
         let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain };
         window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
         assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
+    }
+
+    #[test]
+    fn the_read_ahead_grows_only_while_it_is_used() {
+        let (rocks, plain) = stored((0..250).map(|series| place(series, 0)), 1);
+        let largest_buffer = |step: usize| {
+            let (from, mut window) = (Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain }, Window::default());
+            let sorted = BTreeSet::from_iter((0..250).map(|series| place(series, 0)));
+            let sizes = sorted.into_iter().step_by(step).map(|first| {
+                window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
+                window.fetched
+            });
+            sizes.max()
+        };
+        assert!(largest_buffer(1) > Some(100) && largest_buffer(30) < Some(20));
     }
 
     #[test]
