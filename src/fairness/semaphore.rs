@@ -108,6 +108,11 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         self.state.lock().clients.get(client).is_some_and(|queue| queue.held > 0)
     }
 
+    /// Whether a client that holds no permit waits for one.
+    pub fn is_awaited(&self) -> bool {
+        self.state.lock().clients.values().any(|queue| queue.held == 0)
+    }
+
     /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
     fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();

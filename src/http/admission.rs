@@ -42,6 +42,8 @@ const QUEUED_BYTES: usize = 18 << 10;
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 /// A query that has been queued this long gets one attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
+/// One with longer parameters gets none.
+const ATTEMPT_BYTES_MAX: usize = 32 << 10;
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 
@@ -97,6 +99,8 @@ impl Lane {
 pub struct Lanes {
     query: Admission,
     query_attempt: Admission,
+    /// For queries that may be slow to parse, which cannot be cancelled.
+    parsing_attempt: Admission,
     bulk_read: Admission,
     federation: Admission,
     list: Admission,
@@ -114,6 +118,7 @@ impl Lanes {
         Lanes {
             query: Admission::new("queries (query.concurrency)", query.concurrency, query.timeout),
             query_attempt: Admission::for_attempts("queries (query.concurrency)", query.concurrency, query.timeout),
+            parsing_attempt: Admission::for_attempts("queries (query.concurrency)", query.concurrency, query.timeout),
             bulk_read: Admission::new("reads of whole series (bulk_read.concurrency)", bulk_read.concurrency, bulk_read.timeout),
             federation: Admission::new("federations (bulk_read.concurrency)", bulk_read.concurrency, bulk_read.timeout),
             list: Admission::new("requests for lists", 4, query.timeout),
@@ -179,17 +184,18 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     // Read the body first, so that a stalled upload holds no slot.
     let (mut parts, body) = request.into_parts();
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
-    let is_quick = matches!(lane, Lane::Query | Lane::Metadata) && read_if_quick(app, &mut parts, &body)?;
+    let may_attempt = matches!(lane, Lane::Query | Lane::Metadata) && parameter_bytes(&parts, &body) <= ATTEMPT_BYTES_MAX;
+    let is_quick = may_attempt && read_if_quick(app, &mut parts, &body)?;
     let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_inline: is_quick && lane == Lane::Query };
     let mut turn = pin!(admission.enter_evicting(&delivery.client, || app.read_budget.give_up_stalled_writer(admission.name())));
     let attempt = async {
         tokio::time::sleep(ATTEMPT_AFTER).await;
-        app.lanes.query_attempt.enter(&delivery.client).await
+        if is_quick { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt }.enter(&delivery.client).await
     };
     let mut attempt = tokio::select! {
         biased;
         admitted = &mut turn => return call.run(app, admitted?).await,
-        Ok(attempt) = attempt, if is_quick => attempt,
+        Ok(attempt) = attempt, if may_attempt => attempt,
     };
     // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
     // It succeeds only if its slot is free again in time: a response that is still being written would keep it while its client stalls.
@@ -228,13 +234,16 @@ async fn write(delivery: &Delivery, request: Request, next: Next) -> Response {
 /// Parses the parameters of a small request for its handler, and returns whether the query will parse quickly too. Regular expressions are
 /// slow to compile, unless the query is cached.
 fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, Failure> {
-    let body = body.bytes();
-    if body.len() + parts.uri.query().map_or(0, str::len) > QUICK_BYTES_MAX || !(body.is_empty() || has_form(parts)) {
+    if parameter_bytes(parts, body) > QUICK_BYTES_MAX || !(body.bytes().is_empty() || has_form(parts)) {
         return Ok(false);
     }
-    let params = Params::of_request(parts, body)?;
+    let params = Params::of_request(parts, body.bytes())?;
     parts.extensions.insert(params);
     Ok(!has_new_pattern(app, parts))
+}
+
+fn parameter_bytes(parts: &Parts, body: &Received) -> usize {
+    body.bytes().len() + parts.uri.query().map_or(0, str::len)
 }
 
 fn has_new_pattern(app: &App, parts: &Parts) -> bool {

@@ -13,6 +13,8 @@ use crate::system::mutex::Mutex;
 const BYTES_MAX: usize = 32 << 20;
 /// A generous estimate of a tree's memory per byte of query text.
 const BYTES_A_LETTER: usize = 64;
+/// A pattern keeps a cache of states for each thread that has searched with it at the same time as others; so many more are charged.
+const MORE_CACHES: usize = 2;
 
 /// The cache; one per node, so all queries are parsed with the same options.
 #[derive(Default)]
@@ -58,7 +60,7 @@ impl ParsedQueries {
 fn bytes_of(text: &str, tree: &Expr) -> usize {
     let selectors = tree.selectors();
     let patterns = selectors.iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-    text.len() * BYTES_A_LETTER + patterns.map(|pattern| pattern.cost_bytes()).sum::<usize>()
+    text.len() * BYTES_A_LETTER + patterns.map(|pattern| pattern.cost_bytes() + MORE_CACHES * pattern.usual_cache_bytes()).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -3,10 +3,14 @@
 //! The caller's slot does not bound it: that is free as soon as the caller gives up, while reading one series cannot be interrupted. So the
 //! work takes a slot here too. It holds the slot and a thread only while it computes, never while it waits for the caller. A caller reads its
 //! streams in any order, so an unread stream would otherwise block the one that the caller waits for.
+//!
+//! Work may keep a slot for as long as its read may take. So a client that has no slot, and gets none soon, may use one of a few
+//! for attempts. Work that takes long there is cancelled as soon as yet another client needs one.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 use futures::Stream;
 use tokio::runtime::Handle;
@@ -16,6 +20,11 @@ use crate::fairness::FairSemaphore;
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::shards::remote::status;
 use crate::system::blocking::spawn_blocking;
+
+/// How long a client without a slot waits for one before it makes an attempt, and how long that may take at least.
+const ATTEMPT_AFTER: Duration = Duration::from_millis(200);
+const ATTEMPT_TIME: Duration = Duration::from_secs(1);
+static ATTEMPTS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 
 pub type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -42,16 +51,38 @@ impl PeerRead {
         T: Send + 'static,
         W: FnOnce() -> Result<T, Status> + Send + 'static,
     {
-        let slot = tokio::time::timeout_at(self.deadline.at.into(), self.slots.acquire(self.client)).await;
-        let slot = slot.map_err(|_| Status::deadline_exceeded("query timed out in query queue"))?;
-        let slot = slot.map_err(|_| Status::unavailable("too many queries are waiting (query.concurrency)"))?;
-        let deadline = self.deadline.clone();
+        let attempt = async {
+            tokio::time::sleep(ATTEMPT_AFTER).await;
+            while self.slots.is_held_by(&self.client) {
+                tokio::time::sleep(ATTEMPT_AFTER).await;
+            }
+            ATTEMPTS.acquire(self.client).await
+        };
+        let (slot, is_attempt) = tokio::select! {
+            biased;
+            slot = self.slots.acquire(self.client) => (slot, false),
+            slot = attempt => (slot, true),
+            () = tokio::time::sleep_until(self.deadline.at.into()) => return Err(Status::deadline_exceeded("query timed out in query queue")),
+        };
+        let busy = || Status::unavailable("too many queries are waiting (query.concurrency)");
+        let (slot, deadline) = (slot.map_err(|_| busy())?, self.deadline.clone());
         let job = spawn_blocking(move || {
             let _slot = slot;
             deadline.check("reading for another node").map_err(status)?;
             work()
         });
-        job.await.map_err(|error| Status::internal(error.to_string()))?
+        let displaced = async {
+            tokio::time::sleep(ATTEMPT_TIME).await;
+            while !ATTEMPTS.is_awaited() {
+                tokio::time::sleep(ATTEMPT_AFTER).await;
+            }
+            self.deadline.is_canceled.store(true, Ordering::Relaxed);
+        };
+        tokio::select! {
+            biased;
+            done = job => done.map_err(|error| Status::internal(error.to_string()))?,
+            () = displaced, if is_attempt => Err(busy()),
+        }
     }
 
     /// Streams the frames that `open` returns. Each is computed in [`Self::run`], when the connection has room for it.
@@ -154,5 +185,30 @@ mod tests {
         assert!(slots.acquire(7).now_or_never().is_none());
         drop(end);
         assert!(read(&slots).run(|| Ok(())).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_slot_gets_an_attempt_even_if_others_take_long_with_theirs() {
+        let slots = FairSemaphore::new(1, usize::MAX);
+        let _all = [slots.acquire(1).await.expect("free"), slots.acquire(2).await.expect("reserved")];
+        let of_client = |client| PeerRead::new(Arc::clone(&slots), client, Instant::now() + Duration::from_secs(60));
+        let endless = async |client| {
+            let read = of_client(client);
+            let deadline = read.deadline.clone();
+            let work = move || -> Result<(), Status> {
+                loop {
+                    deadline.check("testing").map_err(status)?;
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+            };
+            read.run(work).await.map_err(|failure| failure.code())
+        };
+        let small = async {
+            tokio::time::sleep(ATTEMPT_AFTER).await;
+            of_client(6).run(|| Ok(7)).await.ok()
+        };
+        let displaced = futures::future::select_all([3, 4, 5].map(|client| Box::pin(endless(client))));
+        let ((displaced, ..), small) = tokio::join!(displaced, small);
+        assert_eq!((displaced, small), (Err(tonic::Code::Unavailable), Some(7)));
     }
 }

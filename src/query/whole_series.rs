@@ -118,7 +118,8 @@ impl WholeSeries {
         let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
         let several = if others.is_empty() { &[] } else { selectors };
         let sets = several.iter().map(|selector| MatcherSet { matchers: matchers_to_wire(selector) }).collect();
-        Ok(Some(Cursor::Remote(RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets), several.to_vec())))
+        let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets);
+        Ok(Some(Cursor::Remote(cursor, several.to_vec(), deadline.clone())))
     }
 }
 
@@ -126,17 +127,24 @@ impl WholeSeries {
 enum Cursor {
     Local(Box<OrderedCursor>),
     /// With the selectors to filter by, if there are several.
-    Remote(RemoteCursor, Vec<Vec<Matcher>>),
+    Remote(RemoteCursor, Vec<Vec<Matcher>>, QueryDeadline),
 }
 
 impl Cursor {
     fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         match self {
             Cursor::Local(cursor) => cursor.next(),
-            Cursor::Remote(cursor, selectors) => loop {
+            Cursor::Remote(cursor, selectors, deadline) => loop {
                 let Some(series) = cursor.next_stored()? else { return Ok(None) };
-                let passes = |matcher: &Matcher| matcher.matches(series.labels.get(&matcher.name));
-                if selectors.is_empty() || selectors.iter().any(|selector| selector.iter().all(passes)) {
+                let mut passes = selectors.is_empty();
+                for selector in selectors.iter() {
+                    deadline.check("matching series")?;
+                    passes = selector.iter().all(|matcher| matcher.matches(series.labels.get(&matcher.name)));
+                    if passes {
+                        break;
+                    }
+                }
+                if passes {
                     return Ok(Some(series));
                 }
             },

@@ -174,8 +174,8 @@ async fn a_selection_stops_when_its_client_leaves() -> TestResult {
         let (url, http) = (format!("http://{}{path}", cluster.node(1)?.http.address()), reqwest::Client::builder().no_proxy().build()?);
         let ask = |selector: &str, timeout| http.get(&url).query(&[(name, selector)]).timeout(timeout).send();
         assert!(ask(&selector, Duration::from_secs(2)).await.is_err_and(|error| error.is_timeout()), "{path}");
-        // A new pattern is never attempted ahead of the queue.
-        assert_eq!(ask(&format!("none{{l=~\"{path}\"}}"), Duration::from_secs(60)).await?.status(), 200, "{path}");
+        // A long query is never attempted ahead of the queue.
+        assert_eq!(ask(&format!("none{{l=\"{}\"}}", "x".repeat(33 << 10)), Duration::from_secs(60)).await?.status(), 200, "{path}");
     }
     cluster.finish()?;
     Ok(())

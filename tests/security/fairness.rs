@@ -60,14 +60,28 @@ async fn cheap_queries_pass_expensive_ones_of_their_own_client() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_cheap_query_with_a_new_pattern_passes_expensive_ones() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--query-concurrency", "1", "--query-timeout", "1h"]).await?;
+    let _expensive = hold(&cluster, 8, &format!("GET /api/v1/query?query={ENDLESS} HTTP/1.1\r\nhost: x\r\n\r\n"))?;
+    wait_for_running_query(&cluster).await?;
+    // An attempt that a busy machine cuts short waits for its turn, so several are made.
+    let paths = Vec::from_iter((0..40).map(|number| format!("/api/v1/labels?match[]={{a=~%22{number}.*%22}}")));
+    let cheap = paths.iter().map(|path| Box::pin(get_from(1, &cluster, path, &[])));
+    assert_eq!(futures::future::select_ok(cheap).await?.0, 200);
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn another_client_gets_a_place_also_behind_a_trusted_proxy() -> TestResult {
     let flags = ["--query-concurrency", "1", "--query-timeout", "1h", "--web-trusted-proxies", "127.0.0.1"];
     let cluster = Cluster::start_with(TERN, 1, &flags).await?;
     let _expensive = hold(&cluster, 8, &format!("GET /api/v1/query?query={ENDLESS} HTTP/1.1\r\nhost: x\r\n\r\n"))?;
     wait_for_running_query(&cluster).await?;
-    // With a new pattern a query is not attempted out of turn.
-    assert_eq!(get_from(2, &cluster, "/api/v1/query?query={a=~%22b.*%22}", &[]).await?, 200);
-    assert_eq!(get_from(1, &cluster, "/api/v1/query?query={a=~%22c.*%22}", &[("x-forwarded-for", "127.0.0.3")]).await?, 200);
+    // A long query is not attempted out of turn.
+    let long = format!("/api/v1/query?query={}", "a".repeat(33 << 10));
+    assert_eq!(get_from(2, &cluster, &long, &[]).await?, 200);
+    assert_eq!(get_from(1, &cluster, &long, &[("x-forwarded-for", "127.0.0.3")]).await?, 200);
     cluster.finish()?;
     Ok(())
 }

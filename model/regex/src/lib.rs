@@ -103,13 +103,37 @@ impl AnchoredRegex {
         self.parse_steps
     }
 
-    /// What to charge a request for this pattern: its memory, a byte for each step of parsing it, and a quarter of the memory to which
-    /// its two lazy DFAs may grow. Those stay small without repetitions, and for literals around `.*`.
+    /// What to charge a request for this pattern: its memory, a byte for each step of parsing it, and [`Self::usual_cache_bytes`].
     pub fn cost_bytes(&self) -> usize {
+        self.memory_bytes() + self.parse_steps + self.usual_cache_bytes()
+    }
+
+    /// An estimate of what one thread's searches keep: a state for each byte of the pattern. With repetitions, other than `.*` between
+    /// literals, it is at least a quarter of [`Self::cache_bytes_max`].
+    pub fn usual_cache_bytes(&self) -> usize {
         let pattern = self.pattern.replace("(?:", "(");
         let literals = pattern.replace(".*", "").replace(".+", "");
         let may_grow = pattern.contains(['*', '+', '?', '{']) && literals.contains(['*', '+', '?', '{', '.', '[', '|', '\\']);
-        self.memory_bytes() + self.parse_steps + if may_grow { dfa_bytes(self.pattern.len()) / 2 } else { 0 }
+        let states = if self.is_list() { 0 } else { self.pattern.len() };
+        let of_literals = (states * self.state_bytes()).min(dfa_bytes(self.pattern.len()));
+        of_literals.max(if may_grow { self.cache_bytes_max() / 4 } else { 0 })
+    }
+
+    /// Whether it is a plain list of values, as Grafana's variables make them. An index looks those up, and never searches with them.
+    pub fn is_list(&self) -> bool {
+        let unescaped = self.pattern.replace(r"\\", "").replace(r"\.", "").replace(r"\-", "").replace(r"\/", "");
+        !unescaped.contains(['.', '[', '*', '+', '?', '{', '^', '$', '\\']) && unescaped.matches('(').count() <= 1
+    }
+
+    /// About the memory of one state of the lazy DFA: a transition for each range of bytes that the pattern tells apart.
+    pub fn state_bytes(&self) -> usize {
+        const RANGES_OF_UTF8: usize = 16;
+        let mut is_used = [false; 256];
+        self.pattern.bytes().for_each(|byte| is_used[usize::from(byte)] = true);
+        // Escapes can name any byte.
+        let escapes = self.pattern.matches('\\').count();
+        let ranges = RANGES_OF_UTF8 + 2 * (escapes + is_used.into_iter().filter(|is_used| *is_used).count());
+        size_of::<u32>() * ranges.min(256).next_power_of_two()
     }
 
     /// The most memory that the lazy DFAs of one thread's searches may keep.
@@ -355,5 +379,16 @@ mod tests {
         assert_eq!(twice.replace("b", "$n").as_deref(), Some("b"));
         assert_eq!(regex.replace("xyz", "$1"), None);
         assert_eq!(regex.replace("ac", "[$2]").as_deref(), Some("[]"));
+    }
+
+    #[test]
+    fn the_states_of_a_literal_with_many_different_bytes_are_charged() {
+        let literal: String = ('0'..='9').chain('A'..='Z').chain('a'..='z').step_by(2).collect();
+        let (regex, value) = (AnchoredRegex::for_matching(&format!("{literal}.")).unwrap(), format!("{literal}x"));
+        let mut cache = regex.compiled.create_cache();
+        assert!(regex.compiled.search_half_with(&mut cache, &regex_automata::Input::new(&value)).is_some());
+        assert!(cache.memory_usage() < 2 * regex.usual_cache_bytes(), "{} bytes", cache.memory_usage());
+        assert!(AnchoredRegex::for_matching("node_cpu.*").unwrap().usual_cache_bytes() < 4 << 10);
+        assert_eq!(AnchoredRegex::for_matching(r"(a\.example:9100|b-1)").unwrap().usual_cache_bytes(), 0);
     }
 }

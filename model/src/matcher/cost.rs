@@ -19,8 +19,6 @@ const SHORT_LITERAL_BYTES: usize = 128;
 const CACHED_SIZE: usize = 8 << 10;
 /// What a branch costs for each byte when they do not.
 const BRANCH_STEPS: usize = 4;
-/// The memory of a cached state, roughly.
-const STATE_BYTES: usize = 128;
 
 /// The results of a static analysis of a regular expression.
 #[derive(Debug)]
@@ -58,8 +56,13 @@ impl PatternCost {
         let is_cached = (literals + 64).saturating_mul(branches.max(8)) <= CACHED_SIZE;
         let for_branches = if is_cached { 0 } else { BRANCH_STEPS * (branches + longest.min(SHORT_LITERAL_BYTES)) };
         let steps_per_byte = positions.saturating_mul(8).clamp(1, states) + for_size + for_branches;
-        let cached_states = (1 + literals) << positions.saturating_add(optional_parts(shape)).min(20);
-        PatternCost { prefix, infix, steps_per_byte, cache_bytes: cached_states.saturating_mul(STATE_BYTES).min(regex.cache_bytes_max()) }
+        let cached_states = all + ((1 + literals) << positions.saturating_add(optional_parts(shape)).min(20));
+        PatternCost {
+            prefix,
+            infix,
+            steps_per_byte,
+            cache_bytes: cached_states.saturating_mul(regex.state_bytes()).min(regex.cache_bytes_max()),
+        }
     }
 }
 

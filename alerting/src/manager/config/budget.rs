@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use model::matcher::{MatchOp, Matcher};
 use yaml::{Node, YamlError};
 
-use crate::manager::matcher::{new_matcher, pattern_bytes};
+use crate::manager::matcher::{cache_bytes, new_matcher, pattern_bytes};
 
 const BYTES_MAX: usize = 128 << 20;
 /// A value or a key, without its text.
@@ -67,8 +67,8 @@ impl Budget {
             return Ok(matcher);
         }
         let matcher = new_matcher(name, operator, value)?;
-        let usual_bytes = matcher.regex().map_or(0, |regex| regex.cost_bytes() - regex.memory_bytes());
-        self.search_bytes += matcher.cost().map_or(0, |cost| cost.cache_bytes).max(usual_bytes);
+        let usual_bytes = matcher.regex().map_or(0, |regex| regex.parse_steps() + regex.usual_cache_bytes());
+        self.search_bytes += cache_bytes(&matcher).max(usual_bytes);
         self.matcher_bytes(pattern_bytes(&matcher).max(PATTERN_BYTES_MIN))?;
         self.compiled.insert(value.to_owned(), matcher.clone());
         Ok(matcher)

@@ -78,7 +78,7 @@ pub fn matchers_json(matchers: &[Matcher]) -> serde_json::Value {
 /// Creates a matcher and computes its cost, so that matching does not have to. The errors are those of Go's `regexp`.
 pub fn new_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher, String> {
     let matcher = Matcher::new(operator, name, value).map_err(|error| error.to_string())?;
-    matcher.cost();
+    cache_bytes(&matcher);
     Ok(matcher)
 }
 
@@ -89,7 +89,13 @@ pub fn pattern_bytes(matcher: &Matcher) -> usize {
 
 /// [`pattern_bytes`], and what its searches may add and keep.
 pub fn used_pattern_bytes(matcher: &Matcher) -> usize {
-    pattern_bytes(matcher) + matcher.cost().map_or(0, |cost| cost.cache_bytes)
+    pattern_bytes(matcher) + cache_bytes(matcher)
+}
+
+/// What the searches of its regular expression may keep. A plain list is looked up instead, once this has been called.
+pub fn cache_bytes(matcher: &Matcher) -> usize {
+    let is_looked_up = matcher.regex().is_some_and(|regex| regex.is_list()) && !matcher.runs_pattern();
+    matcher.cost().filter(|_| !is_looked_up).map_or(0, |cost| cost.cache_bytes)
 }
 
 /// The steps per byte of a value for its regular expression; 0 without one.
