@@ -2,8 +2,8 @@
 
 use super::tree::TextPosition;
 
-/// The name and the message are cut to this length: errors are kept, one for each label or alert.
-const TEXT_BYTES_MAX: usize = 2 << 10;
+/// So much is kept of each end of a long name or message: there may be an error for each label or alert.
+const KEPT_END_BYTES: usize = 1 << 10;
 
 /// Prints `NAME:LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +20,20 @@ pub struct TemplateError {
 
 impl TemplateError {
     pub(super) fn new(template: &str, place: TextPosition, message: String) -> TemplateError {
-        let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        TemplateError { template: cut(template), line: place.line as usize, column: place.column as usize, message: cut(&message) }
+        TemplateError {
+            template: shortened(template),
+            line: place.line as usize,
+            column: place.column as usize,
+            message: shortened(&message),
+        }
     }
+}
+
+/// Leaves out the middle, because the cause of a nested error is at its end.
+fn shortened(text: &str) -> String {
+    if text.len() <= 2 * KEPT_END_BYTES {
+        return text.to_owned();
+    }
+    let (head, tail) = (text.floor_char_boundary(KEPT_END_BYTES), text.floor_char_boundary(text.len() - KEPT_END_BYTES));
+    format!("{}…{}", &text[..head], &text[tail..])
 }

@@ -121,7 +121,7 @@ fn data_are_built_and_written() {
         ("{{ urlUnescape \"%zz\" }}", "invalid URL escape"),
     ] {
         let error = expand(text).unwrap_err();
-        assert!(error.contains(why), "{text}: {error}");
+        assert!(error.contains(why) && error.len() < 3000, "{text}: {error}");
     }
 }
 
