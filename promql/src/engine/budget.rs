@@ -137,7 +137,9 @@ impl Budget {
             return self.allocated.load(Ordering::Relaxed);
         }
         REPORTED.set(held);
-        self.allocated.fetch_add(change, Ordering::Relaxed) + change
+        // Never below zero: what is freed of the memory of others is no credit.
+        let add = |total: isize| (total + change).max(0);
+        add(self.allocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(add(total))).unwrap_or_else(|total| total))
     }
 
     fn check_allocated(&self) -> Result<(), QueryError> {
@@ -347,5 +349,14 @@ mod tests {
         assert_eq!(budget.check(), Ok(()));
         cancel.store(true, Ordering::Relaxed);
         assert_eq!(budget.check().unwrap_err().to_string(), "query was canceled in expression evaluation");
+    }
+
+    #[test]
+    fn freeing_the_memory_of_others_is_no_credit() {
+        let budget = Budget::new(&EngineOptions { memory_bytes_max: 1 << 20, ..EngineOptions::default() });
+        heap::give_away(1 << 30);
+        assert_eq!(budget.check(), Ok(()));
+        heap::give_away(-(100 << 20));
+        assert_eq!(budget.check(), Err(QueryError::TooMuchMemory(EXECUTION)));
     }
 }

@@ -148,8 +148,11 @@ impl SummaryReader {
         let tables = reader.tables();
         let known = key.take().filter(|(_, known)| Arc::ptr_eq(known, tables));
         let (key, _) = key.insert(known.unwrap_or_else(|| (key_of(tables, *range, (*needs, *resolution)), Arc::clone(tables))));
+        if let Some(cached) = state.db.summary_cache.get(&(*key, series)) {
+            return Ok(Some(cached));
+        }
+        reader.merge_with_tables(series, *range, timestamps, values)?;
         let make = || {
-            reader.merge_with_tables(series, *range, timestamps, values)?;
             let buckets = reader.bucket_columns().map_or_else(Vec::new, |buckets| needs.merge_buckets(buckets));
             let is_mixed = buckets.last().zip(timestamps.first()).is_some_and(|(bucket, first_ms)| *first_ms <= bucket.last_ms);
             if is_mixed || !reader.histograms().is_empty() {

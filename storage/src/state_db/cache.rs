@@ -41,7 +41,12 @@ impl<K: Eq + Hash, V: Cached> Cache<K, V> {
         Self(quick_cache::sync::Cache::with_weighter(bytes_max / typical_bytes, bytes_max as u64, MemoryBytes))
     }
 
-    /// Does not wait for another thread that makes the same value: that thread may have a lower priority.
+    pub fn get(&self, key: &K) -> Option<Arc<V>> {
+        self.0.get(key)
+    }
+
+    /// Does not wait for another thread that makes the same value: that thread may have a lower priority. What `make` allocates does not
+    /// count for a query, so it must keep nothing but the value: freeing anything else later would raise the query's limit.
     pub fn get_or_make(&self, key: K, make: impl FnOnce() -> Result<V>) -> Result<Arc<V>> {
         match self.0.get(&key) {
             Some(value) => Ok(value),

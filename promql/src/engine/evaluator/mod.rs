@@ -148,6 +148,8 @@ impl<'a> Evaluator<'a> {
     /// A vector of the series that have values, charged for their samples.
     fn charged(&self, mut columns: Vec<Column>) -> Result<Vector<'a>, QueryError> {
         columns.retain(|column| !column.is_empty());
+        // Only the columns that are left are charged.
+        columns.shrink_to(2 * columns.len());
         let mut charge = self.budget.charge();
         columns.iter().try_for_each(|column| charge.add_column(column))?;
         Ok(Vector { columns, charge })
