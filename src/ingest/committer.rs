@@ -132,6 +132,8 @@ impl Committer {
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
+        let is_late = || self.node.replica(shard).is_some_and(|replica| replica.reader().has_late_samples(&payload));
+        let is_large = is_large || (queue.is_busy_with(commit.client) && is_late());
         let turn = self.turn(shard, &queue, weight, is_large, commit).await?;
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
         let written = self.node.write(shard, payload, turn.deadline).await.map_err(unavailable)?;

@@ -20,6 +20,8 @@ const LARGE_BATCHES_MAX: usize = 2;
 /// While a client's small batches in a shard's log have this weight, its further ones queue like large ones. Size alone does not tell
 /// the time to apply them: a late sample may have to decode a chunk. A float weighs 1 and a histogram more; see `ShardBatch::weight`.
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
+/// While it has so many of them there, those with late samples queue too, whatever their weight.
+const CLIENT_UNCHECKED_BATCHES_MAX: usize = 2;
 
 /// One per shard.
 pub struct ShardQueue {
@@ -28,8 +30,8 @@ pub struct ShardQueue {
     timeout: Duration,
     /// When a queued batch was last committed. Others do not count: while seals are behind, only small ones are committed.
     committed: Mutex<Option<Instant>>,
-    /// The weight of each client's batches that did not queue.
-    unqueued: Mutex<HashMap<Client, u64>>,
+    /// The number and weight of each client's batches that did not queue.
+    unqueued: Mutex<HashMap<Client, (usize, u64)>>,
 }
 
 /// The right to commit one batch.
@@ -51,7 +53,7 @@ impl Drop for Unqueued<'_> {
     fn drop(&mut self) {
         let mut unqueued = self.queue.unqueued.lock();
         match unqueued.get_mut(&self.client) {
-            Some(weight) if *weight > self.weight => *weight -= self.weight,
+            Some((count @ 2.., weight)) => (*count, *weight) = (*count - 1, *weight - self.weight),
             _ => drop(unqueued.remove(&self.client)),
         }
     }
@@ -66,12 +68,17 @@ impl ShardQueue {
     /// `None` if the client has too much weight under way. The node's own writes have other bounds.
     fn skip_queue(&self, client: &Client, weight: u64) -> Option<Unqueued<'_>> {
         let mut unqueued = self.unqueued.lock();
-        let under_way = unqueued.entry(client.clone()).or_default();
+        let (count, under_way) = unqueued.entry(client.clone()).or_default();
         if *under_way >= CLIENT_WEIGHT_MAX && *client != Client::Node {
             return None;
         }
-        *under_way += weight;
+        (*count, *under_way) = (*count + 1, *under_way + weight);
         Some(Unqueued { queue: self, client: client.clone(), weight })
+    }
+
+    /// Whether the client's next batch should be checked for late samples, and count as large if it has some.
+    pub fn is_busy_with(&self, client: &Client) -> bool {
+        *client != Client::Node && self.unqueued.lock().get(client).is_some_and(|(count, _)| *count >= CLIENT_UNCHECKED_BATCHES_MAX)
     }
 
     /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
@@ -160,5 +167,16 @@ mod tests {
         let large = join_all((0..64).map(|_| write(&queue, &[LARGE], 100 * TIMEOUT)));
         let (large, small) = tokio::join!(large, write(&queue, &[SMALL], TIMEOUT / 2));
         assert_eq!((large, small, start.elapsed().as_secs()), (vec![false; 64], true, TIMEOUT.as_secs()));
+    }
+
+    #[tokio::test]
+    async fn a_clients_batches_are_checked_only_while_it_has_several_under_way() {
+        let (queue, client) = (ShardQueue::new(TIMEOUT), Client::numbered(1));
+        let first = queue.turn(&client, 1, SMALL).await;
+        assert!(!queue.is_busy_with(&client));
+        let _second = queue.turn(&client, 0, SMALL).await;
+        assert!(queue.is_busy_with(&client) && !queue.is_busy_with(&Client::numbered(2)));
+        drop(first);
+        assert!(!queue.is_busy_with(&client));
     }
 }

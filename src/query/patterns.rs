@@ -18,7 +18,7 @@ pub const BYTES_MAX: usize = 32 << 20;
 /// This many patterns are not measured: their individual size limits suffice.
 const UNMEASURED: usize = 3;
 /// The size charged for a pattern that fails to compile.
-const REFUSED_BYTES: usize = BYTES_MAX / 8;
+const REFUSED_BYTES: usize = BYTES_MAX / 2;
 const PATTERNS_MAX: usize = 4096;
 /// Token limits for one expression, and for all expressions of a request.
 const TOKENS_MAX: usize = 64 << 10;

@@ -176,6 +176,12 @@ impl<'a> BatchReader<'a> {
         take_histograms(self.new_histograms, new_values, &mut columns.histograms)?;
         take_histograms(self.known_histograms, known_values, &mut columns.histograms)
     }
+
+    /// The samples of known series, without their histograms.
+    pub(crate) fn known_samples(&self) -> Result<Columns> {
+        let mut columns = Columns::default();
+        decode_columns(self.known, &mut columns).map(|()| columns)
+    }
 }
 
 fn read_definitions<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>> {

@@ -308,6 +308,18 @@ impl Head {
         late
     }
 
+    /// Whether [`Self::append`] would look up a sample at a time for which `has_table` is true. Any thread may ask.
+    pub fn needs_lookup(&self, columns: &Columns, has_table: impl Fn(i64) -> bool) -> bool {
+        let (stripes, mut timestamps) = (self.stripes.read(), columns.timestamps.iter());
+        columns.targets.chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES).any(|run| {
+            let stripe = stripes.get((run[0] / STRIPE_SERIES) as usize).map(RwLock::read);
+            let order = |series: u32, time| stripe.as_ref().map(|it| it.sample_order(series % STRIPE_SERIES, time, &|_, _, _| false));
+            run.iter()
+                .zip(timestamps.by_ref())
+                .any(|(&series, &time)| order(series, time) == Some(SampleOrder::MaybeOnDisk) && has_table(time))
+        })
+    }
+
     /// Removes the samples of some series in `start_ms..=end_ms` from the open generation. The caller must first hide those in frozen
     /// generations and on disk, so that no reader sees a value that they had replaced.
     pub fn remove(&self, series: &SeriesSet, start_ms: i64, end_ms: i64) {

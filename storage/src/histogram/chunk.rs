@@ -35,6 +35,8 @@ const CELLS_MAX: usize = 1 << 20;
 const WRITTEN_CELLS_MAX: usize = 96 << 10;
 /// Or this many for each bucket of their narrowest sample, so that wide ones still compress. Only a late sample that is as wide is compared.
 const WRITTEN_CELLS_PER_BUCKET: usize = 16;
+/// A new chunk changes its layout at most so often: a reader parses every change, even for one sample. Two hours at 15 s still fit.
+const WRITTEN_LAYOUTS_MAX: usize = 512;
 /// A chunk ends before its columns exceed twice the buckets of its largest layout, plus this many.
 const SPARE_COLUMNS: usize = 32;
 /// It also ends before its cells exceed this many times the buckets that its samples have, counting [`SPARE_COLUMNS`] extra per sample.
@@ -112,7 +114,7 @@ fn next_chunk_layout(samples: &[HistogramSample]) -> (usize, Buckets) {
     let first = &samples[0].1;
     let mut layout = Layout::of(first);
     let [mut smallest, mut largest, mut present] = [layout.buckets(); 3];
-    let mut buckets = Buckets::default().with(layout);
+    let (mut buckets, mut layouts) = (Buckets::default().with(layout), 1);
     for (position, (_, histogram)) in samples.iter().enumerate().skip(1) {
         if position == SAMPLES_MAX || !same_frame(first, histogram) {
             return (position, buckets);
@@ -124,7 +126,8 @@ fn next_chunk_layout(samples: &[HistogramSample]) -> (usize, Buckets) {
         let cells_max = (WRITTEN_CELLS_PER_BUCKET * smallest)
             .clamp(WRITTEN_CELLS_MAX, CELLS_MAX)
             .min(CELLS_PER_BUCKET_MAX * (present + SPARE_COLUMNS * rows));
-        if columns > 2 * largest + SPARE_COLUMNS || columns * rows > cells_max {
+        layouts += usize::from(grown.is_some());
+        if layouts > WRITTEN_LAYOUTS_MAX || columns > 2 * largest + SPARE_COLUMNS || columns * rows > cells_max {
             return (position, buckets);
         }
         if let Some(grown) = grown {
@@ -619,6 +622,12 @@ mod tests {
         let cells: usize = chunks_of(&samples).iter().map(|chunk| DecodedChunk::of(chunk, 1_000).unwrap().columns.integers.len()).sum();
         assert!(cells < 6 * present, "{cells} numbers for {present} buckets");
         assert_come_back(&samples);
+    }
+
+    #[test]
+    fn a_chunk_has_a_limited_number_of_layouts() {
+        let samples: Vec<_> = (0..1100).map(|at| (i64::from(at), flat(at % 2, 4))).collect();
+        assert_eq!(chunks_of(&samples).len(), 3);
     }
 
     #[test]

@@ -86,7 +86,7 @@ impl Found {
 
 /// Reads the samples of one shard. Not shared between threads; make one for each.
 pub struct Reader {
-    state: Arc<ShardState>,
+    pub(super) state: Arc<ShardState>,
     skips_damage: bool,
     is_cached: bool,
     next: NextSeries,

@@ -225,6 +225,12 @@ fn a_dense_series_is_found_by_time_in_memory_and_on_disk() {
             world.shard.reader().read(1, wanted[0].0, wanted[wanted.len() - 1].0, &mut times, &mut values).unwrap();
             assert!(times.into_iter().zip(values).eq(wanted.iter().copied()), "{:?}", wanted[0]);
         }
+        let is_late = |time_ms: i64| {
+            let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
+            batch.push(1, time_ms, 0.0);
+            world.shard.reader().has_late_samples(&batch.encode())
+        };
+        assert_eq!([start_ms - DAY_MS, start_ms + 5, start_ms + 3_500_000].map(is_late), [false, true, false]);
         let repeated = [0, 8192, 16_383, 16_384, 16_385, 150_000, 299_999];
         world.write(repeated.into_iter().map(|at| (1, samples[at].0, samples[at].1)));
         assert_eq!(world.shard.stats().head_samples, 0, "all are duplicates");
