@@ -13,6 +13,9 @@ const LABELS_FACTOR: usize = 64;
 /// The least and the greatest limit on label bytes, whatever the size of the body: comments can make it large.
 const LABELS_BYTES_MIN: usize = 1 << 20;
 const LABELS_BYTES_MAX: usize = 512 << 20;
+/// A composed series counts this many bytes more for each label beyond [`USUAL_LABELS`]: copying a label takes long, however short it is.
+const LABEL_BYTES: usize = 256;
+const USUAL_LABELS: usize = 64;
 
 pub struct Feed<'f, S: Sink> {
     pub cache_pass: CachePass<'f, S::Handle>,
@@ -70,6 +73,7 @@ impl<'f, S: Sink> Feed<'f, S> {
 
     /// A sample of a series that is given by its labels.
     pub fn composed(&mut self, labels: &LabelSet, sample: &ExposedSample<'_>) -> Result<(), Problem> {
+        self.spend(labels.len().saturating_sub(USUAL_LABELS) * LABEL_BYTES)?;
         let mut key = std::mem::take(&mut self.key);
         key.clear();
         for (name, value) in labels.iter() {
