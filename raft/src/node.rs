@@ -225,6 +225,11 @@ impl Node {
         self.context.common.engine.shard(shard)
     }
 
+    /// The local replica, even if it is behind. Only for estimates.
+    pub fn replica_for_estimates(&self, shard: ShardId) -> Option<Arc<Shard>> {
+        self.context.common.engine.shard(shard)
+    }
+
     /// The local replica, if writes may use its series ids: one that is being filled lacks some, and a diverged one has wrong ones.
     pub fn replica_for_lookups(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.groups.get(group_of(shard)).filter(|group| group.is_verified() && self.shard_map().holds(self.id(), shard))?;

@@ -132,9 +132,13 @@ impl Committer {
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        let is_late = || self.node.replica(shard).is_some_and(|replica| replica.reader().has_late_samples(&payload));
-        let is_large = is_large || (queue.is_busy_with(commit.client) && is_late());
-        let turn = self.turn(shard, &queue, weight, is_large, commit).await?;
+        let is_late = || self.node.replica_for_estimates(shard).is_some_and(|replica| replica.reader().has_late_samples(&payload));
+        let must_queue = is_large || (queue.is_busy_with(commit.client) && is_late());
+        let turn = self.turn(shard, &queue, weight, must_queue, commit).await?;
+        // On retry, new series are rejected and reported, and existing ones are stored.
+        if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
+        }
         self.metrics.ingest.batch_bytes.add(payload.len() as u64);
         let written = self.node.write(shard, payload, turn.deadline).await.map_err(unavailable)?;
         queue.committed(turn);
@@ -150,26 +154,19 @@ impl Committer {
         shard: ShardId,
         queue: &'q ShardQueue,
         weight: u64,
-        is_large: bool,
+        must_queue: bool,
         commit: &Commit<'_>,
     ) -> Result<Turn<'q>, WriteFailure> {
         let waited = tokio::select! {
             biased;
-            waited = queue.turn(commit.client, weight, is_large) => waited,
+            waited = queue.turn(commit.client, weight, must_queue) => waited,
             // Fail all waiting batches at once, or they would hold write slots that other shards need.
             // In a block, so that only a batch that waits allocates it.
             error = async { Box::pin(self.node.quorum_lost(shard)).await } => return Err(unavailable(error)),
         };
-        let Some(turn) = waited else {
-            return Err(WriteFailure::Unavailable(format!(
-                "shard {shard} has not committed earlier writes in time (ingest.timeout); try again"
-            )));
-        };
-        // On retry, new series are rejected and reported, and existing ones are stored.
-        if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
-            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
-        }
-        Ok(turn)
+        waited.ok_or_else(|| {
+            WriteFailure::Unavailable(format!("shard {shard} has not committed earlier writes in time (ingest.timeout); try again"))
+        })
     }
 
     /// Counts the stored samples in the metrics.

@@ -308,7 +308,7 @@ impl Head {
         late
     }
 
-    /// Whether [`Self::append`] would look up a sample at a time for which `has_table` is true. Any thread may ask.
+    /// Whether [`Self::append`] would look up a sample at a time for which `has_table` is true, deletions aside. Any thread may ask.
     pub fn needs_lookup(&self, columns: &Columns, has_table: impl Fn(i64) -> bool) -> bool {
         let (stripes, mut timestamps) = (self.stripes.read(), columns.timestamps.iter());
         columns.targets.chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES).any(|run| {

@@ -273,7 +273,7 @@ impl ShardState {
             return;
         }
         let tables = self.tables.list();
-        tables.all().take_while(|_| self.db.is_over_table_memory()).for_each(|table| table.forget());
+        model::heap::uncounted(|| tables.all().take_while(|_| self.db.is_over_table_memory()).for_each(|table| table.forget()));
     }
 }
 
