@@ -42,7 +42,7 @@ const QUEUED_BYTES: usize = 18 << 10;
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 /// A query that has been queued this long gets one attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
-/// One with longer parameters gets none.
+/// A query whose parameters are longer than this gets no attempt.
 const ATTEMPT_BYTES_MAX: usize = 32 << 10;
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);

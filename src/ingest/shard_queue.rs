@@ -20,7 +20,7 @@ const LARGE_BATCHES_MAX: usize = 2;
 /// While a client's small batches in a shard's log have this weight, its further ones queue like large ones. Size alone does not tell
 /// the time to apply them: a late sample may have to decode a chunk. A float weighs 1 and a histogram more; see `ShardBatch::weight`.
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
-/// While it has so many of them there, those with late samples queue too, whatever their weight.
+/// While a client has this many small batches in the log, its further ones queue if they have late samples, whatever their weight.
 const CLIENT_UNCHECKED_BATCHES_MAX: usize = 2;
 
 /// One per shard.

@@ -74,7 +74,7 @@ pub struct NotifiedAlert {
     pub firing: bool,
 }
 
-/// Templates that a reload replaces for all who share them. A notification may wait for an hour, and must not keep those of its own time.
+/// The templates of the current configuration. A reload replaces them here, so that a waiting notification does not keep old ones in memory.
 #[derive(Clone)]
 pub struct CurrentTemplates(Arc<RwLock<Arc<Templates>>>);
 

@@ -198,7 +198,7 @@ impl SharedBudget {
 pub struct Work {
     limits: Limits,
     steps: Cell<usize>,
-    /// Those of compiling, which are known only afterwards, and so may be far beyond the limit.
+    /// The steps of compiling regular expressions. They are known only afterwards, so they may far exceed the limit.
     compile_steps: Cell<usize>,
     /// Whether a [`SharedBudget`] is used up. Then only patterns that are sure to be small are compiled.
     is_overdrawn: bool,

@@ -137,7 +137,7 @@ impl Budget {
             return self.allocated.load(Ordering::Relaxed);
         }
         REPORTED.set(held);
-        // Never below zero: what is freed of the memory of others is no credit.
+        // Never below zero: freeing memory that others allocated must not raise the limit for later.
         let add = |total: isize| (total + change).max(0);
         add(self.allocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(add(total))).unwrap_or_else(|total| total))
     }

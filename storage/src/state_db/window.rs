@@ -23,7 +23,7 @@ use crate::state_db::sorted_table::SortedTable;
 const AHEAD_MIN: usize = 4;
 /// The read-ahead grows by this factor with each fetch.
 const AHEAD_GROWTH: usize = 4;
-/// It begins anew when a reader that does not know its next series has used less than one entry in so many: seeking is cheaper then.
+/// The read-ahead is reset if a reader without [`NextSeries`] has used less than one in this many fetched entries: seeking is cheaper then.
 const FETCHED_PER_USED_MAX: usize = 10;
 /// The most entries that a fetch steps over, wanted or not.
 const AHEAD_MAX: usize = 1 << 16;
