@@ -24,22 +24,30 @@ pub fn replace_lone_surrogates(json: &mut [u8]) {
     }
 }
 
+/// The bytes of a JSON text that are no part of a string. The text need not be valid.
+pub fn outside_strings(text: &[u8]) -> impl Iterator<Item = u8> {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    text.iter().copied().filter(move |byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            _ => return !is_in_string,
+        }
+        false
+    })
+}
+
 /// An upper bound for the memory of a JSON text as a tree of `serde_json::Value`, and of a copy of it, without its strings. It can be two
 /// hundred times the text.
 pub fn tree_bytes(text: &[u8]) -> usize {
-    let (mut bytes, mut is_in_string, mut rest) = (0, false, text.iter());
-    while let Some(byte) = rest.next() {
-        match byte {
-            b'"' => is_in_string = !is_in_string,
-            b'\\' => _ = rest.next(),
-            _ if is_in_string => {}
-            b'{' => bytes += OBJECT_BYTES,
-            b'[' => bytes += ARRAY_BYTES,
-            b',' | b':' => bytes += VALUE_BYTES,
-            _ => {}
-        }
-    }
-    bytes
+    let bytes = |byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b'[' => ARRAY_BYTES,
+        b',' | b':' => VALUE_BYTES,
+        _ => 0,
+    };
+    outside_strings(text).map(bytes).sum()
 }
 
 /// Whether a JSON text from outside may be parsed into a tree without a budget: it has no more than a few thousand objects.

@@ -1,6 +1,15 @@
-//! Quoting of text as Go's `strconv.Quote` does it, which is what Prometheus prints everywhere.
+//! Text for messages: quoted as by Go's `strconv.Quote`, which is what Prometheus prints everywhere, or shortened.
 
 use std::fmt::Write;
+
+/// How much [`without_middle`] keeps of each end of a text.
+const KEPT_END_BYTES: usize = 1 << 10;
+
+/// The first and last KiB of a text with `…` between them, or `None` if it is no longer than those. The cause of a nested error is at its end.
+pub fn without_middle(text: &str) -> Option<String> {
+    let tail = text.len().checked_sub(KEPT_END_BYTES).filter(|tail| *tail > KEPT_END_BYTES)?;
+    Some(format!("{}…{}", &text[..text.floor_char_boundary(KEPT_END_BYTES)], &text[text.floor_char_boundary(tail)..]))
+}
 
 /// `text` in double quotes, with Go's escapes for everything that is not printable.
 pub fn quote(text: &str) -> String {

@@ -1,9 +1,8 @@
 //! Why a template cannot be read or rendered.
 
-use super::tree::TextPosition;
+use model::quote::without_middle;
 
-/// So much is kept of each end of a long name or message: there may be an error for each label or alert.
-const KEPT_END_BYTES: usize = 1 << 10;
+use super::tree::TextPosition;
 
 /// Prints `NAME:LINE:COLUMN: MESSAGE`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,21 +18,13 @@ pub struct TemplateError {
 }
 
 impl TemplateError {
+    /// A long name or message is shortened: there may be an error for each label or alert.
     pub(super) fn new(template: &str, place: TextPosition, message: String) -> TemplateError {
         TemplateError {
-            template: shortened(template),
+            template: without_middle(template).unwrap_or_else(|| template.to_owned()),
             line: place.line as usize,
             column: place.column as usize,
-            message: shortened(&message),
+            message: without_middle(&message).unwrap_or(message),
         }
     }
-}
-
-/// Leaves out the middle, because the cause of a nested error is at its end.
-fn shortened(text: &str) -> String {
-    if text.len() <= 2 * KEPT_END_BYTES {
-        return text.to_owned();
-    }
-    let (head, tail) = (text.floor_char_boundary(KEPT_END_BYTES), text.floor_char_boundary(text.len() - KEPT_END_BYTES));
-    format!("{}…{}", &text[..head], &text[tail..])
 }

@@ -1,5 +1,6 @@
 //! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
+use model::json::outside_strings;
 use model::labels::LabelSet;
 use serde_json::Value;
 
@@ -80,20 +81,13 @@ impl DiscoveryBudget {
 
     /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
     pub fn check_json(mut self, text: &[u8]) -> Result<(), DiscoveryError> {
-        let (mut bytes, mut in_string, mut is_escaped) = (text.len(), false, false);
-        for byte in text {
-            match byte {
-                _ if is_escaped => is_escaped = false,
-                b'\\' => is_escaped = true,
-                b'"' => in_string = !in_string,
-                _ if in_string => {}
-                b'{' => bytes += OBJECT_BYTES,
-                b'[' => bytes += 2 * VALUE_BYTES,
-                b',' => bytes += VALUE_BYTES,
-                _ => {}
-            }
-        }
-        self.take(bytes)
+        let bytes = |byte| match byte {
+            b'{' => OBJECT_BYTES,
+            b'[' => 2 * VALUE_BYTES,
+            b',' => VALUE_BYTES,
+            _ => 0,
+        };
+        self.take(text.len() + outside_strings(text).map(bytes).sum::<usize>())
     }
 
     /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a `=` and a quote. Attributes count in pairs too,

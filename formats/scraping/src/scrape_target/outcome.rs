@@ -1,12 +1,10 @@
 //! The result of a scrape.
 
 use model::histogram::Histogram;
+use model::quote::without_middle;
 
 use crate::exposition::protocol::UnknownFormat;
 use crate::exposition::{ExposedExemplar, ReadError};
-
-/// How much of each end of a long failure is kept.
-const KEPT_END_BYTES: usize = 1 << 10;
 
 /// The data to write. `S` is the store's reference to a series. It is reused between scrapes to keep its allocations.
 #[derive(Clone, Debug)]
@@ -105,12 +103,7 @@ impl Failure {
 
     /// The failure as it may be kept. One that quotes a long name loses the middle of its text.
     pub fn shortened(self) -> Failure {
-        let text = self.to_string();
-        if text.len() <= 2 * KEPT_END_BYTES {
-            return self;
-        }
-        let (head, tail) = (text.floor_char_boundary(KEPT_END_BYTES), text.floor_char_boundary(text.len() - KEPT_END_BYTES));
-        Failure::Refused(format!("{}…{}", &text[..head], &text[tail..]))
+        without_middle(&self.to_string()).map_or(self, Failure::Refused)
     }
 }
 
@@ -144,7 +137,7 @@ mod tests {
     #[test]
     fn a_long_failure_keeps_its_ends() {
         let text = Failure::Refused(format!("the label {} is given twice", "€".repeat(100_000))).shortened().to_string();
-        assert!(text.len() < 3 * KEPT_END_BYTES && text.starts_with("the label €") && text.ends_with("€ is given twice"), "{text}");
+        assert!(text.len() < 3 << 10 && text.starts_with("the label €") && text.ends_with("€ is given twice"), "{text}");
         assert_eq!(Failure::Status(500).shortened(), Failure::Status(500));
     }
 }
