@@ -1,6 +1,6 @@
 //! Amazon's EC2: the XML of `DescribeInstances` and `DescribeAvailabilityZones` (API version 2016-11-15).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use model::labels::LabelSet;
 use roxmltree::{Document, Node};
@@ -113,12 +113,8 @@ fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option
     meta.set("primary_ipv6_addresses", framed(&primary));
     if !text(instance, "vpcId").is_empty() {
         meta.set("primary_subnet_id", text(instance, "subnetId"));
-        let mut subnets: Vec<String> = Vec::new();
-        for subnet in items(instance, "networkInterfaceSet").map(|interface| text(interface, "subnetId")) {
-            if !subnet.is_empty() && !subnets.contains(&subnet) {
-                subnets.push(subnet);
-            }
-        }
+        let (all, mut seen) = (items(instance, "networkInterfaceSet").map(|interface| text(interface, "subnetId")), HashSet::new());
+        let subnets: Vec<String> = all.filter(|subnet| !subnet.is_empty() && seen.insert(subnet.clone())).collect();
         meta.set("subnet_id", format!(",{},", subnets.join(",")));
     }
     for tag in items(instance, "tagSet") {

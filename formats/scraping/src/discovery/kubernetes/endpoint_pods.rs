@@ -1,6 +1,6 @@
 //! Endpoints are often ports of pods. The pod's labels are added, and its other ports become targets too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::labels::LabelSet;
 use serde_json::Value;
@@ -20,8 +20,29 @@ pub struct EndpointPods<'c> {
     pub targets: Vec<LabelSet>,
     /// Each target has all annotations of its pod, and an object can reference one pod thousands of times.
     budget: DiscoveryBudget,
-    /// Each pod with the ports that already are targets.
-    seen: BTreeMap<String, (&'c Value, Vec<String>)>,
+    seen: BTreeMap<String, SeenPod<'c>>,
+}
+
+/// What the endpoints of one pod share.
+struct SeenPod<'c> {
+    pod: &'c Value,
+    labels: LabelSet,
+    /// By number, the first such port: its container, whether that is an init container, and the port itself.
+    ports: HashMap<String, (&'c Value, bool, &'c Value)>,
+    /// The numbers of the ports that already are targets.
+    covered: HashSet<String>,
+}
+
+impl<'c> SeenPod<'c> {
+    fn new(pod: &'c Value, labels: LabelSet) -> Self {
+        let mut ports = HashMap::new();
+        for (container, is_init) in containers(pod) {
+            for port in list(container, "/ports") {
+                ports.entry(text(port, "/containerPort")).or_insert((container, is_init, port));
+            }
+        }
+        SeenPod { pod, labels, ports, covered: HashSet::new() }
+    }
 }
 
 impl<'c> EndpointPods<'c> {
@@ -41,23 +62,19 @@ impl<'c> EndpointPods<'c> {
         }
         let pod_key = refers_to("Pod").map(|reference| namespaced(&text(reference, "/namespace"), &text(reference, "/name")));
         if let Some(pod) = pod_key.and_then(|key| self.cluster.get(Kind::Pod, &key)) {
-            meta.add(&pod_labels(self.cluster, self.attach, pod));
-            let ports = containers(pod)
-                .flat_map(|(container, is_init)| list(container, "/ports").iter().map(move |port| (container, is_init, port)));
-            for (container, is_init, _) in
-                ports.filter(|(_, _, container_port)| !port.is_empty() && text(container_port, "/containerPort") == port).take(1)
-            {
-                let container_port = list(container, "/ports").iter().find(|container_port| text(container_port, "/containerPort") == port);
-                meta.add(&container_labels(container, is_init, container_port).labels);
+            let seen = self.seen.entry(key(pod)).or_insert_with(|| SeenPod::new(pod, pod_labels(self.cluster, self.attach, pod)));
+            meta.add(&seen.labels);
+            if let Some(&(container, is_init, port)) = seen.ports.get(port).filter(|_| !port.is_empty()) {
+                meta.add(&container_labels(container, is_init, Some(port)).labels);
             }
-            self.seen.entry(key(pod)).or_insert_with(|| (pod, Vec::new())).1.push(port.to_owned());
+            seen.covered.insert(port.to_owned());
         }
         self.budget.push(&mut self.targets, meta.labels)
     }
 
     /// All targets, with the ports of the pods that no endpoint covers.
     pub fn finish(mut self) -> Result<Vec<LabelSet>, DiscoveryError> {
-        for (pod, covered) in self.seen.into_values() {
+        for SeenPod { pod, labels, covered, .. } in self.seen.into_values() {
             let ip = text(pod, "/status/podIP");
             if ip.is_empty() {
                 continue;
@@ -66,7 +83,7 @@ impl<'c> EndpointPods<'c> {
                 let is_open = |port: &&Value| !covered.contains(&text(port, "/containerPort"));
                 for port in list(container, "/ports").iter().filter(is_open) {
                     let mut meta = container_labels(container, is_init, Some(port));
-                    meta.add(&pod_labels(self.cluster, self.attach, pod));
+                    meta.add(&labels);
                     meta.labels.set(ADDRESS, address(&ip, text(port, "/containerPort")));
                     self.budget.push(&mut self.targets, meta.labels)?;
                 }

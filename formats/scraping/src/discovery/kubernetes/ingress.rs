@@ -1,5 +1,7 @@
 //! Role `ingress`: each host and path.
 
+use std::collections::HashSet;
+
 use model::labels::LabelSet;
 use serde_json::Value;
 
@@ -18,11 +20,12 @@ pub fn ingress_labels(ingress: &Value) -> LabelSet {
 }
 
 pub fn targets(ingress: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
-    let tls_hosts: Vec<&str> = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
+    let tls_hosts: HashSet<&str> =
+        list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str).collect();
     let mut targets = Vec::new();
     for rule in list(ingress, "/spec/rules") {
         let host = text(rule, "/host");
-        let scheme = if tls_hosts.iter().any(|pattern| covers(pattern, &host)) { "https" } else { "http" };
+        let scheme = if covers(&tls_hosts, &host) { "https" } else { "http" };
         let mut paths: Vec<String> = list(rule, "/http/paths").iter().map(|path| text(path, "/path")).collect();
         if rule.pointer("/http").is_none() {
             paths.push(String::new());
@@ -40,7 +43,6 @@ pub fn targets(ingress: &Value, mut budget: DiscoveryBudget) -> Result<Vec<Label
 }
 
 /// A `*` matches one DNS label, the first.
-fn covers(pattern: &str, host: &str) -> bool {
-    let behind_star = pattern.strip_prefix("*.").zip(host.split_once('.'));
-    pattern == host || behind_star.is_some_and(|(pattern, (_, host))| pattern == host)
+fn covers(patterns: &HashSet<&str>, host: &str) -> bool {
+    patterns.contains(host) || host.split_once('.').is_some_and(|(_, parent)| patterns.contains(format!("*.{parent}").as_str()))
 }

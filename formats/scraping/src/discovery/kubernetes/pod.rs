@@ -1,5 +1,7 @@
 //! Role `pod`: each declared port of each container.
 
+use std::collections::HashMap;
+
 use model::labels::LabelSet;
 use serde_json::Value;
 
@@ -72,10 +74,11 @@ pub fn targets(pod: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>
     if ip.is_empty() {
         return Ok(targets);
     }
+    // Reversed, so that the first status of a name wins.
+    let by_name = |path| list(pod, path).iter().rev().map(|status| (text(status, "/name"), status)).collect::<HashMap<_, _>>();
+    let statuses = ["/status/containerStatuses", "/status/initContainerStatuses"].map(by_name);
     for (container, is_init) in containers(pod) {
-        let name = text(container, "/name");
-        let statuses = list(pod, if is_init { "/status/initContainerStatuses" } else { "/status/containerStatuses" });
-        let id = statuses.iter().find(|status| text(status, "/name") == name).map(|status| text(status, "/containerID"));
+        let id = statuses[usize::from(is_init)].get(&text(container, "/name")).map(|status| text(status, "/containerID"));
         let mut add = |port: Option<&Value>| {
             let mut meta = container_labels(container, is_init, port);
             meta.set("pod_container_id", id.clone().unwrap_or_default());
