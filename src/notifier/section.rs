@@ -18,6 +18,9 @@ use crate::scrape::{Discoverer, Provider, providers};
 use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 
+/// Each Alertmanager has a queue and a request of its own, about 5 MiB when they are full. A selector that is too wide can find thousands.
+const ALERTMANAGERS_MAX: usize = 32;
+
 /// One running section. Dropping it stops its tasks and discards its queues.
 pub struct Section {
     pub config: AlertmanagerConfig,
@@ -75,12 +78,22 @@ impl Section {
         }
         found.dropped = urls.dropped;
         found.told.retain(|url, _| urls.active.contains(url));
-        for url in urls.active {
-            if !found.told.contains_key(&url) {
-                let told = self.told(&url);
-                told.alertmanager.queue(found.early.iter().cloned());
-                found.told.insert(url, told);
-            }
+        let mut new: Vec<_> = urls.active.into_iter().filter(|url| !found.told.contains_key(url)).collect();
+        let too_many = new.split_off(new.len().min(ALERTMANAGERS_MAX - found.told.len()));
+        if let Some(url) = too_many.first() {
+            let (count, limit) = (too_many.len(), ALERTMANAGERS_MAX);
+            tracing::error!(
+                count,
+                url,
+                limit,
+                "too many Alertmanagers in one section; these get no alerts. Drop others with relabel_configs"
+            );
+        }
+        found.dropped.extend(too_many);
+        for url in new {
+            let told = self.told(&url);
+            told.alertmanager.queue(found.early.iter().cloned());
+            found.told.insert(url, told);
         }
         if self.is_discovery_done(found) {
             found.early = Queue::default();
@@ -120,7 +133,7 @@ impl Section {
         self.found.lock().told.values().map(|told| Arc::clone(&told.alertmanager)).collect()
     }
 
-    /// The URLs of the Alertmanagers that relabeling dropped.
+    /// The URLs of the Alertmanagers that relabeling dropped, and of those beyond the limit.
     pub fn dropped(&self) -> BTreeSet<String> {
         self.found.lock().dropped.clone()
     }
@@ -142,6 +155,7 @@ pub fn relabelled(alerts: Vec<PostedAlert>, rules: &[Rule]) -> Vec<PostedAlert> 
 mod tests {
     use super::*;
     use model::labels::NameValidation;
+    use scraping::prometheus_config::setting::{Context, Setting};
     use scraping::relabel::{Action, RuleFields};
 
     #[test]
@@ -162,5 +176,19 @@ mod tests {
         };
         let alerts = vec![alert(&[("a", "1"), ("replica", "x"), (NOTIFY_LABEL, "ops")]), alert(&[("severity", "none")])];
         assert_eq!(relabelled(alerts, &rules), [alert(&[("a", "1"), (NOTIFY_LABEL, "ops")])]);
+    }
+
+    #[tokio::test]
+    async fn discovery_of_very_many_alertmanagers_keeps_the_known_ones_and_lists_the_rest_as_dropped() {
+        let yaml = |text: &str| yaml::parse(text).expect("YAML");
+        let config = AlertmanagerConfig::read(&yaml("{static_configs: [{targets: ['z:1']}]}"), &Context::default()).expect("a section");
+        let section = Section::begin(config, &[], |_| unreachable!("it has no discovery"));
+        let targets: Vec<_> = (0..100).map(|port| format!("'a:{port}'")).collect();
+        let group = TargetGroup::read(&yaml(&format!("{{targets: [{}]}}", targets.join(", ")))).expect("a group");
+        section.found.lock().groups = vec![Some(Arc::new(vec![group]))];
+        section.sync_alertmanagers(&mut section.found.lock());
+        let active = section.alertmanagers();
+        assert_eq!((active.len(), section.dropped().len()), (32, 69));
+        assert_eq!(active[31].url, "http://z:1/api/v2/alerts");
     }
 }

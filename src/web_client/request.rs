@@ -6,6 +6,9 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 use super::address::Address;
 
+/// Every open connection keeps a buffer as large as its longest request head, and a token goes to all targets of a job.
+const HEADER_VALUE_BYTES_MAX: usize = 32 << 10;
+
 /// Cheap to clone. Never printed.
 #[derive(Clone)]
 pub struct Request {
@@ -34,8 +37,11 @@ impl Request {
     }
 }
 
-/// A value that is marked as sensitive.
+/// A value that is marked as sensitive. Fails if it has control characters or more than 32 KiB.
 pub fn header_value(value: &str) -> Result<HeaderValue, String> {
+    if value.len() > HEADER_VALUE_BYTES_MAX {
+        return Err(format!("a token or other header value has {} bytes; at most {HEADER_VALUE_BYTES_MAX} are sent", value.len()));
+    }
     let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| "the value of a header has characters that fit none")?;
     value.set_sensitive(true);
     Ok(value)
@@ -49,4 +55,15 @@ pub fn header_map<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> 
         headers.append(name, header_value(value)?);
     }
     Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_token_is_refused_without_being_quoted() {
+        assert!(header_value(&"t".repeat(32 << 10)).is_ok());
+        assert_eq!(header_value(&"t".repeat(40_000)).unwrap_err(), "a token or other header value has 40000 bytes; at most 32768 are sent");
+    }
 }

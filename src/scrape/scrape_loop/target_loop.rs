@@ -383,7 +383,8 @@ impl TargetLoop {
         let mut batch = Batch::default();
         let store = &mut |labels: &LabelSet| keys.add(&target.labels, labels);
         let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| timer.exceeds(time_max)) else { return Ok(None) };
-        let has_secret = |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| String::from_utf8_lossy(body).contains(secret));
+        let has_secret =
+            |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| memchr::memmem::find(body, secret.as_bytes()).is_some());
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
             report.failure = report.failure.map(Failure::without_quotes);
         }
