@@ -55,6 +55,9 @@ pub struct Settings {
     /// A replica that had to replay more entries than this when it was opened is sealed soon after: the interval above counts from the
     /// start, so a node that restarts often would never seal.
     pub seal_replayed_entries: u64,
+    /// A group is also sealed when its entries took this long to apply, or a multiple if it is large. A small entry, such as a deletion, can
+    /// be slow, and a restart would apply it again.
+    pub seal_apply_time: Duration,
     /// How often these conditions are checked.
     pub seal_check_interval: Duration,
     /// A head that waits for its seal grows in steps of its limit, or of this size. After one step large writes wait, after two all writes,
@@ -118,6 +121,7 @@ impl Default for Settings {
             seal_log_bytes: 1 << 30,
             seal_interval: Duration::from_secs(15 * 60),
             seal_replayed_entries: 10_000,
+            seal_apply_time: Duration::from_secs(5),
             seal_check_interval: Duration::from_secs(1),
             log_retain_bytes: 128 << 20,
             quiet_time: Duration::from_secs(15),

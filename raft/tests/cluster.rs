@@ -89,6 +89,21 @@ fn what_took_long_to_replay_is_sealed_soon_after() {
     });
 }
 
+/// Otherwise a few small deletions would make a restart take minutes. The test above shows that such writes cause no other seal.
+#[test]
+fn what_took_long_to_apply_is_sealed() {
+    support::run(async {
+        let mut cluster = Cluster::found(21_140, 1, Settings { seal_apply_time: Duration::ZERO, ..settings() }).await;
+        for round in 0..10 {
+            cluster.write(1, &format!("round {round}"), 1).await;
+        }
+        cluster.wait("the entries are sealed", Duration::from_secs(30), |cluster| cluster.is_sealed(1)).await;
+        cluster.restart(1).await;
+        cluster.assert_everywhere(10).await;
+        cluster.stop().await;
+    });
+}
+
 #[test]
 fn one_node_alone_seals_a_backfill_and_purges_its_log() {
     support::run(async {

@@ -176,6 +176,8 @@ pub struct Writer {
     /// For [`Parser::Linear`], by CPU time.
     linear_pause: InlinePause,
     refusals: Arc<RefusalLog>,
+    /// Held while a deletion is in the logs, so that writes never wait behind many.
+    deleting: tokio::sync::Mutex<()>,
 }
 
 impl Writer {
@@ -203,6 +205,7 @@ impl Writer {
             pause: InlinePause::default(),
             linear_pause: InlinePause::after(LINEAR_TIME_MAX),
             refusals,
+            deleting: tokio::sync::Mutex::default(),
             columns: Mutex::new(Vec::new()),
             node,
             router,
@@ -439,10 +442,11 @@ impl Writer {
     /// Deletes samples on all shards; it affects writes that precede it in the log. After a failure some samples may be deleted already,
     /// and retrying is safe.
     ///
-    /// Each deletion is a log entry of its own, sent when the one before it is applied: it may visit every series of a shard, and the
-    /// shard's writes wait for a whole entry.
+    /// Each deletion is a log entry of its own, sent when the node's previous one is applied: it may visit every series of a shard, and
+    /// the shard's writes wait for a whole entry.
     pub async fn delete(&self, deletions: &[Deletion]) -> Result<(), WriteFailure> {
         for deletion in deletions {
+            let _turn = self.deleting.lock().await;
             self.delete_one(deletion).await?;
         }
         Ok(())

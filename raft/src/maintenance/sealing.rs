@@ -35,6 +35,10 @@ const QUIET_SHARE: u64 = 256;
 /// Writes count as a backfill from this much unsealed log and this many samples per series, enough for well-filled chunks.
 const BACKFILL_LOG_BYTES: u64 = 1 << 20;
 const BACKFILL_SERIES_SAMPLES: u64 = 120;
+/// A shard gets `seal_apply_time` once more for so many samples in its head, and for so many series. Ordinary writes take far less, so even
+/// an overloaded node does not add to its load with early seals, which cost by series.
+const APPLY_TIME_SAMPLES: u64 = 5_000_000;
+const APPLY_TIME_SERIES: u64 = 250_000;
 /// How often to check whether other replicas need sealed log, and whether purged entries take much disk space.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -164,10 +168,13 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     if history.sealed_at.elapsed() >= settings.seal_interval || log_bytes >= settings.seal_log_bytes {
         return true;
     }
-    if history.replayed > settings.seal_replayed_entries {
+    let shard = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard));
+    let more = shard.as_ref().map_or(0, |shard| shard.head_samples() / APPLY_TIME_SAMPLES + shard.series_count() / APPLY_TIME_SERIES);
+    let apply_time_max = settings.seal_apply_time.saturating_mul(u32::try_from(1 + more).unwrap_or(u32::MAX));
+    if history.replayed > settings.seal_replayed_entries || *group.durable.apply_time.lock() > apply_time_max {
         return true;
     }
-    match shard_of(group.id).and_then(|shard| context.common.engine.shard(shard)) {
+    match shard {
         Some(shard) => {
             let has_paused = history.grown.0.elapsed() >= settings.quiet_time;
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -71,11 +72,13 @@ pub enum ImageState {
 #[derive(Default)]
 pub struct DurableImage {
     marker: Mutex<Marker>,
+    /// The time spent applying entries since the newest seal began or the group was opened: about what a restart would take to replay them.
+    pub apply_time: Mutex<Duration>,
 }
 
 impl DurableImage {
     pub fn new(marker: Marker) -> Self {
-        Self { marker: Mutex::new(marker) }
+        Self { marker: Mutex::new(marker), apply_time: Mutex::default() }
     }
 
     /// The marker of the image: its last entry, and the state at that entry.

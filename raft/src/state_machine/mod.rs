@@ -13,11 +13,13 @@ pub mod snapshot;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use storage::Shard;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::log::log_store::LogStore;
 use crate::meta::MetaState;
@@ -103,6 +105,7 @@ impl StateMachine {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
         }
+        let begun = Instant::now();
         match &mut self.machine {
             Machine::Meta(meta) if run.bytes <= INLINE_META_BYTES_MAX => apply_to_meta(meta, &mut self.applied_batches, run)?,
             Machine::Meta(meta) => {
@@ -123,6 +126,7 @@ impl StateMachine {
                 };
             }
         }
+        *self.durable.apply_time.lock() += begun.elapsed();
         self.applied = Some(last);
         self.applied_index.send_replace(Some(EntryAt::from(&last)));
         Ok(())
@@ -138,6 +142,7 @@ impl StateMachine {
         let lock = Arc::clone(&self.image_lock).lock_owned().await;
         let (durable, applied) = (self.durable.index(), self.applied.map(|id| id.index()));
         assert!(durable <= applied, "invariant: group {} is durable up to {durable:?} and applied up to {applied:?}", self.group);
+        *self.durable.apply_time.lock() = Duration::ZERO;
         let source = match &mut self.machine {
             _ if *lock == ImageState::Closed => None,
             Machine::Meta(meta) => Some(Source::Meta(Box::new(meta.state.clone()))),
