@@ -114,7 +114,7 @@ async fn exchange(address: &str, client: &WebClient, request: &AdminRequest) -> 
     let (method, path) = request.method_and_path();
     let response = open(address, client, &ApiRequest { method, path, body: Bytes::new() }).await?;
     let status = response.status();
-    Ok((status, response.into_body().collect().await?.to_bytes()))
+    Ok((status, response.collect().await?.to_bytes()))
 }
 
 /// Any request, with its whole body.
@@ -194,14 +194,14 @@ impl ClusterClient {
 
     /// The `data` of the JSON response to a GET. Fails like [`Self::ask`].
     pub async fn data(&self, path: &str) -> anyhow::Result<Value> {
-        let body = self.ask(&ApiRequest::get(path)).await?.into_body().collect().await?.to_bytes();
+        let body = self.ask(&ApiRequest::get(path)).await?.collect().await?.to_bytes();
         Ok(serde_json::from_slice::<Value>(&body).with_context(|| format!("read the answer to {path}"))?["data"].take())
     }
 }
 
 async fn refusal(response: Response<Incoming>) -> anyhow::Error {
     let status = response.status();
-    match response.into_body().collect().await {
+    match response.collect().await {
         Ok(body) => Refused { status, text: String::from_utf8_lossy(&body.to_bytes()).trim_end().to_owned() }.into(),
         Err(error) => error.into(),
     }

@@ -32,7 +32,7 @@ impl Failures {
     /// Fails, with the list so far, unless the server answers a read that selects nothing.
     pub async fn stop_if_down(&self, server: &ClusterClient, consistency: &str) -> anyhow::Result<()> {
         let ask = probe(consistency);
-        let answer = retrying(server, async |server| Ok(server.ask(&ask).await?.into_body().collect().await?)).await;
+        let answer = retrying(server, async |server| Ok(server.ask(&ask).await?.collect().await?)).await;
         answer.map(drop).with_context(|| {
             format!(
                 "these failed:{}\nThe rest was not tried. Run the same command again when {} can be read",

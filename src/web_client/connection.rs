@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,8 @@ use http_body_util::Full;
 use hyper::Method;
 use hyper::client::conn::{http1, http2};
 use hyper::header::{self, HeaderMap, HeaderValue};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::rt::Executor as _;
+use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tls::ClientTls;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
@@ -23,6 +25,7 @@ use super::destinations::{Destinations, Failure, is_guarded};
 use super::first_bytes::FirstBytes;
 use super::proxy::Proxy;
 use super::request::{Request, header_value};
+use super::tasks::{Executor, Tasks};
 use super::tunnel::{self, Stream};
 use crate::system::open_files;
 use crate::{auth, version};
@@ -88,6 +91,7 @@ pub struct Route<'a> {
 /// An open connection. After it is dropped, answers that have begun can still be read; then it closes.
 pub struct Connection {
     sender: Sender,
+    tasks: Arc<Tasks>,
     first_bytes: FirstBytes,
     server: Option<IpAddr>,
 }
@@ -171,9 +175,15 @@ impl Connection {
             is_http2 = encrypted.protocol() == Some(b"h2");
             stream = Box::new(encrypted);
         }
-        let first_bytes = FirstBytes::default();
-        let sender = if is_http2 { speak_http2(stream).await } else { speak_http1(first_bytes.watch(stream)).await };
-        Ok(Connection { sender: sender.map_err(|error| described(&error))?, first_bytes, server })
+        let (first_bytes, tasks) = (FirstBytes::default(), Arc::new(Tasks::default()));
+        let executor = &tasks.executor;
+        let sender = if is_http2 { speak_http2(stream, executor).await } else { speak_http1(first_bytes.watch(stream), executor).await };
+        Ok(Connection { sender: sender.map_err(|error| described(&error))?, tasks, first_bytes, server })
+    }
+
+    /// Whether the server has answered before the request's body was sent. Such a connection must not be kept.
+    pub fn has_unsent_body(&self) -> bool {
+        self.tasks.has_unsent_body()
     }
 
     /// Whether it can take a request now.
@@ -205,6 +215,7 @@ impl Connection {
             None => self.broken(&error.into_error()),
         })?;
         response.extensions_mut().insert(Provenance { server: self.server, is_redirected: false, secrets });
+        response.extensions_mut().insert(Arc::clone(&self.tasks));
         Ok(response)
     }
 
@@ -227,7 +238,8 @@ impl Connection {
         // Replaces those above that have the same name.
         headers.extend(request.headers.clone());
         let front = if is_http2 || proxy.is_some() { format!("{}://{authority}", address.origin.scheme) } else { String::new() };
-        let message = hyper::Request::builder().method(method).uri(front + &address.path).body(Full::new(body.clone()));
+        let body = if body.is_empty() { Bytes::new() } else { self.tasks.track(body) };
+        let message = hyper::Request::builder().method(method).uri(front + &address.path).body(Full::new(body));
         let mut message = message.map_err(|error| format!("the address is not valid: {error}"))?;
         *message.headers_mut() = headers;
         Ok(message)
@@ -249,21 +261,21 @@ impl Connection {
 }
 
 /// Header names are written in title case and read leniently, for devices that were tested with few clients.
-async fn speak_http1(stream: impl Stream + 'static) -> hyper::Result<Sender> {
+async fn speak_http1(stream: impl Stream + 'static, executor: &Executor) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.title_case_headers(true).max_headers(HEADERS_MAX).ignore_invalid_headers_in_responses(true);
     builder.max_buf_size(HEADER_BYTES_MAX as usize);
     builder.allow_obsolete_multiline_headers_in_responses(true).allow_spaces_after_header_name_in_responses(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     // The task ends when the sender is dropped and the last response has been read.
-    tokio::spawn(connection);
+    executor.execute(connection);
     Ok(Sender::Http1(sender))
 }
 
-async fn speak_http2(stream: impl Stream + 'static) -> hyper::Result<Sender> {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+async fn speak_http2(stream: impl Stream + 'static, executor: &Executor) -> hyper::Result<Sender> {
+    let mut builder = http2::Builder::new(executor.clone());
     let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
+    executor.execute(connection);
     Ok(Sender::Http2(sender))
 }
 

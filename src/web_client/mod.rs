@@ -18,6 +18,7 @@ mod tunnel;
 mod secrets;
 mod tls_files;
 mod first_bytes;
+mod tasks;
 mod connection;
 mod pool;
 mod transport;

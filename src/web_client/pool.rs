@@ -20,6 +20,8 @@ const KEPT_MAX: usize = 64;
 const SERVERS_MAX: usize = 64;
 /// Permits for the pooled connections of notifications, in all pools together: every receiver may have its own.
 static KEPT_FOR_NOTIFICATIONS: Semaphore = Semaphore::const_new(1024);
+/// The same for servers that a redirect has named: a target can name new ones at every scrape.
+static KEPT_FOR_REDIRECTS: Semaphore = Semaphore::const_new(1024);
 
 /// Requests with the same key may share a connection.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -29,6 +31,8 @@ pub struct Key {
     /// The restrictions that the connection's address was checked against.
     pub destinations: Destinations,
     pub tls_generation: Option<u64>,
+    /// Whether a redirect has named this server, which is not the configured one.
+    pub is_elsewhere: bool,
 }
 
 /// A connection is returned as soon as the response headers arrive, and is ready again when the body has been read.
@@ -61,7 +65,8 @@ impl Pool {
     /// Unless `has_any_number_of_servers`, it may close the connections to the server that was used least recently.
     pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
         let is_notification = matches!(key.destinations, Destinations::Notifications { .. });
-        let Ok(_permit) = is_notification.then(|| KEPT_FOR_NOTIFICATIONS.try_acquire()).transpose() else { return };
+        let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };
+        let Ok(_permit) = permits.map(Semaphore::try_acquire).transpose() else { return };
         let mut kept = self.0.lock();
         if !has_any_number_of_servers && kept.connections.len() >= SERVERS_MAX && !kept.connections.contains_key(&key) {
             let oldest = kept.connections.iter().min_by_key(|(_, connections)| connections.last().map(|idle| idle.used));

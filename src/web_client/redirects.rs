@@ -13,11 +13,13 @@ use super::request::Request;
 use super::transport::Transport;
 
 const REDIRECTS_MAX: usize = 10;
+/// The path and query of a redirect, percent-encoded. A connection keeps a buffer of that size, and nginx accepts no more either.
+const PATH_BYTES_MAX: usize = 8 << 10;
 
 /// Sends a request, follows redirects, and returns the last response with its body unread.
 pub async fn follow(transport: &Transport, mut request: Request) -> Result<Response, String> {
     let allowed = transport.limits.destinations;
-    let mut response = transport.send(&request, allowed).await.map_err(|failure| failure.to_string())?;
+    let mut response = transport.send(&request, allowed, false).await.map_err(|failure| failure.to_string())?;
     if !transport.follows_redirects || location(&response).is_none() {
         return Ok(response);
     }
@@ -29,9 +31,12 @@ pub async fn follow(transport: &Transport, mut request: Request) -> Result<Respo
             return Err(format!("more than {REDIRECTS_MAX} redirects"));
         }
         let next = request.address.join(&location).map_err(|problem| format!("the address of a redirect is not valid: {problem}"))?;
+        if next.path.len() > PATH_BYTES_MAX {
+            return Err(format!("the address of a redirect has more than {PATH_BYTES_MAX} bytes"));
+        }
         let destinations = if allowed == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { allowed };
         redirect(&mut request, response.status().as_u16(), next);
-        response = transport.send(&request, destinations).await.map_err(without_quotes)?;
+        response = transport.send(&request, destinations, request.address.origin != configured).await.map_err(without_quotes)?;
         response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;
     }
     Ok(response)

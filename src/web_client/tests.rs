@@ -3,14 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::Method;
 use hyper::header::HeaderMap;
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{HttpConfig, Setting};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 
 use super::WebClient;
 use super::answer::read_whole;
+use super::connection::Limits;
+use super::request::Request;
 use super::tunnel::Stream;
 use crate::system::mutex::Mutex;
 
@@ -267,4 +272,31 @@ async fn connections_are_kept_to_a_limited_number_of_servers() {
         assert_eq!(get(&client, &format!("http://{}/", address.await)).await.as_deref(), Ok("page"));
     }
     assert_eq!(tokio::time::timeout(Duration::from_secs(60), was_closed.recv()).await, Ok(Some(0)));
+}
+
+#[tokio::test]
+async fn a_body_that_the_server_never_reads_is_freed_with_the_answer() {
+    struct Body(Vec<u8>, #[expect(dead_code)] oneshot::Sender<()>);
+    impl AsRef<[u8]> for Body {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    let address = serve(|mut stream| async move {
+        stream.read_u8().await.ok()?;
+        stream.write_all(PAGE.as_bytes()).await.ok()?;
+        std::future::pending().await
+    });
+    let client = WebClient::with_limits(&HttpConfig::default(), Limits { silence_timeout: Duration::from_secs(3600), ..Limits::default() });
+    let (held, freed) = oneshot::channel();
+    let request = Request::new(Method::POST, &format!("http://{}/", address.await)).expect("an address");
+    let response = client.send(request.with_body(Bytes::from_owner(Body(vec![0; 64 << 20], held)))).await.expect("an answer");
+    assert_eq!(read_whole(response, 10).await.expect("its body"), b"page");
+    assert!(tokio::time::timeout(Duration::from_secs(60), freed).await.is_ok(), "the body is still in memory");
+}
+
+#[tokio::test]
+async fn a_redirect_to_a_very_long_address_is_not_followed() {
+    let answer = format!("HTTP/1.1 302 Found\r\nLocation: /{}\r\nContent-Length: 0\r\n\r\n", "ä".repeat(2000));
+    assert_eq!(answered_with(&answer).await.unwrap_err(), "the address of a redirect has more than 8192 bytes");
 }

@@ -37,8 +37,8 @@ impl Transport {
         }
     }
 
-    /// Returns the response with its body unread, whatever its status.
-    pub async fn send(&self, request: &Request, destinations: Destinations) -> Result<Response, Failure> {
+    /// Returns the response with its body unread, whatever its status. `is_elsewhere` means that a redirect has named another server.
+    pub async fn send(&self, request: &Request, destinations: Destinations, is_elsewhere: bool) -> Result<Response, Failure> {
         let (server, unix_socket) = (&request.address.origin, request.unix_socket.as_deref());
         let proxy = if unix_socket.is_some() { None } else { self.proxies.to(server)? };
         let needs_tls = server.is_tls() || proxy.is_some_and(|proxy| proxy.address.origin.is_tls());
@@ -54,7 +54,7 @@ impl Transport {
             limits: self.limits,
         };
         let tls_generation = tls.as_ref().map(|tls| tls.generation);
-        let key = Key { server: server.clone(), unix_socket: request.unix_socket.clone(), destinations, tls_generation };
+        let key = Key { server: server.clone(), unix_socket: request.unix_socket.clone(), destinations, tls_generation, is_elsewhere };
         let mut kept = self.pool.take(&key);
         loop {
             let is_kept = kept.is_some();
@@ -66,7 +66,9 @@ impl Transport {
             let sent = connection.send(&route, request).await;
             if !(is_kept && may_be_repeated(&request.method, &sent)) {
                 let response = sent.map_err(|broken| broken.cause)?;
-                self.pool.put(key, connection, self.limits.leaves_file_reserve);
+                if !connection.has_unsent_body() {
+                    self.pool.put(key, connection, self.limits.leaves_file_reserve);
+                }
                 return Ok(response);
             }
         }
