@@ -6,10 +6,8 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use http_body_util::Full;
 use hyper::Method;
 use hyper::client::conn::{http1, http2};
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -25,7 +23,7 @@ use super::destinations::{Destinations, Failure, is_guarded};
 use super::first_bytes::FirstBytes;
 use super::proxy::Proxy;
 use super::request::{Request, header_value};
-use super::tasks::{Executor, Tasks};
+use super::tasks::{Executor, RequestBody, Tasks};
 use super::tunnel::{self, Stream};
 use crate::system::open_files;
 use crate::{auth, version};
@@ -97,8 +95,8 @@ pub struct Connection {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<Full<Bytes>>),
-    Http2(http2::SendRequest<Full<Bytes>>),
+    Http1(http1::SendRequest<RequestBody>),
+    Http2(http2::SendRequest<RequestBody>),
 }
 
 /// A request that got no response.
@@ -214,12 +212,16 @@ impl Connection {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
             None => self.broken(&error.into_error()),
         })?;
+        // A server may accept first and read afterwards. It has received nothing until it has the whole body.
+        if response.status().is_success() {
+            self.tasks.until_sent().await;
+        }
         response.extensions_mut().insert(Provenance { server: self.server, is_redirected: false, secrets });
         response.extensions_mut().insert(Arc::clone(&self.tasks));
         Ok(response)
     }
 
-    fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<Full<Bytes>>, String> {
+    fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<RequestBody>, String> {
         let Request { method, address, body, .. } = request;
         let (is_http2, authority) = (matches!(self.sender, Sender::Http2(_)), address.origin.authority());
         let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
@@ -238,8 +240,7 @@ impl Connection {
         // Replaces those above that have the same name.
         headers.extend(request.headers.clone());
         let front = if is_http2 || proxy.is_some() { format!("{}://{authority}", address.origin.scheme) } else { String::new() };
-        let body = if body.is_empty() { Bytes::new() } else { self.tasks.track(body) };
-        let message = hyper::Request::builder().method(method).uri(front + &address.path).body(Full::new(body));
+        let message = hyper::Request::builder().method(method).uri(front + &address.path).body(self.tasks.track(body));
         let mut message = message.map_err(|error| format!("the address is not valid: {error}"))?;
         *message.headers_mut() = headers;
         Ok(message)

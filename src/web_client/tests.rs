@@ -284,15 +284,32 @@ async fn a_body_that_the_server_never_reads_is_freed_with_the_answer() {
     }
     let address = serve(|mut stream| async move {
         stream.read_u8().await.ok()?;
-        stream.write_all(PAGE.as_bytes()).await.ok()?;
+        stream.write_all(PAGE.replace("200 OK", "503 Busy").as_bytes()).await.ok()?;
         std::future::pending().await
     });
     let client = WebClient::with_limits(&HttpConfig::default(), Limits { silence_timeout: Duration::from_secs(3600), ..Limits::default() });
-    let (held, freed) = oneshot::channel();
+    let (held, mut freed) = oneshot::channel();
     let request = Request::new(Method::POST, &format!("http://{}/", address.await)).expect("an address");
     let response = client.send(request.with_body(Bytes::from_owner(Body(vec![0; 64 << 20], held)))).await.expect("an answer");
+    assert_eq!(freed.try_recv(), Err(oneshot::error::TryRecvError::Empty), "the body was copied or sent: this tests nothing");
     assert_eq!(read_whole(response, 10).await.expect("its body"), b"page");
     assert!(tokio::time::timeout(Duration::from_secs(60), freed).await.is_ok(), "the body is still in memory");
+}
+
+#[tokio::test]
+async fn a_server_that_accepts_before_it_reads_gets_the_whole_body() {
+    let (lengths, mut read) = tokio::sync::mpsc::unbounded_channel();
+    let address = serve(move |mut stream| {
+        let lengths = lengths.clone();
+        async move {
+            stream.read_u8().await.ok()?;
+            stream.write_all(PAGE.as_bytes()).await.ok()?;
+            lengths.send(request(&mut stream).await.map(|text| text.matches('#').count())).ok()
+        }
+    });
+    let url = format!("http://{}/", address.await);
+    assert_eq!(client("{}").post(&url, HeaderMap::new(), vec![b'#'; 32 << 20]).await.expect("an answer").status(), 200);
+    assert_eq!(read.recv().await, Some(Some(32 << 20)));
 }
 
 #[tokio::test]
