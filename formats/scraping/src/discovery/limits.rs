@@ -20,6 +20,9 @@ const OBJECT_SHARE: usize = 16;
 /// The same for the targets of one object, and of one namespace.
 const GROUP_SHARE: usize = 4;
 const NAMESPACE_SHARE: usize = 2;
+/// Groups that do not fit take time to build all the same. After this many whole budgets of them, a namespace gets only small ones.
+const BUILT_BUDGETS_MAX: usize = 2;
+const SMALL_GROUP_BYTES: usize = 1 << 20;
 
 /// The memory that parsed JSON takes.
 pub fn value_bytes(value: &Value) -> usize {
@@ -58,6 +61,16 @@ impl DiscoveryBudget {
     /// The budget for the targets of a single object.
     pub fn for_one_group(self) -> DiscoveryBudget {
         DiscoveryBudget::new(self.bytes_max / GROUP_SHARE)
+    }
+
+    /// The same, for a namespace whose earlier groups had `built_bytes`, whether they were kept or not.
+    pub(super) fn for_next_group(self, built_bytes: usize) -> DiscoveryBudget {
+        let group = self.for_one_group();
+        if built_bytes / BUILT_BUDGETS_MAX < self.bytes_max { group } else { DiscoveryBudget::new(group.bytes_max.min(SMALL_GROUP_BYTES)) }
+    }
+
+    pub(super) fn bytes_max(self) -> usize {
+        self.bytes_max
     }
 
     /// The budget for the targets of a single namespace.

@@ -281,6 +281,21 @@ fn an_object_with_too_large_targets_is_skipped_by_itself() {
 }
 
 #[test]
+fn a_namespace_with_many_huge_objects_keeps_only_its_small_ones() {
+    let service = |namespace: &str, name: &str, ports: usize| {
+        let ports = vec!["{}"; ports].join(",");
+        format!(r#"{{"metadata": {{"namespace": "{namespace}", "name": "{name}"}}, "spec": {{"ports": [{ports}]}}}}"#)
+    };
+    let mut services: Vec<String> = (0..8).map(|number| service("a", &number.to_string(), 600)).collect();
+    services.extend([service("a", "medium", 200), service("a", "small", 1), service("b", "medium", 200)]);
+    let mut cluster = Cluster::new(ample());
+    cluster.replace(Kind::Service, None, &list_of(&services.join(","))).unwrap();
+    let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Service, DiscoveryBudget::new(16 << 20));
+    assert_eq!(found, ["service/a/small", "service/b/medium"]);
+    assert_eq!(skipped.len(), 9);
+}
+
+#[test]
 fn pods_with_large_annotations_take_no_other_pods_along() {
     let pod = |namespace: &str, name: &str, bytes: usize| {
         POD.replace("shop", namespace).replace("cart-7f", name).replace(r#""9""#, &format!(r#""{}""#, "x".repeat(bytes)))

@@ -41,8 +41,10 @@ pub fn add_targets(slice: &Value, pods: &mut EndpointPods<'_>) -> Result<(), Dis
         return Ok(());
     }
     for endpoint in list(slice, "/endpoints") {
-        for port in list(slice, "/ports") {
-            for ip in list(endpoint, "/addresses").iter().filter_map(Value::as_str) {
+        let ips: Vec<&str> = list(endpoint, "/addresses").iter().filter_map(Value::as_str).collect();
+        // Only targets are charged, so no loop may run without making one.
+        for port in list(slice, "/ports").iter().take_while(|_| !ips.is_empty()) {
+            for &ip in &ips {
                 let number = text(port, "/port");
                 let mut meta = endpoint_labels(endpoint, port);
                 meta.labels.set(ADDRESS, if number.is_empty() { ip.to_owned() } else { address(ip, &number) });

@@ -1,5 +1,7 @@
 //! From the objects of a role to groups of targets.
 
+use std::collections::HashMap;
+
 use serde_json::Value;
 
 use crate::discovery::fair_groups::FairGroups;
@@ -55,12 +57,18 @@ impl Cluster {
     ) -> Vec<TargetGroup> {
         self.skipped().for_each(|(kind, key)| skipped(*kind, key));
         let mut groups = FairGroups::new(budget, budget.for_one_namespace());
+        let mut built_bytes: HashMap<String, usize> = HashMap::new();
         for object in self.all(role.kind()) {
-            let Ok(group) = self.group(role, attach, object, budget.for_one_group()) else {
+            let namespace = text(object, "/metadata/namespace");
+            let built = built_bytes.entry(namespace.clone()).or_default();
+            let allowed = budget.for_next_group(*built);
+            let group = self.group(role, attach, object, allowed);
+            *built = built.saturating_add(group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes));
+            let Ok(group) = group else {
                 skipped(role.kind(), &key(object));
                 continue;
             };
-            for source in groups.add(&text(object, "/metadata/namespace"), group) {
+            for source in groups.add(&namespace, group) {
                 skipped(role.kind(), source.split_once('/').map_or("", |(_, key)| key));
             }
         }

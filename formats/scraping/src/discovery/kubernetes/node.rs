@@ -1,5 +1,7 @@
 //! Role `node`: the kubelet of each node.
 
+use std::collections::BTreeMap;
+
 use model::labels::LabelSet;
 use serde_json::Value;
 
@@ -23,15 +25,16 @@ pub fn node_labels(node: &Value) -> LabelSet {
 }
 
 pub fn targets(node: &Value) -> Vec<LabelSet> {
-    let addresses = list(node, "/status/addresses");
-    let first = |kind: &str| addresses.iter().find(|address| text(address, "/type") == kind).map(|address| text(address, "/address"));
-    let Some(host) = ADDRESS_TYPES.into_iter().find_map(first) else { return Vec::new() };
+    // Reversed, so that the first address of a type wins.
+    let addresses = list(node, "/status/addresses").iter().rev();
+    let by_type: BTreeMap<String, String> = addresses.map(|address| (text(address, "/type"), text(address, "/address"))).collect();
+    let Some(host) = ADDRESS_TYPES.into_iter().find_map(|kind| by_type.get(kind)) else { return Vec::new() };
     let mut meta = MetaLabels::new(PREFIX);
-    for kind in addresses.iter().map(|address| text(address, "/type")) {
-        meta.set(&format!("node_address_{}", sanitized(&kind)), first(&kind).unwrap_or_default());
+    for (kind, address) in &by_type {
+        meta.set(&format!("node_address_{}", sanitized(kind)), address);
     }
     let port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64).unwrap_or_default();
-    meta.labels.set(ADDRESS, address(&host, port));
+    meta.labels.set(ADDRESS, address(host, port));
     meta.labels.set("instance", text(node, "/metadata/name"));
     vec![meta.labels]
 }

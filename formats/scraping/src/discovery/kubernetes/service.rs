@@ -18,6 +18,7 @@ pub fn service_labels(service: &Value) -> LabelSet {
 
 pub fn targets(service: &Value, mut budget: DiscoveryBudget) -> Result<Vec<LabelSet>, DiscoveryError> {
     let host = format!("{}.{}.svc", text(service, "/metadata/name"), text(service, "/metadata/namespace"));
+    let load_balancer_ips = load_balancer_ips(service);
     let target = |port: &Value| {
         let mut meta = MetaLabels::new(PREFIX);
         meta.set_all(port, &[("service_port_name", "/name"), ("service_port_number", "/port"), ("service_port_protocol", "/protocol")]);
@@ -27,7 +28,7 @@ pub fn targets(service: &Value, mut budget: DiscoveryBudget) -> Result<Vec<Label
             _ => meta.set("service_cluster_ip", text(service, "/spec/clusterIP")),
         }
         if service_type == "LoadBalancer" {
-            meta.set("service_loadbalancer_ip", load_balancer_ips(service));
+            meta.set("service_loadbalancer_ip", &load_balancer_ips);
         }
         meta.set("service_type", service_type);
         meta.labels.set(ADDRESS, address(&host, text(port, "/port")));
