@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, StatusCode};
 use scraping::prometheus_config::HttpConfig;
 use serde_json::Value;
 
 use crate::trust::RENEWAL;
+use crate::web_client::answer::Response;
 use crate::web_client::request::Request;
 use crate::web_client::{Limits, WebClient, read_http_config};
 
@@ -173,7 +173,7 @@ impl ClusterClient {
 
     /// The response of the first node that accepts the request, with its body unread. [`Refused`] when all refuse, or one says that the
     /// request is invalid.
-    pub async fn ask(&self, ask: &ApiRequest) -> anyhow::Result<Response<Incoming>> {
+    pub async fn ask(&self, ask: &ApiRequest) -> anyhow::Result<Response> {
         let mut failure = None;
         for address in &self.addresses {
             let answer = tokio::time::timeout(HEAD_TIMEOUT, open(address, &self.client, ask)).await;
@@ -199,7 +199,7 @@ impl ClusterClient {
     }
 }
 
-async fn refusal(response: Response<Incoming>) -> anyhow::Error {
+async fn refusal(response: Response) -> anyhow::Error {
     let status = response.status();
     match response.collect().await {
         Ok(body) => Refused { status, text: String::from_utf8_lossy(&body.to_bytes()).trim_end().to_owned() }.into(),
@@ -211,7 +211,7 @@ fn client(config: &HttpConfig) -> WebClient {
     WebClient::with_limits(config, Limits { connect_timeout: CONNECT_TIMEOUT, silence_timeout: HEAD_TIMEOUT, ..Limits::default() })
 }
 
-async fn open(address: &str, client: &WebClient, ask: &ApiRequest) -> anyhow::Result<Response<Incoming>> {
+async fn open(address: &str, client: &WebClient, ask: &ApiRequest) -> anyhow::Result<Response> {
     let scheme = if address.contains("://") { "" } else { "http://" };
     // It may have a path, as that of a VictoriaMetrics cluster: http://vmselect:8481/select/0/prometheus
     let url = format!("{scheme}{}{}", address.trim_end_matches('/'), ask.path);

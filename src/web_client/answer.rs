@@ -2,13 +2,18 @@
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::HeaderValue;
 
 use super::destinations::is_guarded;
+use super::read_ahead::Exchange;
+use super::tasks::Tasks;
 use crate::fairness::{BudgetExceeded, Lease};
 
 /// The most characters that a quotation has.
@@ -17,7 +22,42 @@ const QUOTED_CHARACTERS: usize = 200;
 const SECRET_BYTES_MIN: usize = 6;
 
 /// A response whose body has not been read.
-pub type Response = hyper::Response<Incoming>;
+pub type Response = hyper::Response<ResponseBody>;
+
+/// It arrives as it is read.
+pub struct ResponseBody {
+    pub(super) incoming: Incoming,
+    /// Only over HTTP/2.
+    pub(super) exchange: Option<Exchange>,
+    pub(super) _tasks: Arc<Tasks>,
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let poll = Pin::new(&mut self.incoming).poll_frame(context);
+        match &self.exchange {
+            Some(exchange) => exchange.polled(context, poll),
+            None => poll,
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.incoming.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.incoming.size_hint()
+    }
+}
+
+impl std::fmt::Debug for ResponseBody {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.incoming.fmt(formatter)
+    }
+}
 
 /// Where a response came from. Every [`Response`] of the client has it as an extension.
 #[derive(Clone, Default)]

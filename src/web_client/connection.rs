@@ -1,8 +1,10 @@
 //! One connection: TCP or a Unix socket, then a proxy's tunnel, then TLS, then HTTP/1.1 or HTTP/2.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +20,11 @@ use tls::ClientTls;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use super::address::Origin;
-use super::answer::{Provenance, Response, described};
+use super::answer::{Provenance, Response, ResponseBody, described};
 use super::destinations::{Destinations, Failure, is_guarded};
 use super::first_bytes::FirstBytes;
 use super::proxy::Proxy;
+use super::read_ahead::ReadAhead;
 use super::request::{Request, header_value};
 use super::tasks::{Executor, RequestBody, Tasks};
 use super::tunnel::{self, Stream};
@@ -96,7 +99,7 @@ pub struct Connection {
 
 enum Sender {
     Http1(http1::SendRequest<RequestBody>),
-    Http2(http2::SendRequest<RequestBody>),
+    Http2(http2::SendRequest<RequestBody>, ReadAhead),
 }
 
 /// A request that got no response.
@@ -188,14 +191,14 @@ impl Connection {
     pub fn is_ready(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_ready(),
-            Sender::Http2(sender) => sender.is_ready(),
+            Sender::Http2(sender, read_ahead) => sender.is_ready() && read_ahead.is_idle(),
         }
     }
 
     pub fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed(),
-            Sender::Http2(sender) => sender.is_closed(),
+            Sender::Http2(sender, _) => sender.is_closed(),
         }
     }
 
@@ -204,9 +207,17 @@ impl Connection {
         let message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
         let secrets = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
         self.first_bytes.clear();
-        let sent = match &mut self.sender {
-            Sender::Http1(sender) => sender.try_send_request(message).await,
-            Sender::Http2(sender) => sender.try_send_request(message).await,
+        let (sent, exchange) = match &mut self.sender {
+            Sender::Http1(sender) => (sender.try_send_request(message).await, None),
+            Sender::Http2(sender, read_ahead) => {
+                let exchange = read_ahead.begin();
+                let mut sending = pin!(sender.try_send_request(message));
+                let sent = poll_fn(|context| {
+                    let poll = sending.as_mut().poll(context);
+                    exchange.polled(context, poll)
+                });
+                (sent.await, Some(exchange))
+            }
         };
         let mut response = sent.map_err(|mut error| match error.take_message() {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
@@ -217,13 +228,12 @@ impl Connection {
             self.tasks.until_sent().await;
         }
         response.extensions_mut().insert(Provenance { server: self.server, is_redirected: false, secrets });
-        response.extensions_mut().insert(Arc::clone(&self.tasks));
-        Ok(response)
+        Ok(response.map(|incoming| ResponseBody { incoming, exchange, _tasks: Arc::clone(&self.tasks) }))
     }
 
     fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<RequestBody>, String> {
         let Request { method, address, body, .. } = request;
-        let (is_http2, authority) = (matches!(self.sender, Sender::Http2(_)), address.origin.authority());
+        let (is_http2, authority) = (matches!(self.sender, Sender::Http2(..)), address.origin.authority());
         let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
         if !is_http2 {
             headers.insert(header::HOST, HeaderValue::from_str(&authority).map_err(|_| "the host fits no header")?);
@@ -275,9 +285,10 @@ async fn speak_http1(stream: impl Stream + 'static, executor: &Executor) -> hype
 
 async fn speak_http2(stream: impl Stream + 'static, executor: &Executor) -> hyper::Result<Sender> {
     let mut builder = http2::Builder::new(executor.clone());
-    let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(stream)).await?;
+    let read_ahead = ReadAhead::default();
+    let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(read_ahead.limit(stream))).await?;
     executor.execute(connection);
-    Ok(Sender::Http2(sender))
+    Ok(Sender::Http2(sender, read_ahead))
 }
 
 /// Connects to an allowed address of a server, and returns that address too.

@@ -12,13 +12,14 @@
 mod address;
 pub mod destinations;
 pub mod request;
+mod tasks;
+mod read_ahead;
 pub mod answer;
 mod proxy;
 mod tunnel;
 mod secrets;
 mod tls_files;
 mod first_bytes;
-mod tasks;
 mod connection;
 mod pool;
 mod transport;

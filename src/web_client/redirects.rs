@@ -36,6 +36,7 @@ pub async fn follow(transport: &Transport, mut request: Request) -> Result<Respo
         }
         let destinations = if allowed == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { allowed };
         redirect(&mut request, response.status().as_u16(), next);
+        drop(response);
         response = transport.send(&request, destinations, request.address.origin != configured).await.map_err(without_quotes)?;
         response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;
     }
