@@ -7,7 +7,7 @@ use roxmltree::{Document, Node};
 
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::json::{DiscoveryError, MetaLabels, address, sanitized};
+use super::json::{DiscoveryError, MetaLabels, address};
 use super::limits::DiscoveryBudget;
 
 /// One page of instances.
@@ -117,9 +117,8 @@ fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option
         let subnets: Vec<String> = all.filter(|subnet| !subnet.is_empty() && seen.insert(subnet.clone())).collect();
         meta.set("subnet_id", format!(",{},", subnets.join(",")));
     }
-    for tag in items(instance, "tagSet") {
-        meta.set(&format!("tag_{}", sanitized(&text(tag, "key"))), text(tag, "value"));
-    }
+    let tags: Vec<_> = items(instance, "tagSet").map(|tag| (text(tag, "key"), text(tag, "value"))).collect();
+    meta.set_keys("tag_", tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     Some(meta.labels)
 }
 
