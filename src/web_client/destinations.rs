@@ -3,7 +3,19 @@
 //!
 //! A name is resolved once and the connection goes to the checked address, so DNS rebinding gains nothing.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use crate::fairness::FairSemaphore;
+use crate::system::blocking::spawn_blocking;
+
+/// Look-ups that run at once. Each takes a thread and cannot be cancelled, for ten seconds or more if a name server is silent. They are
+/// shared among the parent domains of the names, so that a domain that is down does not stop the others.
+static LOOK_UPS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(128, usize::MAX));
+/// A look-up that fails after this long had no answer, as opposed to the answer that the name does not exist.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
 
 /// Cloud metadata endpoints that are not link-local. Most clouds use 169.254.169.254, which is.
 const METADATA: [IpAddr; 3] = [
@@ -58,14 +70,34 @@ impl Destinations {
 
     /// The allowed addresses of a name or an IP address, which may have a zone. Fails when there are none.
     pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
-        let found = tokio::net::lookup_host((host.trim_matches(['[', ']']), port)).await;
-        let (allowed, refused): (Vec<_>, Vec<_>) =
-            found.map_err(|error| error.to_string())?.partition(|address| self.check(address.ip()).is_ok());
+        let host = host.trim_matches(['[', ']']);
+        let name = (host.to_owned(), port);
+        let found = match host.parse() {
+            Ok(address) => vec![SocketAddr::new(address, port)],
+            Err(_) => look_up(host, move || name.to_socket_addrs().map(Vec::from_iter)).await.map_err(|error| error.to_string())?,
+        };
+        let (allowed, refused): (Vec<_>, Vec<_>) = found.into_iter().partition(|address| self.check(address.ip()).is_ok());
         match refused.first() {
             Some(refused) if allowed.is_empty() => self.check(refused.ip()).map(|()| allowed),
             _ => Ok(allowed),
         }
     }
+}
+
+/// Runs `ask` on a blocking thread, once the domain of `host` has its turn. A caller that is cancelled leaves the queue.
+async fn look_up<T: Send + 'static>(host: &str, ask: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let domain = host.split_once('.').map_or("", |(_, parent)| parent).to_ascii_lowercase();
+    let permit = LOOK_UPS.acquire(domain).await.ok();
+    let ask = move || {
+        let begun = Instant::now();
+        let found = ask();
+        // So that many domains that are down do not take all turns together.
+        if let Some(permit) = permit.filter(|_| found.is_err() && begun.elapsed() > SILENT_AFTER) {
+            permit.charge(begun.elapsed());
+        }
+        found
+    };
+    spawn_blocking(ask).await?
 }
 
 const REDIRECT_REFUSED: &str =
@@ -96,6 +128,10 @@ fn translated(address: Ipv6Addr) -> Option<Ipv4Addr> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
+
     use super::*;
 
     fn allows(destinations: Destinations, address: &str) -> bool {
@@ -122,5 +158,24 @@ mod tests {
         assert!(!allows(near, "169.254.169.254") && allows(far, "10.0.0.2"));
         assert!(near.resolve("localhost", 80).await.is_ok());
         assert_eq!(far.resolve("localhost", 80).await, Err(Failure::Forbidden(REDIRECT_REFUSED)));
+    }
+
+    #[tokio::test]
+    async fn a_silent_name_server_takes_few_threads_and_stops_no_other_domain() {
+        let (silence, begun) = (Arc::new(tokio::sync::RwLock::new(())), Arc::new(AtomicUsize::new(0)));
+        let silent = silence.write().await;
+        for number in 0..1000 {
+            let (silence, begun) = (Arc::clone(&silence), Arc::clone(&begun));
+            let ask = move || {
+                begun.fetch_add(1, Ordering::Relaxed);
+                drop(silence.blocking_read());
+                Ok(())
+            };
+            assert!(look_up(&format!("host{number}.down.test"), ask).now_or_never().is_none());
+        }
+        let found = tokio::time::timeout(Duration::from_secs(60), Destinations::Any.resolve("localhost", 80)).await;
+        assert!(matches!(found, Ok(Ok(_))), "{found:?}");
+        assert!(begun.load(Ordering::Relaxed) <= 128);
+        drop(silent);
     }
 }

@@ -13,6 +13,8 @@ use crate::system::mutex::Mutex;
 
 /// How much is read after the caller last had to wait.
 const BYTES_MAX: usize = 128 << 10;
+/// The queue for received frames never shrinks. If more than this many may have been in it, the connection ends with its request.
+const DATA_FRAMES_MAX: usize = 512;
 
 /// The limit of one connection, which serves one request at a time.
 #[derive(Clone, Default)]
@@ -24,6 +26,43 @@ struct State {
     left: Option<usize>,
     connection: Option<Waker>,
     caller: Option<Waker>,
+    /// The DATA frames since `left` was last renewed, and the most that there have been.
+    frames: usize,
+    frames_peak: usize,
+}
+
+impl State {
+    fn must_close(&self) -> bool {
+        self.left.is_none() && self.frames_peak > DATA_FRAMES_MAX
+    }
+}
+
+/// Finds the frames in a stream (RFC 9113, 4.1).
+#[derive(Default)]
+struct FrameCounter {
+    /// The beginning of the next frame: three bytes of length and one of type.
+    head: Vec<u8>,
+    /// What is left of the current frame.
+    skipped: usize,
+}
+
+impl FrameCounter {
+    /// How many DATA frames begin in the next bytes.
+    fn count(&mut self, mut bytes: &[u8]) -> usize {
+        let mut count = 0;
+        while let Some(&byte) = bytes.get(self.skipped) {
+            bytes = &bytes[std::mem::take(&mut self.skipped) + 1..];
+            self.head.push(byte);
+            if let [high, middle, low, kind] = self.head[..] {
+                // Flags and the stream's id come before the payload.
+                self.skipped = 5 + u32::from_be_bytes([0, high, middle, low]) as usize;
+                count += usize::from(kind == 0);
+                self.head.clear();
+            }
+        }
+        self.skipped -= bytes.len();
+        count
+    }
 }
 
 /// Lasts from sending a request until its response is dropped.
@@ -33,15 +72,18 @@ pub struct Exchange(ReadAhead);
 pub struct LimitedStream<S> {
     stream: S,
     limit: ReadAhead,
+    frames: FrameCounter,
 }
 
 impl ReadAhead {
     pub fn limit<S>(&self, stream: S) -> LimitedStream<S> {
-        LimitedStream { stream, limit: self.clone() }
+        LimitedStream { stream, limit: self.clone(), frames: FrameCounter::default() }
     }
 
+    /// Whether the connection may take a request.
     pub fn is_idle(&self) -> bool {
-        self.0.lock().left.is_none()
+        let state = self.0.lock();
+        state.left.is_none() && !state.must_close()
     }
 
     pub fn begin(&self) -> Exchange {
@@ -50,8 +92,13 @@ impl ReadAhead {
     }
 
     fn allow(&self, left: Option<usize>, caller: Option<Waker>) {
-        let before = std::mem::replace(&mut *self.0.lock(), State { left, connection: None, caller });
-        before.connection.into_iter().for_each(Waker::wake);
+        let mut state = self.0.lock();
+        // The connection is woken only if it has something to do, or the caller would wake it at every frame.
+        let was_stopped = state.left == Some(0);
+        (state.left, state.caller, state.frames) = (left, caller, 0);
+        let connection = if was_stopped || state.must_close() { state.connection.take() } else { None };
+        drop(state);
+        connection.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -74,8 +121,11 @@ impl Drop for Exchange {
 impl<S: AsyncRead + Unpin> AsyncRead for LimitedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut state = self.limit.0.lock();
+        if state.must_close() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        state.connection = Some(context.waker().clone());
         if state.left == Some(0) {
-            state.connection = Some(context.waker().clone());
             // What was read may have had nothing for the caller, who would then wait for ever.
             let caller = state.caller.take();
             drop(state);
@@ -85,8 +135,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for LimitedStream<S> {
         drop(state);
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        if let Some(left) = &mut self.limit.0.lock().left {
-            *left = left.saturating_sub(buffer.filled().len() - before);
+        let read = &buffer.filled()[before..];
+        let frames = self.frames.count(read);
+        let mut state = self.limit.0.lock();
+        if let Some(left) = state.left {
+            state.left = Some(left.saturating_sub(read.len()));
+            state.frames += frames;
+            state.frames_peak = state.frames_peak.max(state.frames);
         }
         Poll::Ready(Ok(()))
     }
@@ -120,7 +175,7 @@ mod tests {
     #[test]
     fn reading_goes_on_only_when_the_caller_has_taken_everything() {
         let limit = ReadAhead::default();
-        let (mut stream, context) = (limit.limit(tokio::io::repeat(0)), Context::from_waker(Waker::noop()));
+        let (mut stream, context) = (limit.limit(tokio::io::repeat(1)), Context::from_waker(Waker::noop()));
         let exchange = limit.begin();
         assert_eq!((kib_read(&mut stream), limit.is_idle()), (128, false));
         let _ = exchange.polled(&context, Poll::Ready(()));
@@ -134,12 +189,22 @@ mod tests {
     #[tokio::test]
     async fn a_caller_who_waits_is_woken_to_let_more_be_read() {
         let limit = ReadAhead::default();
-        let (mut stream, exchange) = (limit.limit(tokio::io::repeat(0)).take(4 << 20), limit.begin());
+        let (mut stream, exchange) = (limit.limit(tokio::io::repeat(1)).take(4 << 20), limit.begin());
         let mut reading = tokio::spawn(async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
         let waiting = std::future::poll_fn(|context| {
             let poll = reading.poll_unpin(context);
             exchange.polled(context, poll)
         });
         assert_eq!(waiting.await.expect("no panic").expect("no error"), 4 << 20);
+    }
+
+    #[test]
+    fn data_frames_are_counted_wherever_the_stream_is_cut() {
+        let frame = |kind: u8, length: u8| [vec![0, 0, length, kind, 0, 0, 0, 0, 1], vec![0; length.into()]].concat();
+        let stream = [frame(4, 0), frame(0, 1), frame(1, 30), frame(0, 0), frame(0, 200), frame(8, 4)].concat();
+        for size in 1..=stream.len() {
+            let mut counter = FrameCounter::default();
+            assert_eq!(stream.chunks(size).map(|bytes| counter.count(bytes)).sum::<usize>(), 3, "pieces of {size}");
+        }
     }
 }

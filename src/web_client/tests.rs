@@ -1,5 +1,6 @@
 //! The client against servers that send exactly the given bytes. Prometheus 3.5 takes and refuses the same.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -181,14 +182,19 @@ async fn an_http_proxy_is_given_the_whole_address() {
     }
 }
 
+/// For the name `web`, and the path of its certificate.
+fn tls_server(folder: &Path) -> (Arc<tls::WebTls>, PathBuf) {
+    let now = Duration::from_millis(crate::clock::now_ms().unsigned_abs());
+    let issued = tls::Authority::create("test", now).and_then(|(authority, _)| authority.issue("web", vec!["web".to_owned()]));
+    let (issued, certificate, key) = (issued.expect("issued"), folder.join("certificate"), folder.join("key"));
+    std::fs::write(&certificate, issued.certificate).and(std::fs::write(&key, issued.key)).expect("written");
+    (Arc::new(tls::WebTls::open(certificate.clone(), key, None).expect("usable")), certificate)
+}
+
 #[tokio::test]
 async fn tls_goes_through_a_tunnel_and_may_end_without_close_notify() {
     let folder = tempfile::tempdir().expect("a folder");
-    let now = Duration::from_millis(crate::clock::now_ms().unsigned_abs());
-    let issued = tls::Authority::create("test", now).and_then(|(authority, _)| authority.issue("web", vec!["web".to_owned()]));
-    let (issued, certificate, key) = (issued.expect("issued"), folder.path().join("certificate"), folder.path().join("key"));
-    std::fs::write(&certificate, issued.certificate).and(std::fs::write(&key, issued.key)).expect("written");
-    let server = Arc::new(tls::WebTls::open(certificate.clone(), key, None).expect("usable"));
+    let (server, certificate) = tls_server(folder.path());
     let proxy = serve(move |mut stream| {
         let server = Arc::clone(&server);
         async move {
@@ -316,4 +322,51 @@ async fn a_server_that_accepts_before_it_reads_gets_the_whole_body() {
 async fn a_redirect_to_a_very_long_address_is_not_followed() {
     let answer = format!("HTTP/1.1 302 Found\r\nLocation: /{}\r\nContent-Length: 0\r\n\r\n", "ä".repeat(2000));
     assert_eq!(answered_with(&answer).await.unwrap_err(), "the address of a redirect has more than 8192 bytes");
+}
+
+/// Answers every request over HTTP/2 with `count` frames of `size` bytes, in one write. Returns when the client closes the connection.
+async fn answer_in_frames(stream: &mut impl Stream, count: usize, size: u16) -> Option<()> {
+    stream.read_exact(&mut [0; 24]).await.ok()?;
+    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.ok()?;
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).await.ok()?;
+        stream.read_exact(&mut vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize]).await.ok()?;
+        let frame = |length: u16, kind: u8, flags: u8, fill: u8| {
+            [&[0][..], &length.to_be_bytes(), &[kind, flags], &head[5..], &vec![fill; length.into()]].concat()
+        };
+        if head[3] == 1 {
+            // HEADERS with status 200, DATA, and DATA that ends the stream.
+            let frames = [frame(1, 1, 4, 0x88), frame(size, 0, 0, b'x').repeat(count), frame(0, 0, 1, 0)].concat();
+            stream.write_all(&frames).await.and(stream.flush().await).ok()?;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_http2_connection_is_kept_unless_its_frames_were_very_many() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (server, certificate) = tls_server(folder.path());
+    for (count, size, connections) in [(100, 16_000, 1), (5000, 1, 6)] {
+        let (server, opened, (closed, mut was_closed)) =
+            (Arc::clone(&server), Arc::new(Mutex::new(0)), tokio::sync::mpsc::unbounded_channel());
+        let counted = Arc::clone(&opened);
+        let address = serve(move |stream| {
+            let (server, closed) = (Arc::clone(&server), closed.clone());
+            *counted.lock() += 1;
+            async move { closed.send(answer_in_frames(&mut server.accept(stream).await.ok()?, count, size).await).ok() }
+        });
+        let (client, url) = (
+            client(&format!("tls_config: {{ca_file: {}, server_name: web}}", certificate.display())),
+            format!("https://{}/", address.await),
+        );
+        for _ in 0..6 {
+            let response = client.get(&url, None, HeaderMap::new()).await.expect("an answer");
+            assert_eq!(read_whole(response, 2 << 20).await.expect("its body").len(), count * usize::from(size));
+            if connections > 1 {
+                assert!(tokio::time::timeout(Duration::from_secs(20), was_closed.recv()).await.is_ok(), "it is still open");
+            }
+        }
+        assert_eq!(*opened.lock(), connections, "{count} frames of {size} bytes");
+    }
 }
