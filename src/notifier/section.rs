@@ -51,32 +51,31 @@ impl Section {
         let discoverers = providers(&config.service_discovery).into_iter().map(search).collect();
         let client = Arc::new(WebClient::new(&config.http_config));
         let section = Section { config, client, discoverers, found: Mutex::default() };
-        let mut found = section.found.lock();
-        found.early.push(section.shown(recent));
-        section.sync_alertmanagers(&mut found);
-        drop(found);
+        section.found.lock().early.push(section.shown(recent));
+        section.sync_alertmanagers(Vec::new());
         section
     }
 
-    /// Applies the latest results of discovery.
+    /// Applies the latest results of discovery. Call it on a blocking thread, one call at a time.
     pub fn apply_discovery(&self) {
-        let mut found = self.found.lock();
+        let known = self.found.lock().groups.clone();
         let groups: Vec<_> = self.discoverers.iter().map(Discoverer::groups).collect();
         let is_same = |(one, other): (&Option<Arc<_>>, &Option<Arc<_>>)| one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr);
-        if groups.len() != found.groups.len() || !groups.iter().zip(&found.groups).all(is_same) {
-            found.groups = groups;
-            self.sync_alertmanagers(&mut found);
+        if groups.len() != known.len() || !groups.iter().zip(&known).all(is_same) {
+            self.sync_alertmanagers(groups);
         }
     }
 
-    fn sync_alertmanagers(&self, found: &mut Found) {
+    /// Relabels before it takes the lock, for which rules wait with their alerts.
+    fn sync_alertmanagers(&self, discovered: Vec<Option<Arc<Vec<TargetGroup>>>>) {
         let mut groups = self.config.service_discovery.static_configs.clone();
-        groups.extend(found.groups.iter().flatten().flat_map(|groups| groups.iter().cloned()));
+        groups.extend(discovered.iter().flatten().flat_map(|groups| groups.iter().cloned()));
         let urls = alertmanager_urls(&self.config, &groups);
         if let Some(address) = urls.failed.first() {
             tracing::warn!(address, "an Alertmanager's address must be host:port; check its relabel_configs");
         }
-        found.dropped = urls.dropped;
+        let found = &mut *self.found.lock();
+        (found.groups, found.dropped) = (discovered, urls.dropped);
         found.told.retain(|url, _| urls.active.contains(url));
         let mut new: Vec<_> = urls.active.into_iter().filter(|url| !found.told.contains_key(url)).collect();
         let too_many = new.split_off(new.len().min(ALERTMANAGERS_MAX - found.told.len()));
@@ -185,8 +184,7 @@ mod tests {
         let section = Section::begin(config, &[], |_| unreachable!("it has no discovery"));
         let targets: Vec<_> = (0..100).map(|port| format!("'a:{port}'")).collect();
         let group = TargetGroup::read(&yaml(&format!("{{targets: [{}]}}", targets.join(", ")))).expect("a group");
-        section.found.lock().groups = vec![Some(Arc::new(vec![group]))];
-        section.sync_alertmanagers(&mut section.found.lock());
+        section.sync_alertmanagers(vec![Some(Arc::new(vec![group]))]);
         let active = section.alertmanagers();
         assert_eq!((active.len(), section.dropped().len()), (32, 69));
         assert_eq!(active[31].url, "http://z:1/api/v2/alerts");

@@ -19,6 +19,7 @@ use super::section::{Section, relabelled};
 use crate::config::{AlertmanagerAddress, RuleSettings};
 use crate::scrape::Scraper;
 use crate::self_metrics::{Counter, Page, label_pair};
+use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 use crate::web_client::read_http_config;
 
@@ -58,7 +59,11 @@ impl Notifier {
                     Ok(()) => self.follow(&Arc::clone(&configuration.borrow_and_update().1)),
                     Err(_) => break,
                 },
-                _ = ticks.tick() => self.sections.load().iter().for_each(|section| section.apply_discovery()),
+                _ = ticks.tick() => {
+                    for section in self.sections.load_full().iter().cloned() {
+                        let _ = stop.run_until_cancelled(spawn_blocking(move || section.apply_discovery())).await;
+                    }
+                }
             }
         }
         self.sections.store(Arc::default());

@@ -29,7 +29,7 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) ->
         let mut labels = target.clone();
         labels.set(SCHEME, config.scheme.as_str());
         labels.set(PATH, format!("/{}/api/v2/alerts", config.path_prefix.trim_matches('/')).replace("//", "/"));
-        group.labels.iter().filter(|(name, _)| !target.contains(name)).for_each(|(name, value)| labels.set(name, value));
+        labels.extend(group.labels.iter().filter(|(name, _)| !target.contains(name)));
         let discovered = url(&labels);
         if !relabel(&config.relabel_configs, &mut labels) {
             urls.dropped.insert(discovered);

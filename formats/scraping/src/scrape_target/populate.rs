@@ -134,7 +134,8 @@ fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
 /// The labels of a target before relabelling: its own, those of its group, and the job's settings where
 /// neither says otherwise.
 fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> LabelSet {
-    let mut labels: LabelSet = target.iter().filter(|(_, value)| !value.is_empty()).collect();
+    let mut labels = LabelSet::new();
+    labels.extend(group.iter().chain(target.iter()).filter(|(_, value)| !value.is_empty()));
     let switch = |value: Option<bool>| value.unwrap_or_default().to_string();
     let defaults = [
         ("job", job.job_name.clone()),
@@ -151,7 +152,6 @@ fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) ->
             labels.set(name, value);
         }
     };
-    group.iter().for_each(|(name, value)| add(name, value));
     defaults.iter().for_each(|(name, value)| add(name, value));
     for (name, values) in &job.params {
         if let Some(first) = values.first() {
