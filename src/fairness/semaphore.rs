@@ -166,7 +166,7 @@ impl<K: Hash + Eq> FairSemaphore<K> {
 
     /// Gives a permit to one waiter, if any can have one. The caller wakes it.
     fn grant(&self, state: &mut State<K>) -> Option<oneshot::Sender<()>> {
-        if state.waiting == 0 {
+        if state.waiting == 0 || !self.has_permit(state.held, true) {
             return None;
         }
         state.forget_past();

@@ -108,6 +108,10 @@ impl Address {
 
 /// Host and zone. `2852039166` and `0x7f.1` become the addresses that they stand for, so that those are checked also behind a proxy.
 fn read_host(text: &str) -> Option<(String, Option<String>)> {
+    // A name in DNS has at most 253 characters, and Punycode takes quadratic time.
+    if text.len() > 4 * 253 {
+        return None;
+    }
     if let Some(inner) = text.strip_prefix('[') {
         let inner = inner.strip_suffix(']')?;
         // RFC 6874 requires `%25` before the zone, but a plain `%` is common.
@@ -162,5 +166,10 @@ mod tests {
             assert_eq!(shown(&base.join(location).expect(location)), expected);
         }
         assert!(base.join("file:///etc/passwd").is_err());
+    }
+
+    #[test]
+    fn a_host_that_no_name_server_can_know_is_refused() {
+        assert!(read_host(&"bücher.".repeat(20)).is_some() && read_host(&"bücher.".repeat(200)).is_none());
     }
 }

@@ -14,6 +14,8 @@ use crate::system::blocking::spawn_blocking;
 /// Look-ups that run at once. Each takes a thread and cannot be cancelled, for ten seconds or more if a name server is silent. They are
 /// shared among the parent domains of the names, so that a domain that is down does not stop the others.
 static LOOK_UPS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(128, usize::MAX));
+/// The same for notifications, so that no target or discovery source can hold them up.
+static LOOK_UPS_OF_NOTIFICATIONS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(32, usize::MAX));
 /// A look-up that fails after this long had no answer, as opposed to the answer that the name does not exist.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 
@@ -74,7 +76,7 @@ impl Destinations {
         let name = (host.to_owned(), port);
         let found = match host.parse() {
             Ok(address) => vec![SocketAddr::new(address, port)],
-            Err(_) => look_up(host, move || name.to_socket_addrs().map(Vec::from_iter)).await.map_err(|error| error.to_string())?,
+            Err(_) => look_up(self, host, move || name.to_socket_addrs().map(Vec::from_iter)).await.map_err(|error| error.to_string())?,
         };
         let (allowed, refused): (Vec<_>, Vec<_>) = found.into_iter().partition(|address| self.check(address.ip()).is_ok());
         match refused.first() {
@@ -85,9 +87,19 @@ impl Destinations {
 }
 
 /// Runs `ask` on a blocking thread, once the domain of `host` has its turn. A caller that is cancelled leaves the queue.
-async fn look_up<T: Send + 'static>(host: &str, ask: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn look_up<T: Send + 'static>(
+    destinations: Destinations,
+    host: &str,
+    ask: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let domain = host.split_once('.').map_or("", |(_, parent)| parent).to_ascii_lowercase();
-    let permit = LOOK_UPS.acquire(domain).await.ok();
+    let (turns, domain) = match destinations {
+        Destinations::Any => (&LOOK_UPS, domain),
+        Destinations::Notifications { .. } => (&LOOK_UPS_OF_NOTIFICATIONS, domain),
+        // All redirects count as one domain, because a target can name a new one each time.
+        Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere => (&LOOK_UPS, "a redirect".to_owned()),
+    };
+    let permit = turns.acquire(domain).await.ok();
     let ask = move || {
         let begun = Instant::now();
         let found = ask();
@@ -171,7 +183,11 @@ mod tests {
                 drop(silence.blocking_read());
                 Ok(())
             };
-            assert!(look_up(&format!("host{number}.down.test"), ask).now_or_never().is_none());
+            let (destinations, host) = match number % 2 {
+                0 => (Destinations::Any, format!("host{number}.down.test")),
+                _ => (Destinations::RedirectFromElsewhere, format!("host.down{number}.test")),
+            };
+            assert!(look_up(destinations, &host, ask).now_or_never().is_none());
         }
         let found = tokio::time::timeout(Duration::from_secs(60), Destinations::Any.resolve("localhost", 80)).await;
         assert!(matches!(found, Ok(Ok(_))), "{found:?}");

@@ -1,4 +1,4 @@
-//! Limits what an HTTP/2 connection reads ahead of whoever asked, as TCP does for HTTP/1.
+//! Limits what a connection reads at a time, and what an HTTP/2 connection reads ahead of whoever asked, as TCP does for HTTP/1.
 //!
 //! Flow control does not bound memory: it lets megabytes wait, and a frame of one byte keeps its whole receive buffer alive.
 
@@ -14,7 +14,31 @@ use crate::system::mutex::Mutex;
 /// How much is read after the caller last had to wait.
 const BYTES_MAX: usize = 128 << 10;
 /// The queue for received frames never shrinks. If more than this many may have been in it, the connection ends with its request.
-const DATA_FRAMES_MAX: usize = 512;
+const QUEUED_FRAMES_MAX: usize = 512;
+/// What may arrive between two requests: twice the window of a response that was dropped unread.
+const UNASKED_BYTES_MAX: usize = 4 << 20;
+/// After this much, other tasks run. Interim responses and unknown frames reach no caller, so nothing else would end a task's turn.
+const TURN_BYTES: usize = 16 << 10;
+
+/// The bytes that a connection has read since it last gave way.
+#[derive(Default)]
+pub struct Turn(usize);
+
+impl Turn {
+    /// Call before each read. Pending once after every [`TURN_BYTES`], with the task woken.
+    pub fn poll_proceed(&mut self, context: &Context<'_>) -> Poll<()> {
+        if self.0 < TURN_BYTES {
+            return Poll::Ready(());
+        }
+        self.0 = 0;
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    pub fn add(&mut self, bytes: usize) {
+        self.0 += bytes;
+    }
+}
 
 /// The limit of one connection, which serves one request at a time.
 #[derive(Clone, Default)]
@@ -26,14 +50,16 @@ struct State {
     left: Option<usize>,
     connection: Option<Waker>,
     caller: Option<Waker>,
-    /// The DATA frames since `left` was last renewed, and the most that there have been.
+    /// The DATA and HEADERS frames since `left` was last renewed, and the most that there have been.
     frames: usize,
     frames_peak: usize,
+    /// The bytes read since the last request ended.
+    unasked: usize,
 }
 
 impl State {
     fn must_close(&self) -> bool {
-        self.left.is_none() && self.frames_peak > DATA_FRAMES_MAX
+        self.left.is_none() && (self.frames_peak > QUEUED_FRAMES_MAX || self.unasked > UNASKED_BYTES_MAX)
     }
 }
 
@@ -47,7 +73,7 @@ struct FrameCounter {
 }
 
 impl FrameCounter {
-    /// How many DATA frames begin in the next bytes.
+    /// How many DATA and HEADERS frames begin in the next bytes.
     fn count(&mut self, mut bytes: &[u8]) -> usize {
         let mut count = 0;
         while let Some(&byte) = bytes.get(self.skipped) {
@@ -56,7 +82,7 @@ impl FrameCounter {
             if let [high, middle, low, kind] = self.head[..] {
                 // Flags and the stream's id come before the payload.
                 self.skipped = 5 + u32::from_be_bytes([0, high, middle, low]) as usize;
-                count += usize::from(kind == 0);
+                count += usize::from(kind <= 1);
                 self.head.clear();
             }
         }
@@ -73,11 +99,12 @@ pub struct LimitedStream<S> {
     stream: S,
     limit: ReadAhead,
     frames: FrameCounter,
+    turn: Turn,
 }
 
 impl ReadAhead {
     pub fn limit<S>(&self, stream: S) -> LimitedStream<S> {
-        LimitedStream { stream, limit: self.clone(), frames: FrameCounter::default() }
+        LimitedStream { stream, limit: self.clone(), frames: FrameCounter::default(), turn: Turn::default() }
     }
 
     /// Whether the connection may take a request.
@@ -95,7 +122,7 @@ impl ReadAhead {
         let mut state = self.0.lock();
         // The connection is woken only if it has something to do, or the caller would wake it at every frame.
         let was_stopped = state.left == Some(0);
-        (state.left, state.caller, state.frames) = (left, caller, 0);
+        (state.left, state.caller, state.frames, state.unasked) = (left, caller, 0, 0);
         let connection = if was_stopped || state.must_close() { state.connection.take() } else { None };
         drop(state);
         connection.into_iter().for_each(Waker::wake);
@@ -133,15 +160,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for LimitedStream<S> {
             return Poll::Pending;
         }
         drop(state);
+        ready!(self.turn.poll_proceed(context));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let read = &buffer.filled()[before..];
         let frames = self.frames.count(read);
+        self.turn.add(read.len());
         let mut state = self.limit.0.lock();
         if let Some(left) = state.left {
             state.left = Some(left.saturating_sub(read.len()));
             state.frames += frames;
             state.frames_peak = state.frames_peak.max(state.frames);
+        } else {
+            state.unasked += read.len();
         }
         Poll::Ready(Ok(()))
     }
@@ -169,13 +200,14 @@ mod tests {
 
     /// How many KiB can be read without waiting, up to 1024.
     fn kib_read(stream: &mut (impl AsyncRead + Unpin)) -> usize {
-        (0..1024).take_while(|_| stream.read(&mut [0; 1024]).now_or_never().is_some()).count()
+        // Twice, because the first may only end a turn.
+        (0..1024).take_while(|_| (0..2).any(|_| matches!(stream.read(&mut [0; 1024]).now_or_never(), Some(Ok(_))))).count()
     }
 
     #[test]
     fn reading_goes_on_only_when_the_caller_has_taken_everything() {
         let limit = ReadAhead::default();
-        let (mut stream, context) = (limit.limit(tokio::io::repeat(1)), Context::from_waker(Waker::noop()));
+        let (mut stream, context) = (limit.limit(tokio::io::repeat(2)), Context::from_waker(Waker::noop()));
         let exchange = limit.begin();
         assert_eq!((kib_read(&mut stream), limit.is_idle()), (128, false));
         let _ = exchange.polled(&context, Poll::Ready(()));
@@ -184,12 +216,14 @@ mod tests {
         assert_eq!(kib_read(&mut stream), 128);
         drop(exchange);
         assert_eq!((kib_read(&mut stream), limit.is_idle()), (1024, true));
+        assert_eq!([(); 4].map(|()| kib_read(&mut stream)), [1024, 1024, 1024, 1]);
+        assert!(!limit.is_idle(), "a server that sends without being asked loses its connection");
     }
 
     #[tokio::test]
     async fn a_caller_who_waits_is_woken_to_let_more_be_read() {
         let limit = ReadAhead::default();
-        let (mut stream, exchange) = (limit.limit(tokio::io::repeat(1)).take(4 << 20), limit.begin());
+        let (mut stream, exchange) = (limit.limit(tokio::io::repeat(2)).take(4 << 20), limit.begin());
         let mut reading = tokio::spawn(async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
         let waiting = std::future::poll_fn(|context| {
             let poll = reading.poll_unpin(context);
@@ -199,12 +233,18 @@ mod tests {
     }
 
     #[test]
-    fn data_frames_are_counted_wherever_the_stream_is_cut() {
+    fn queued_frames_are_counted_wherever_the_stream_is_cut() {
         let frame = |kind: u8, length: u8| [vec![0, 0, length, kind, 0, 0, 0, 0, 1], vec![0; length.into()]].concat();
         let stream = [frame(4, 0), frame(0, 1), frame(1, 30), frame(0, 0), frame(0, 200), frame(8, 4)].concat();
         for size in 1..=stream.len() {
             let mut counter = FrameCounter::default();
-            assert_eq!(stream.chunks(size).map(|bytes| counter.count(bytes)).sum::<usize>(), 3, "pieces of {size}");
+            assert_eq!(stream.chunks(size).map(|bytes| counter.count(bytes)).sum::<usize>(), 4, "pieces of {size}");
         }
+    }
+
+    #[test]
+    fn a_stream_that_never_waits_gives_way() {
+        let mut stream = ReadAhead::default().limit(tokio::io::repeat(2));
+        assert_eq!((0..100).take_while(|_| stream.read(&mut [0; 1024]).now_or_never().is_some()).count(), 16);
     }
 }

@@ -327,7 +327,8 @@ async fn a_redirect_to_a_very_long_address_is_not_followed() {
 /// Answers every request over HTTP/2 with `count` frames of `size` bytes, in one write. Returns when the client closes the connection.
 async fn answer_in_frames(stream: &mut impl Stream, count: usize, size: u16) -> Option<()> {
     stream.read_exact(&mut [0; 24]).await.ok()?;
-    stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.ok()?;
+    // SETTINGS, and the acknowledgement of the client's, which opens its windows.
+    stream.write_all(&[[0, 0, 0, 4, 0, 0, 0, 0, 0], [0, 0, 0, 4, 1, 0, 0, 0, 0]].concat()).await.ok()?;
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.ok()?;
@@ -347,7 +348,7 @@ async fn answer_in_frames(stream: &mut impl Stream, count: usize, size: u16) -> 
 async fn an_http2_connection_is_kept_unless_its_frames_were_very_many() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, certificate) = tls_server(folder.path());
-    for (count, size, connections) in [(100, 16_000, 1), (5000, 1, 6)] {
+    for (count, size, connections) in [(100, 4000, 1), (5000, 1, 6)] {
         let (server, opened, (closed, mut was_closed)) =
             (Arc::clone(&server), Arc::new(Mutex::new(0)), tokio::sync::mpsc::unbounded_channel());
         let counted = Arc::clone(&opened);
