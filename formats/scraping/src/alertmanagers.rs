@@ -30,6 +30,7 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) ->
         labels.set(SCHEME, config.scheme.as_str());
         labels.set(PATH, format!("/{}/api/v2/alerts", config.path_prefix.trim_matches('/')).replace("//", "/"));
         labels.extend(group.labels.iter().filter(|(name, _)| !target.contains(name)));
+        labels.retain(|_, value| !value.is_empty());
         let discovered = url(&labels);
         if !relabel(&config.relabel_configs, &mut labels) {
             urls.dropped.insert(discovered);
@@ -72,5 +73,11 @@ mod tests {
     fn what_is_no_address_is_named() {
         let urls = urls("{scheme: https, relabel_configs: [{target_label: __address__, replacement: 'a/b'}]}", "[{targets: [a:1]}]");
         assert_eq!((urls.active.len(), urls.failed.first().map(String::as_str)), (0, Some("a/b")));
+    }
+
+    #[test]
+    fn an_empty_label_is_no_label() {
+        let urls = urls("{relabel_configs: [{action: labelmap, regex: 'own(.*)'}]}", "[{targets: [a:1], labels: {own__address__: ''}}]");
+        assert_eq!(urls.active.iter().collect::<Vec<_>>(), ["http://a:1/api/v2/alerts"]);
     }
 }
