@@ -1,6 +1,6 @@
 //! Client-side TLS for scrapes, notifications, other outgoing requests and `tern admin`.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,8 +15,13 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error, Inconsiste
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 
+use crate::chain_limits::Limited;
 use crate::material;
 use crate::server_verifier::{NoVerifier, ServerVerifier};
+use crate::stream::{Socket, TlsStream, forward_writes};
+
+/// Servers send one to six session tickets. None is used, and no limit of the protocol above counts them.
+const TICKETS_MAX: u32 = 64;
 
 /// A Prometheus `tls_config`, with the contents of its files.
 pub struct ClientSettings {
@@ -42,7 +47,7 @@ impl ClientTls {
         let versions: Vec<_> = versions.into_iter().flatten().collect();
         let builder = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(&versions);
         let builder = builder.map_err(|_| "min_version and max_version must allow TLS12 or TLS13; older versions are not supported")?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier(settings)?);
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Limited(verifier(settings)?)));
         let mut config = match &settings.client_certificate {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
@@ -63,7 +68,8 @@ impl ClientTls {
         let name =
             ServerName::try_from(host.to_owned()).map_err(|_| "TLS: no certificate can have this name; set tls_config.server_name")?;
         let connector = self.connector.with_alpn(protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect());
-        connector.connect(name, stream).await.map(ClientStream).map_err(|error| format!("TLS: {}", in_words(&error)))
+        let stream = connector.connect(name, Socket::new(stream)).await.map_err(|error| format!("TLS: {}", in_words(&error)))?;
+        Ok(ClientStream { stream: TlsStream::new(stream) })
     }
 }
 
@@ -111,32 +117,70 @@ fn in_words(error: &io::Error) -> String {
 ///
 /// A close without `close_notify`, as Python servers do it, counts as the end of the stream. The protocol above must detect a truncated
 /// message; HTTP does whenever it gives a length.
-pub struct ClientStream<S>(tokio_rustls::client::TlsStream<S>);
+pub struct ClientStream<S> {
+    stream: TlsStream<S>,
+}
 
 impl<S> ClientStream<S> {
     /// What the server has chosen by ALPN.
     pub fn protocol(&self) -> Option<&[u8]> {
-        self.0.get_ref().1.alpn_protocol()
+        self.stream.stream.get_ref().1.alpn_protocol()
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let read = ready!(Pin::new(&mut self.0).poll_read(context, buffer));
+        if let tokio_rustls::TlsStream::Client(client) = &self.stream.stream
+            && client.get_ref().1.tls13_tickets_received() > TICKETS_MAX
+        {
+            return Poll::Ready(Err(io::Error::other(format!("TLS: the server sends more than {TICKETS_MAX} session tickets"))));
+        }
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         Poll::Ready(read.or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) }))
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+forward_writes!(ClientStream);
+
+#[cfg(test)]
+mod tests {
+    use rustls::ServerConfig;
+    use rustls::pki_types::PrivateKeyDer;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// Reads from a server that sends its certificate so many times, so many tickets, and 2000 records of one byte. It changes its keys
+    /// after each `rekey_after` of those.
+    async fn read_from(certificates: usize, tickets: usize, rekey_after: usize) -> Result<usize, String> {
+        let issued = rcgen::generate_simple_self_signed(["web".to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(issued.signing_key.serialize_der()).unwrap();
+        let builder = ServerConfig::builder_with_provider(material::provider()).with_safe_default_protocol_versions().unwrap();
+        let mut config = builder.with_no_client_auth().with_single_cert(vec![issued.cert.der().clone(); certificates], key).unwrap();
+        config.send_tls13_tickets = tickets;
+        let (ours, theirs) = tokio::io::duplex(1 << 20);
+        tokio::spawn(async move {
+            let mut server = tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(theirs).await?;
+            for sent in 1..=2000 {
+                server.write_all(b"x").await?;
+                if sent % rekey_after == 0 {
+                    server.get_mut().1.refresh_traffic_keys().unwrap();
+                }
+            }
+            server.shutdown().await
+        });
+        let authorities = Some(issued.cert.pem().into_bytes());
+        let settings =
+            ClientSettings { authorities, client_certificate: None, allows_tls12: false, allows_tls13: true, insecure_skip_verify: false };
+        let mut stream = ClientTls::new(&settings)?.connect(ours, "web", &[]).await?;
+        stream.read_to_end(&mut Vec::new()).await.map_err(|error| error.to_string())
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+    #[tokio::test]
+    async fn certificates_tickets_and_records_without_data_are_limited() {
+        assert_eq!(read_from(65, 64, 5).await, Ok(2000));
+        assert!(read_from(1, 2, 2).await.unwrap_err().contains("records without data"));
+        assert!(read_from(66, 2, 5).await.unwrap_err().contains("too many certificates"));
+        assert!(read_from(1, 65, 5).await.unwrap_err().contains("session tickets"));
     }
 }

@@ -10,9 +10,11 @@
 #![forbid(unsafe_code)]
 
 mod watched;
+mod chain_limits;
 mod material;
 mod certificate;
 mod expiry;
+mod stream;
 mod node;
 mod web;
 mod server_verifier;
@@ -23,8 +25,6 @@ pub use authority::{Authority, Issued, subjects};
 pub use client::{ClientSettings, ClientStream, ClientTls};
 pub use expiry::Expiry;
 pub use node::{NodeTls, node_name};
+pub use stream::{TlsStream, in_turns, spend_budget};
 pub use watched::{FileError, Watched};
 pub use web::WebTls;
-
-/// An encrypted connection, of either end.
-pub type TlsStream = tokio_rustls::TlsStream<tokio::net::TcpStream>;

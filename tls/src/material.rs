@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use rustls::RootCertStore;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+
+use crate::chain_limits::Limited;
 
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -35,7 +39,12 @@ pub fn roots(pem: &[u8]) -> Result<Arc<RootCertStore>, String> {
 
 /// Requires clients to present a certificate from one of the authorities.
 pub fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(|error| error.to_string())
+    Ok(Arc::new(Limited(WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(|error| error.to_string())?)))
+}
+
+/// The same for the nodes that this one dials.
+pub fn node_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    Ok(Arc::new(Limited(WebPkiServerVerifier::builder_with_provider(roots, provider()).build().map_err(|error| error.to_string())?)))
 }
 
 /// The DNS names for which a certificate is valid.

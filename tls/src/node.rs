@@ -14,9 +14,9 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::TlsStream;
 use crate::expiry::{self, Expiry};
 use crate::material;
+use crate::stream::{Socket, TlsStream};
 use crate::watched::{FileError, Watched};
 
 /// Both ends are Tern nodes, so no older version is needed.
@@ -93,17 +93,17 @@ impl NodeTls {
     pub async fn connect(&self, stream: TcpStream, node: u64) -> io::Result<TlsStream> {
         let name = ServerName::try_from(node_name(node)).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.ends.current().client));
-        Ok(connector.connect(name, stream).await.map_err(expiry::explain)?.into())
+        Ok(TlsStream::new(connector.connect(name, Socket::new(stream)).await.map_err(expiry::explain)?))
     }
 
     /// Returns the connection and the node ids in the peer's certificate. A joining node's certificate may have none.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream, BTreeSet<u64>)> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.ends.current().server));
-        let stream = acceptor.accept(stream).await.map_err(expiry::explain)?;
+        let stream = acceptor.accept(Socket::new(stream)).await.map_err(expiry::explain)?;
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let end = certificates.first().ok_or_else(|| io::Error::other("the peer showed no certificate"))?;
         let names = material::names(end).map_err(io::Error::other)?;
-        Ok((stream.into(), ids(&names)))
+        Ok((TlsStream::new(stream), ids(&names)))
     }
 }
 
@@ -125,7 +125,8 @@ fn ends(contents: &[Vec<u8>]) -> Result<Ends, String> {
     let nodes = ids(&material::names(&chain[0])?);
     let expiry = Expiry::of(&chain, &material::chain(authority)?);
     let builder = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(VERSIONS);
-    let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(Arc::clone(&roots));
+    let builder = builder.map_err(|error| error.to_string())?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(material::node_verifier(Arc::clone(&roots))?);
     let client = builder.with_client_auth_cert(chain.clone(), key.clone_key());
     let mut client = client.map_err(|error| format!("certificate and key do not work: {error}"))?;
     client.alpn_protocols = vec![PROTOCOL.to_vec()];

@@ -8,9 +8,9 @@ use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::TlsStream;
 use crate::expiry::Expiry;
 use crate::material;
+use crate::stream::{Socket, TlsStream};
 use crate::watched::{FileError, Watched};
 
 /// The ALPN protocols, preferred first.
@@ -40,7 +40,7 @@ impl WebTls {
 
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.server.current().0));
-        Ok(acceptor.accept(stream).await?.into())
+        Ok(TlsStream::new(acceptor.accept(Socket::new(stream)).await?))
     }
 }
 

@@ -91,15 +91,17 @@ pub fn connections(
 ) -> impl Stream<Item = io::Result<Connection>> {
     let warnings = Arc::new(RateLimitedLog::default());
     let places = Arc::new(Semaphore::new(connections_max));
-    let mut handshakes = Handshakes::default();
+    // One step of one handshake at a time, so that heartbeats do not wait for many signatures in a row.
+    let (mut handshakes, turn) = (Handshakes::default(), Arc::new(Semaphore::new(1)));
     let opened = TcpListenerStream::new(listener).map(move |stream| {
         let peer = stream.as_ref().ok().filter(|_| tls.is_some()).and_then(|stream| stream.peer_addr().ok());
         let end = peer.map(|peer| handshakes.begin(peer.ip())).unwrap_or_default();
         let (tls, closing, warnings, places) = (tls.clone(), closing.clone(), Arc::clone(&warnings), Arc::clone(&places));
+        let turn = Arc::clone(&turn);
         async move {
             // A slot is taken only after the handshake, or unauthenticated clients could lock the other nodes out.
             let _over = end.drop_guard_ref();
-            let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &warnings)).await;
+            let opened = end.run_until_cancelled(open(stream?, tls.as_deref(), &turn, &warnings)).await;
             let (stream, certificate) = opened.ok_or(io::ErrorKind::ConnectionAborted)??;
             let place = places.try_acquire_owned().map_err(|_| io::Error::other("too many connections of other nodes"))?;
             Ok(Connection { _place: place, stream, certificate, closing: Box::pin(closing.cancelled_owned()) })
@@ -109,11 +111,16 @@ pub fn connections(
     opened.buffer_unordered(2 * HANDSHAKES_MAX)
 }
 
-async fn open(stream: TcpStream, tls: Option<&NodeTls>, warnings: &RateLimitedLog) -> io::Result<(Transport, PeerCertificate)> {
+async fn open(
+    stream: TcpStream,
+    tls: Option<&NodeTls>,
+    turn: &Semaphore,
+    warnings: &RateLimitedLog,
+) -> io::Result<(Transport, PeerCertificate)> {
     stream.set_nodelay(true)?;
     let Some(tls) = tls else { return Ok((Transport::Plain(stream), PeerCertificate(None))) };
     let peer = stream.peer_addr()?;
-    let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await;
+    let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls::in_turns(|| turn.acquire(), tls.accept(stream))).await;
     match accepted.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut))) {
         Ok((stream, nodes)) => Ok((Transport::Secure(Box::new(stream)), PeerCertificate(Some(Arc::new(nodes))))),
         Err(error) => {

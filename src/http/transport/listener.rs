@@ -126,7 +126,7 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
-            let handshake = streams::handshake_in_turns(&handshakes, peer.ip(), tls.accept(stream));
+            let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), tls.accept(stream));
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
             serve_connection(stream, accepted, &slot, &web).await
         };

@@ -93,22 +93,6 @@ pub fn handshake_turns() -> Arc<FairSemaphore<IpAddr>> {
     FairSemaphore::new(Handle::current().metrics().num_workers(), usize::MAX)
 }
 
-/// Polls a TLS handshake only while it holds a permit from `turns`. Its signature takes up to milliseconds, and costs the client nothing.
-pub async fn handshake_in_turns<F: Future>(turns: &Arc<FairSemaphore<IpAddr>>, address: IpAddr, handshake: F) -> F::Output {
-    let mut handshake = pin!(handshake);
-    loop {
-        let permit = turns.acquire(address).await;
-        // Yield as in `take_turns`, but before the poll: afterwards it would swallow the handshake's wakeup.
-        tokio::task::yield_now().await;
-        let polled = futures::poll!(&mut handshake);
-        drop(permit);
-        match polled {
-            Poll::Ready(output) => return output,
-            Poll::Pending => futures::pending!(),
-        }
-    }
-}
-
 /// Reserves memory for a response, from `connection_permits` if any is left; its body must hold the result. Fails if the address has used
 /// up its share.
 pub fn count(
@@ -165,7 +149,7 @@ mod tests {
         let start = |host: u8| {
             let (turns, done) = (Arc::clone(&turns), Arc::clone(&done));
             let handshake = async move { done.fetch_add(1, Ordering::Relaxed) };
-            tokio::spawn(async move { handshake_in_turns(&turns, IpAddr::from([192, 0, 2, host]), handshake).await })
+            tokio::spawn(async move { tls::in_turns(|| turns.acquire(IpAddr::from([192, 0, 2, host])), handshake).await })
         };
         let _flood: Vec<_> = (0..200).map(|_| start(1)).collect();
         let before = start(2).await.unwrap();
@@ -178,7 +162,7 @@ mod tests {
         for _ in 0..200 {
             let (turns, done) = (Arc::clone(&turns), Arc::clone(&done));
             let handshake = async move { done.fetch_add(1, Ordering::Relaxed) };
-            tokio::spawn(async move { handshake_in_turns(&turns, IpAddr::from([192, 0, 2, 1]), handshake).await });
+            tokio::spawn(async move { tls::in_turns(|| turns.acquire(IpAddr::from([192, 0, 2, 1])), handshake).await });
         }
         let other = tokio::spawn(async move {
             let mut most = 0;
