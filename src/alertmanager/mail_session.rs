@@ -14,6 +14,7 @@ use scraping::prometheus_config::http_config::TlsConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::system::yielding::in_pieces;
 use crate::web_client::TlsFiles;
 
 /// The limit for one reply, with all its lines.
@@ -47,7 +48,7 @@ pub async fn open(mut stream: TcpStream, mail: &Mail, config: Option<&TlsConfig>
                 let started = start_tls(&mut stream, &mail.hello).await;
                 started.map_err(|error| format!("encrypt with STARTTLS (require_tls: false disables it): {error}"))?;
             }
-            Box::new(tls.connect(stream, files.server_name(mail.host.trim_matches(['[', ']'])), &[]).await?)
+            Box::new(tls.connect(in_pieces(stream), files.server_name(mail.host.trim_matches(['[', ']'])), &[]).await?)
         }
     };
     // The server sends its 220 greeting on connect, but not again after STARTTLS.

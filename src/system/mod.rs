@@ -9,6 +9,7 @@ pub mod mutex;
 pub mod stack;
 pub mod supervision;
 pub mod cpu_time;
+pub mod yielding;
 pub mod throttle;
 pub mod blocking;
 pub mod inline_pause;

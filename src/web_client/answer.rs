@@ -27,7 +27,7 @@ pub type Response = hyper::Response<ResponseBody>;
 /// It arrives as it is read.
 pub struct ResponseBody {
     pub(super) incoming: Incoming,
-    /// Only over HTTP/2.
+    /// `None` once the body has ended.
     pub(super) exchange: Option<Exchange>,
     pub(super) _tasks: Arc<Tasks>,
 }
@@ -38,10 +38,12 @@ impl Body for ResponseBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let poll = Pin::new(&mut self.incoming).poll_frame(context);
-        match &self.exchange {
-            Some(exchange) => exchange.polled(context, poll),
-            None => poll,
+        match (&poll, &self.exchange) {
+            (Poll::Pending, Some(exchange)) => exchange.wait(context),
+            (Poll::Ready(Some(Ok(frame))), Some(exchange)) => exchange.take(frame.data_ref().map_or(0, Bytes::len)),
+            _ => self.exchange = None,
         }
+        poll
     }
 
     fn is_end_stream(&self) -> bool {

@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use hyper::Method;
 use hyper::client::conn::{http1, http2};
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -24,11 +24,12 @@ use super::answer::{Provenance, Response, ResponseBody, described};
 use super::destinations::{Destinations, Failure, is_guarded};
 use super::first_bytes::FirstBytes;
 use super::proxy::Proxy;
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{OverheadMax, ReadAhead};
 use super::request::{Request, header_value};
 use super::tasks::{Executor, RequestBody, Tasks};
 use super::tunnel::{self, Stream};
 use crate::system::open_files;
+use crate::system::yielding::in_pieces;
 use crate::{auth, version};
 
 /// How long one address of a host may take before the next is tried beside it (RFC 8305).
@@ -93,13 +94,14 @@ pub struct Route<'a> {
 pub struct Connection {
     sender: Sender,
     tasks: Arc<Tasks>,
+    read_ahead: ReadAhead,
     first_bytes: FirstBytes,
     server: Option<IpAddr>,
 }
 
 enum Sender {
     Http1(http1::SendRequest<RequestBody>),
-    Http2(http2::SendRequest<RequestBody>, ReadAhead),
+    Http2(http2::SendRequest<RequestBody>),
 }
 
 /// A request that got no response.
@@ -126,7 +128,7 @@ impl Route<'_> {
     async fn reach(&self) -> Result<(Box<dyn Stream>, Option<IpAddr>), Failure> {
         if let Some(path) = self.unix_socket {
             let stream = UnixStream::connect(path).await.and_then(|stream| self.limits.admit(stream));
-            return Ok((Box::new(stream.map_err(|error| format!("connect to {path}: {error}"))?), None));
+            return Ok((Box::new(in_pieces(stream.map_err(|error| format!("connect to {path}: {error}"))?)), None));
         }
         let literal = self.server.literal();
         literal.map_or(Ok(()), |address| self.destinations.check(address))?;
@@ -177,9 +179,10 @@ impl Connection {
             stream = Box::new(encrypted);
         }
         let (first_bytes, tasks) = (FirstBytes::default(), Arc::new(Tasks::default()));
-        let executor = &tasks.executor;
+        let read_ahead = ReadAhead::new(if is_http2 { OverheadMax::HTTP2 } else { OverheadMax::HTTP1 });
+        let (stream, executor) = (read_ahead.limit(stream), &tasks.executor);
         let sender = if is_http2 { speak_http2(stream, executor).await } else { speak_http1(first_bytes.watch(stream), executor).await };
-        Ok(Connection { sender: sender.map_err(|error| described(&error))?, tasks, first_bytes, server })
+        Ok(Connection { sender: sender.map_err(|error| described(&error))?, tasks, read_ahead, first_bytes, server })
     }
 
     /// Whether the server has answered before the request's body was sent. Such a connection must not be kept.
@@ -189,35 +192,39 @@ impl Connection {
 
     /// Whether it can take a request now.
     pub fn is_ready(&self) -> bool {
-        match &self.sender {
+        let is_ready = match &self.sender {
             Sender::Http1(sender) => sender.is_ready(),
-            Sender::Http2(sender, read_ahead) => sender.is_ready() && read_ahead.is_idle(),
-        }
+            Sender::Http2(sender) => sender.is_ready(),
+        };
+        is_ready && self.read_ahead.is_idle()
     }
 
     pub fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed(),
-            Sender::Http2(sender, _) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed(),
         }
     }
 
     /// Sends a request and returns the response with its body unread.
     pub async fn send(&mut self, route: &Route<'_>, request: &Request) -> Result<Response, Broken> {
-        let message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
+        let mut message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
         let secrets = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
         self.first_bytes.clear();
-        let (sent, exchange) = match &mut self.sender {
-            Sender::Http1(sender) => (sender.try_send_request(message).await, None),
-            Sender::Http2(sender, read_ahead) => {
-                let exchange = read_ahead.begin();
-                let mut sending = pin!(sender.try_send_request(message));
-                let sent = poll_fn(|context| {
-                    let poll = sending.as_mut().poll(context);
-                    exchange.polled(context, poll)
-                });
-                (sent.await, Some(exchange))
-            }
+        let exchange = self.read_ahead.begin(&mut message);
+        let sent = {
+            let mut sending = pin!(match &mut self.sender {
+                Sender::Http1(sender) => sender.try_send_request(message).left_future(),
+                Sender::Http2(sender) => sender.try_send_request(message).right_future(),
+            });
+            let waiting = poll_fn(|context| {
+                let poll = sending.as_mut().poll(context);
+                if poll.is_pending() {
+                    exchange.wait(context);
+                }
+                poll
+            });
+            waiting.await
         };
         let mut response = sent.map_err(|mut error| match error.take_message() {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
@@ -228,7 +235,7 @@ impl Connection {
             self.tasks.until_sent().await;
         }
         response.extensions_mut().insert(Provenance { server: self.server, is_redirected: false, secrets });
-        Ok(response.map(|incoming| ResponseBody { incoming, exchange, _tasks: Arc::clone(&self.tasks) }))
+        Ok(response.map(|incoming| ResponseBody { incoming, exchange: Some(exchange), _tasks: Arc::clone(&self.tasks) }))
     }
 
     fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<RequestBody>, String> {
@@ -285,14 +292,13 @@ async fn speak_http1(stream: impl Stream + 'static, executor: &Executor) -> hype
 
 async fn speak_http2(stream: impl Stream + 'static, executor: &Executor) -> hyper::Result<Sender> {
     let mut builder = http2::Builder::new(executor.clone());
-    let read_ahead = ReadAhead::default();
-    let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(read_ahead.limit(stream))).await?;
+    let (sender, connection) = builder.max_header_list_size(HEADER_BYTES_MAX).handshake(TokioIo::new(stream)).await?;
     executor.execute(connection);
-    Ok(Sender::Http2(sender, read_ahead))
+    Ok(Sender::Http2(sender))
 }
 
 /// Connects to an allowed address of a server, and returns that address too.
-async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(TcpStream, IpAddr), Failure> {
+async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(impl Stream + use<>, IpAddr), Failure> {
     // A zone means something only for a link-local address. Go ignores it elsewhere, and the C library refuses it.
     let is_link_local = matches!(server.literal(), Some(IpAddr::V6(address)) if address.is_unicast_link_local());
     let host = server.zone.as_ref().filter(|_| is_link_local).map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
@@ -305,7 +311,7 @@ async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Re
             socket.set_tcp_user_timeout(Some(limits.silence_timeout))?;
             stream.set_nodelay(true)?;
             let address = stream.peer_addr()?.ip();
-            Ok((stream, address))
+            Ok((in_pieces(stream), address))
         });
         connected.map_err(|error| Failure::Failed(format!("connect: {error}")))
     };

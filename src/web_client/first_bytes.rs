@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::read_ahead::Turn;
 use crate::system::mutex::Mutex;
 
 const KEPT_BYTES: usize = 80;
@@ -29,12 +28,11 @@ pub struct WatchedStream<S> {
     has_written: bool,
     /// Woken when the first request is written.
     reader: Option<Waker>,
-    turn: Turn,
 }
 
 impl FirstBytes {
     pub fn watch<S>(&self, stream: S) -> WatchedStream<S> {
-        WatchedStream { stream, first: self.clone(), has_written: false, reader: None, turn: Turn::default() }
+        WatchedStream { stream, first: self.clone(), has_written: false, reader: None }
     }
 
     /// Call before each request.
@@ -82,9 +80,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
         }
         let before = buffer.filled().len();
         loop {
-            ready!(self.turn.poll_proceed(context));
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            self.turn.add(buffer.filled().len() - before);
             let is_end = buffer.filled().len() == before;
             let left = self.first.note(&mut buffer.filled_mut()[before..]);
             buffer.set_filled(before + left);

@@ -12,11 +12,11 @@
 mod address;
 pub mod destinations;
 pub mod request;
+mod proxy;
+mod tunnel;
 mod tasks;
 mod read_ahead;
 pub mod answer;
-mod proxy;
-mod tunnel;
 mod secrets;
 mod tls_files;
 mod first_bytes;

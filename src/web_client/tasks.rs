@@ -12,6 +12,8 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::system::yielding::by_cpu_time;
+
 /// Over HTTP/1 each piece of a body is copied into a buffer, which the connection keeps.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -87,6 +89,6 @@ impl Body for RequestBody {
 
 impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(by_cpu_time(Box::pin(task))));
     }
 }

@@ -324,8 +324,9 @@ async fn a_redirect_to_a_very_long_address_is_not_followed() {
     assert_eq!(answered_with(&answer).await.unwrap_err(), "the address of a redirect has more than 8192 bytes");
 }
 
-/// Answers every request over HTTP/2 with `count` frames of `size` bytes, in one write. Returns when the client closes the connection.
-async fn answer_in_frames(stream: &mut impl Stream, count: usize, size: u16) -> Option<()> {
+/// Answers every request over HTTP/2 with `count` frames of a `kind` and `size` bytes, in one write. Returns when the client closes the
+/// connection.
+async fn answer_in_frames(stream: &mut impl Stream, kind: u8, count: usize, size: u16) -> Option<()> {
     stream.read_exact(&mut [0; 24]).await.ok()?;
     // SETTINGS, and the acknowledgement of the client's, which opens its windows.
     stream.write_all(&[[0, 0, 0, 4, 0, 0, 0, 0, 0], [0, 0, 0, 4, 1, 0, 0, 0, 0]].concat()).await.ok()?;
@@ -337,8 +338,8 @@ async fn answer_in_frames(stream: &mut impl Stream, count: usize, size: u16) -> 
             [&[0][..], &length.to_be_bytes(), &[kind, flags], &head[5..], &vec![fill; length.into()]].concat()
         };
         if head[3] == 1 {
-            // HEADERS with status 200, DATA, and DATA that ends the stream.
-            let frames = [frame(1, 1, 4, 0x88), frame(size, 0, 0, b'x').repeat(count), frame(0, 0, 1, 0)].concat();
+            // HEADERS with status 200, the frames, and DATA that ends the stream.
+            let frames = [frame(1, 1, 4, 0x88), frame(size, kind, 0, b'x').repeat(count), frame(0, 0, 1, 0)].concat();
             stream.write_all(&frames).await.and(stream.flush().await).ok()?;
         }
     }
@@ -355,7 +356,7 @@ async fn an_http2_connection_is_kept_unless_its_frames_were_very_many() {
         let address = serve(move |stream| {
             let (server, closed) = (Arc::clone(&server), closed.clone());
             *counted.lock() += 1;
-            async move { closed.send(answer_in_frames(&mut server.accept(stream).await.ok()?, count, size).await).ok() }
+            async move { closed.send(answer_in_frames(&mut server.accept(stream).await.ok()?, 0, count, size).await).ok() }
         });
         let (client, url) = (
             client(&format!("tls_config: {{ca_file: {}, server_name: web}}", certificate.display())),
@@ -369,5 +370,40 @@ async fn an_http2_connection_is_kept_unless_its_frames_were_very_many() {
             }
         }
         assert_eq!(*opened.lock(), connections, "{count} frames of {size} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_little_overhead_is_accepted_and_much_ends_the_request() {
+    const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let answers: [fn(usize) -> String; 3] = [
+        |count| "HTTP/1.1 102 Processing\r\n\r\n".repeat(count) + PAGE,
+        |count| format!("HTTP/1.0 {}200 OK\r\n\r\npage", " ".repeat(100 * count)),
+        |count| format!("{CHUNKED}4{}\r\npage\r\n0\r\n\r\n", " ".repeat(100 * count)),
+    ];
+    for answer in answers {
+        assert_eq!(answered_with(&answer(30)).await.as_deref(), Ok("page"), "{}", answer(1));
+        let error = answered_with(&answer(4000)).await.expect_err(&answer(1));
+        assert!(error.contains("too much that is not a body"), "{error}");
+    }
+    let bytewise =
+        serve(|mut stream| async move { answer(&mut stream, &format!("{CHUNKED}{}0\r\n\r\n", "1\r\nx\r\n".repeat(100_000))).await });
+    let response = client("{}").get(&format!("http://{}/", bytewise.await), None, HeaderMap::new()).await.expect("an answer");
+    assert_eq!(read_whole(response, 1 << 20).await.map(|body| body.len()), Ok(100_000));
+}
+
+#[tokio::test]
+async fn frames_of_an_http2_extension_are_overhead() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (server, certificate) = tls_server(folder.path());
+    let client = client(&format!("tls_config: {{ca_file: {}, server_name: web}}", certificate.display()));
+    for (count, fits) in [(10, true), (500, false)] {
+        let server = Arc::clone(&server);
+        let address = serve(move |stream| {
+            let server = Arc::clone(&server);
+            async move { answer_in_frames(&mut server.accept(stream).await.ok()?, 0xf0, count, 10_000).await }
+        });
+        let answer = get(&client, &format!("https://{}/", address.await)).await;
+        assert!(answer.as_ref().map_or_else(|error| !fits && error.contains("not a body"), |_| fits), "{count}: {answer:?}");
     }
 }
