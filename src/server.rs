@@ -1,7 +1,7 @@
 //! Starts and stops one node.
 //!
-//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Raft, HTTP, scraping and rules run on
-//! separate tokio runtimes, so that parsing never delays heartbeats, and scrapes and rules never delay requests.
+//! Start: settings → logging → HTTP answers "not ready" → disk → Raft → HTTP serves everything. Each kind of work has its own threads:
+//! see [`Runtimes`].
 //!
 //! Shutdown, on SIGTERM or SIGINT: not ready → running requests finish → leaderships are transferred → groups stop.
 
@@ -65,20 +65,36 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     logging::start(&settings.log);
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
-    let raft_runtime = raft_runtime(settings.raft.threads)?;
     let http_pool = BlockingPool::new()?;
     http_pool.use_on_this_thread();
-    let http_runtime = service_runtime("tern-http", settings.web.threads, http_pool)?;
-    // Half the threads suffice: more would mostly wake up without work, and large responses are parsed on blocking threads.
-    let scrape_runtime = service_runtime("tern-scrape", settings.web.threads.div_ceil(2), BlockingPool::new()?)?;
-    let rules_runtime = service_runtime("tern-rules", settings.web.threads, BlockingPool::new()?)?;
-    http_runtime.block_on(serve(layers, settings, files, [&raft_runtime, &scrape_runtime, &rules_runtime].map(Runtime::handle)))?;
-    rules_runtime.shutdown_background();
-    scrape_runtime.shutdown_background();
+    // Half the threads suffice: more would mostly wake up without work, and large bodies are parsed and built on blocking threads.
+    let half = settings.web.threads.div_ceil(2);
+    let runtimes = Runtimes {
+        http: service_runtime("tern-http", settings.web.threads, http_pool)?,
+        rules: service_runtime("tern-rules", settings.web.threads, BlockingPool::new()?)?,
+        scrape: service_runtime("tern-scrape", half, BlockingPool::new()?)?,
+        notify: service_runtime("tern-notify", half, BlockingPool::new()?)?,
+        remote_write: service_runtime("tern-forward", half, BlockingPool::new()?)?,
+        raft: raft_runtime(settings.raft.threads)?,
+    };
+    runtimes.http.block_on(serve(layers, settings, files, &runtimes))?;
+    [runtimes.rules, runtimes.scrape, runtimes.notify, runtimes.remote_write].into_iter().for_each(Runtime::shutdown_background);
     // A task that waits for a shard must not delay the exit.
-    http_runtime.shutdown_timeout(Duration::from_secs(1));
-    raft_runtime.shutdown_timeout(Duration::from_secs(1));
+    runtimes.http.shutdown_timeout(Duration::from_secs(1));
+    runtimes.raft.shutdown_timeout(Duration::from_secs(1));
     exit::leave(0)
+}
+
+/// One tokio runtime for each kind of peer. Whatever a client, a target, a receiver or a remote store makes its threads do, the kernel
+/// still runs those of the others. Service discovery has one too (`scrape::discovery`).
+struct Runtimes {
+    http: Runtime,
+    rules: Runtime,
+    scrape: Runtime,
+    /// For the alert manager's receivers, and external Alertmanagers.
+    notify: Runtime,
+    remote_write: Runtime,
+    raft: Runtime,
 }
 
 fn raft_runtime(threads: usize) -> anyhow::Result<Runtime> {
@@ -105,8 +121,7 @@ fn hand_over_long_waits() {
     storage::set_block_in_place(|wait| tokio::task::block_in_place(wait));
 }
 
-async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [&Handle; 3]) -> anyhow::Result<()> {
-    let [raft_runtime, scrape_runtime, rules_runtime] = runtimes;
+async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: &Runtimes) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     // From now on SIGHUP no longer ends the process.
     let mut hangup = signal(SignalKind::hangup()).context("listen for signals")?;
@@ -123,7 +138,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     }
 
     let reloading = tokio::spawn(trust.clone().keep_fresh(settings.tls.reload_interval, stop.clone()));
-    let starting = start(layers, settings, files, &trust, raft_runtime);
+    let starting = start(layers, settings, files, &trust, runtimes);
     let app = tokio::select! {
         app = starting => app?,
         () = signals.wait() => return Ok(()),
@@ -131,7 +146,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     router.store(Arc::new(http::below(&app.settings.web.route_prefix, http::router(Arc::clone(&app)))));
     // Outlives the others: a stopping leader must still reassign its own work.
     let listing = tokio::spawn(supervised("members", &app, &stop, |app, _| members::run(Arc::clone(&app.node))));
-    let tasks = start_tasks(&app, &stop, scrape_runtime, rules_runtime);
+    let tasks = start_tasks(&app, &stop, runtimes);
     let errors = supervised("configuration errors", &app, &stop, |app, _| http::publish_config_errors(Arc::clone(app)));
     let facts = supervised("node facts", &app, &stop, |app, _| http::publish_node_facts(Arc::clone(app)));
     tokio::spawn(stop.clone().run_until_cancelled_owned(futures::future::join(errors, facts)));
@@ -160,7 +175,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
     let _ = tokio::join!(serving, reloading, futures::future::join_all(tasks));
     listing.abort();
     let node = Arc::clone(&app.node);
-    let ending = raft_runtime.spawn(async move { node.shutdown().await });
+    let ending = runtimes.raft.spawn(async move { node.shutdown().await });
     match tokio::time::timeout(SHUTDOWN_TIMEOUT, ending).await {
         Ok(_) => tracing::info!("tern has stopped"),
         // What was acknowledged is on a majority of disks already; nothing is lost by exiting now.
@@ -170,7 +185,7 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: [
 }
 
 /// Starts the background tasks that a shutdown waits for.
-fn start_tasks(app: &Arc<App>, stop: &CancellationToken, scrape_runtime: &Handle, rules_runtime: &Handle) -> Vec<JoinHandle<()>> {
+fn start_tasks(app: &Arc<App>, stop: &CancellationToken, runtimes: &Runtimes) -> Vec<JoinHandle<()>> {
     vec![
         tokio::spawn(supervised("disk space", app, stop, |app, stop| {
             disk_space::watch(Arc::clone(&app.node), app.settings.data_dir.clone(), app.settings.storage.space, stop)
@@ -186,11 +201,11 @@ fn start_tasks(app: &Arc<App>, stop: &CancellationToken, scrape_runtime: &Handle
             maintenance::scrub(Arc::clone(&app.node), Arc::clone(&app.engine), Arc::clone(&app.log_db), app.settings.storage.scrub, stop)
         })),
         tokio::spawn(supervised("push gateway", app, stop, |app, stop| push::run(Arc::clone(&app.pushes), stop))),
-        tokio::spawn(supervised("alert manager", app, stop, |app, stop| Arc::clone(&app.alertmanager).run(stop))),
-        rules_runtime.spawn(supervised("rules", app, stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop))),
-        tokio::spawn(supervised("notifier", app, stop, |app, stop| Arc::clone(&app.notifier).run(stop))),
-        tokio::spawn(supervised("remote write", app, stop, |app, stop| Arc::clone(&app.forwarder).run(stop))),
-        scrape_runtime.spawn(supervised("scraping", app, stop, |app, stop| Arc::clone(&app.scraper).run(stop))),
+        runtimes.notify.spawn(supervised("alert manager", app, stop, |app, stop| Arc::clone(&app.alertmanager).run(stop))),
+        runtimes.rules.spawn(supervised("rules", app, stop, |app, stop| Arc::clone(&app.rules).run(rule_sources(&app.settings), stop))),
+        runtimes.notify.spawn(supervised("notifier", app, stop, |app, stop| Arc::clone(&app.notifier).run(stop))),
+        runtimes.remote_write.spawn(supervised("remote write", app, stop, |app, stop| Arc::clone(&app.forwarder).run(stop))),
+        runtimes.scrape.spawn(supervised("scraping", app, stop, |app, stop| Arc::clone(&app.scraper).run(stop))),
     ]
 }
 
@@ -204,7 +219,7 @@ fn external_labels(scraper: &Scraper) -> crate::rules::ConfiguredLabels {
 }
 
 /// Opens the disk and joins the cluster.
-async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Trust, raft_runtime: &Handle) -> anyhow::Result<Arc<App>> {
+async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Trust, runtimes: &Runtimes) -> anyhow::Result<Arc<App>> {
     let (engine, log_db) = disk::open(&settings, files, trust.node.as_ref()).await?;
     let metrics = Arc::new(SelfMetrics::default());
     let series_limits = Arc::new(SeriesLimits::new(settings.ingest.series_limits.clone()));
@@ -217,7 +232,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         .add_service(alerting_service.clone().into_server())
         .add_service(refusals.server())
         .add_service(scrape_service.clone().into_server());
-    let node = raft_runtime.spawn(Node::start(config, Arc::clone(&engine), Arc::clone(&log_db), routes)).await??;
+    let node = runtimes.raft.spawn(Node::start(config, Arc::clone(&engine), Arc::clone(&log_db), routes)).await??;
     peer_service.attach(Arc::clone(&node));
     // Use the cluster's time, so that a wrong local clock does not reject or hide valid samples.
     clock::follow(NodeClock(Arc::clone(&node)));
@@ -228,14 +243,18 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
     let router =
         Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), Arc::clone(&series_limits), retention, Arc::clone(&metrics));
-    let writer = Arc::new(Writer::new(Arc::clone(&node), router, series_limits, &settings.ingest, refusals, raft_runtime.clone()));
+    let writer =
+        Arc::new(Writer::new(Arc::clone(&node), router, series_limits, &settings.ingest, refusals, runtimes.raft.handle().clone()));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
     // Reported early: nothing below blocks, so scraping and rule evaluation are about to start.
     node.probes().work_status(|work| work.started = true);
     let queries = Runner::new(Arc::clone(&node), peers, settings.query.clone(), settings.features, history, Arc::clone(&metrics));
     let queries = Arc::new(queries.with_subquery_step(evaluation_interval(&settings, &scraper)));
-    let notifier = Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?);
+    let notifier = {
+        let _for_its_senders = runtimes.notify.enter();
+        Arc::new(Notifier::new(&settings.rules, Arc::clone(&scraper))?)
+    };
     let parts = RuleParts {
         alertmanager: Arc::clone(&alertmanager),
         node: Arc::clone(&node),
