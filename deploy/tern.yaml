@@ -356,7 +356,8 @@ alertmanager:
   allow_link_local: false
   # Timeout of one request or email, unless its receiver sets its own. A notification that times out is retried.
   timeout: 1m
-  # Maximum concurrent notifications; further ones are queued. An extra quarter is reserved for receivers with none in flight.
+  # Maximum concurrent notifications of each kind of integration (Slack, PagerDuty, …); further ones are queued. An extra quarter is
+  # reserved for receivers with none in flight, unless they have lately taken seconds to fail. Each may take about 2 MiB.
   concurrency: 64
   # Retention of /api/v1/alerts/history.
   history: 30d
@@ -413,7 +414,7 @@ web:
   search_limit: 10000
   # Maximum concurrent listeners on /api/v1/notifications/live; further ones get 204.
   notification_subscribers: 16
-  # Threads that serve HTTP; 0: one per core. Scraping has half as many of its own.
+  # Threads that serve HTTP; 0: one per core. Scraping, notifications and remote_write each have half as many of their own.
   threads: 0
   # On SIGTERM, leaderships are transferred and running requests get this long to finish.
   shutdown_timeout: 10s

@@ -1,5 +1,6 @@
 //! Sends one notification: performs the integration's requests one by one until there is an outcome.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,20 +32,29 @@ const MEMORY_KIB_MAX: u32 = 256 << 10;
 const SMALL_BYTES: usize = 512 << 10;
 /// A request is in memory twice: here and in the HTTP client.
 const SENT_COPIES: usize = 2;
+/// A receiver that takes longer than this to fail is taken to hang.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
 
 /// Sends notifications with bounded concurrency and memory.
 pub struct Sender {
     clients: ReceiverClients,
     destinations: Destinations,
     timeout: Duration,
-    /// Shared fairly among receivers, so that one that hangs does not delay the others.
-    slots: Arc<FairSemaphore<String>>,
+    concurrency: usize,
+    /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
+    slots: Mutex<HashMap<&'static str, Slots>>,
     memory_kib: Semaphore,
-    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones. Shared like `slots`.
-    large_slots: Arc<FairSemaphore<String>>,
     /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
+}
+
+/// Shared fairly among receivers, so that one that hangs does not delay the others.
+#[derive(Clone)]
+struct Slots {
+    all: Arc<FairSemaphore<String>>,
+    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
+    large: Arc<FairSemaphore<String>>,
 }
 
 struct Token {
@@ -60,9 +70,9 @@ impl Sender {
             clients: ReceiverClients::new(destinations),
             destinations,
             timeout: settings.timeout,
-            slots: FairSemaphore::new(settings.concurrency, usize::MAX),
+            concurrency: settings.concurrency,
+            slots: Mutex::default(),
             memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
-            large_slots: FairSemaphore::new(settings.concurrency.div_ceil(2), usize::MAX),
             large_rendering: Semaphore::new(1),
             tokens: Mutex::default(),
         }
@@ -72,7 +82,8 @@ impl Sender {
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
-        let mut slots = self.take_slots(&notification.receiver, is_large).await?;
+        let (kind, mut waited) = (notification.settings.kind(), Duration::ZERO);
+        let mut slots = self.take_slots(kind, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let turn = if is_large { self.large_rendering.acquire().await.ok() } else { None };
@@ -80,7 +91,7 @@ impl Sender {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
                 is_large = true;
-                slots = self.take_slots(&notification.receiver, is_large).await?;
+                slots = self.take_slots(kind, &notification.receiver, is_large).await?;
                 continue;
             };
             // Reserved while holding `large_rendering`, so that at most one rendered message is not accounted for. This cannot deadlock: no
@@ -89,6 +100,7 @@ impl Sender {
             let _memory = if is_large { self.memory_kib.acquire_many(kib).await.ok() } else { None };
             drop(turn);
             if let Step::End(outcome) = next {
+                release(slots, &outcome, waited);
                 return Some(outcome);
             }
             if !may_send() {
@@ -97,7 +109,7 @@ impl Sender {
             let Ok(left_ms @ 1..) = u64::try_from(notification.deadline_ms - clock::now_ms()) else {
                 return Some(Outcome::Retry { cause: "the flush deadline was exceeded".to_string(), after_ms: None });
             };
-            let left = Duration::from_millis(left_ms);
+            let (left, begun) = (Duration::from_millis(left_ms), Instant::now());
             let answer = match next {
                 Step::Request(request) => self.request(notification, &files, request, left, &may_send).await?,
                 Step::Mail(mail) => self.mail(notification, &files, &mail, left).await,
@@ -107,15 +119,20 @@ impl Sender {
                 }
                 Step::End(outcome) => return Some(outcome),
             };
+            waited = begun.elapsed();
             answers.push(answer);
         }
     }
 
-    async fn take_slots(&self, receiver: &str, is_large: bool) -> Option<(Option<Permit<String>>, Permit<String>)> {
+    async fn take_slots(&self, kind: &'static str, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
+        let of = |permits| FairSemaphore::new(permits, usize::MAX);
+        let new = || Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) };
+        let Slots { all, large } = self.slots.lock().entry(kind).or_insert_with(new).clone();
         // Rules may name a thousand addresses of one host, which hang together.
         let receiver = host_or_name(receiver);
-        let large_slot = if is_large { self.large_slots.acquire(receiver.to_owned()).await.ok() } else { None };
-        Some((large_slot, self.slots.acquire(receiver.to_owned()).await.ok()?))
+        let large_slot = if is_large { large.acquire(receiver.to_owned()).await.ok() } else { None };
+        let slot = all.acquire(receiver.to_owned()).await.ok()?;
+        Some(large_slot.into_iter().chain([slot]).collect())
     }
 
     async fn request(
@@ -160,6 +177,18 @@ impl Sender {
     }
 }
 
+/// A receiver that hangs gets no reserved slots until it works again, so these stay free however many hang. `waited` is the time for its
+/// last response.
+fn release(slots: Vec<Permit<String>>, outcome: &Outcome, waited: Duration) {
+    for slot in slots {
+        match outcome {
+            Outcome::Done { .. } => slot.restore_priority(),
+            _ if waited > HANGS_AFTER => slot.charge(waited),
+            _ => {}
+        }
+    }
+}
+
 /// Runs on a blocking thread, because it renders templates and reads secrets. `None` if the message is too large to count as small.
 async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles, is_large: bool) -> Option<Step> {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
@@ -180,10 +209,25 @@ mod tests {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
         for is_large in [false, true] {
-            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots(receiver, is_large));
+            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", receiver, is_large));
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
         }
+    }
+
+    #[tokio::test]
+    async fn hundreds_of_receivers_that_hang_leave_slots_to_others() {
+        let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let take = |kind, team: usize| futures::FutureExt::now_or_never(sender.take_slots(kind, &format!("team {team}"), false)).flatten();
+        let take_all = |kind| Vec::from_iter((0..300).filter_map(|team| take(kind, team)));
+        let hanging = ["slack", "email"].map(take_all);
+        assert_eq!(take_all("pagerduty").len(), 80, "another kind of integration has all its slots");
+        drop(hanging);
+        let failure = Outcome::Retry { cause: String::new(), after_ms: None };
+        (0..300).for_each(|team| release(take("slack", team).expect("free"), &failure, timeout));
+        let retries = take_all("slack");
+        assert_eq!((retries.len(), take("slack", 300).is_some()), (64, true));
     }
 }

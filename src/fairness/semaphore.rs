@@ -200,6 +200,11 @@ impl<K: Hash + Eq + Clone> Permit<K> {
 }
 
 impl<K: Hash + Eq> Permit<K> {
+    /// Releases the permit, and ends the effect of earlier calls of [`Self::charge`].
+    pub fn restore_priority(self) {
+        self.semaphore.state.lock().giving_way.remove(&self.client);
+    }
+
     /// Who holds it.
     pub fn client(&self) -> &K {
         &self.client
