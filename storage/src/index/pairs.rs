@@ -150,13 +150,40 @@ impl PostingsLoader {
     }
 }
 
+/// A hash table of numbers, in parts that grow at different times. Growing reads the text of every entry again, while the index is locked:
+/// for ten million entries at once, that takes a second.
+struct IdTable(Box<[HashTable<u32>]>);
+
+impl Default for IdTable {
+    fn default() -> IdTable {
+        IdTable(vec![HashTable::new(); IdTable::part(u64::MAX) + 1].into())
+    }
+}
+
+impl IdTable {
+    /// From 0 to 191, by bits that a part does not use itself. The first part gets twice as many hashes as the last: parts of equal size
+    /// would all be full in the same batch.
+    fn part(hash: u64) -> usize {
+        let root = 0x1_0000 + ((hash >> 32) & 0xffff);
+        ((root * root) >> 26) as usize - 64
+    }
+
+    fn find(&self, hash: u64, is_same: impl FnMut(&u32) -> bool) -> Option<&u32> {
+        self.0[IdTable::part(hash)].find(hash, is_same)
+    }
+
+    fn insert_unique(&mut self, hash: u64, id: u32, rehash: impl Fn(&u32) -> u64) {
+        self.0[IdTable::part(hash)].insert_unique(hash, id, rehash);
+    }
+}
+
 /// All names and pairs of a shard.
 #[derive(Default)]
 pub(crate) struct LabelPairs {
     names: Vec<Name>,
     pairs: Vec<Pair>,
-    name_table: HashTable<NameId>,
-    pair_table: HashTable<PairId>,
+    name_table: IdTable,
+    pair_table: IdTable,
     hasher: DefaultHashBuilder,
     text_bytes: usize,
     /// What the sets of series take beyond two bytes a label. A label that recurs only now and then takes a container for nearly every
@@ -342,5 +369,20 @@ mod tests {
         loader.finish(&mut pairs);
         let expected: [Vec<SeriesId>; 3] = [(0..1000).step_by(2).collect(), (0..1000).collect(), (1..1000).step_by(2).collect()];
         assert_eq!([0, 1, 2].map(|pair| pairs.pair(pair).posting.to_set().to_vec()), expected);
+    }
+
+    #[test]
+    fn no_batch_makes_the_whole_table_grow() {
+        let (mut table, rehashed) = (IdTable::default(), std::cell::Cell::new(0));
+        let hash = |id: u32| xxhash_rust::xxh3::xxh3_64(&id.to_le_bytes());
+        let rehash = |id: &u32| {
+            rehashed.set(rehashed.get() + 1);
+            hash(*id)
+        };
+        for first in (0..1_000_000).step_by(10_000) {
+            (first..first + 10_000).for_each(|id| table.insert_unique(hash(id), id, rehash));
+            assert!(rehashed.take() < 60_000, "from {first}");
+        }
+        assert!((0..1_000_000).all(|id| table.find(hash(id), |found| *found == id).is_some()));
     }
 }
