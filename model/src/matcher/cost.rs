@@ -70,7 +70,7 @@ impl PatternCost {
 #[derive(Default)]
 struct AfterLoop {
     literal_bytes: usize,
-    /// The alternatives and assertions that one byte may have to try.
+    /// The alternatives, repetitions and assertions that one byte may have to try.
     branches: usize,
 }
 
@@ -85,6 +85,7 @@ impl AfterLoop {
             HirKind::Repetition(repetition) => {
                 *after_loop |= repetition.max.is_none_or(|max| max - repetition.min > SHORT_REPETITION);
                 rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+                sum.branches = usize::from(before);
             }
             // Literals are joined into a trie, in which only repeated ones are tried side by side.
             HirKind::Alternation(_) if before && parts.iter().all(|part| matches!(part.kind(), HirKind::Literal(_))) => {
@@ -171,17 +172,32 @@ fn half_positions(tree: &Hir, after_loop: &mut bool) -> usize {
             of_round.saturating_mul(rounds)
         }
         HirKind::Alternation(branches) => {
-            let before = *after_loop;
+            let (before, mut prefixes) = (*after_loop, Vec::new());
             let of_branch = |branch| {
                 let mut in_branch = before;
                 let count = half_positions(branch, &mut in_branch);
                 *after_loop |= in_branch;
-                // Branches such as `a.*|b.*` exclude each other by their first bytes.
-                if !before && !prefix(branch).is_empty() && count == 1 { 0 } else { count }
+                // Branches such as `a.*|b.*` may exclude each other by their first bytes.
+                let has_prefix = !before && !prefix(branch).is_empty() && count == 1;
+                prefixes.extend(has_prefix.then(|| prefix(branch)));
+                if has_prefix { 0 } else { count }
             };
-            branches.iter().map(of_branch).fold(2 * usize::from(before), usize::saturating_add)
+            let of_others = branches.iter().map(of_branch).fold(2 * usize::from(before), usize::saturating_add);
+            of_others.saturating_add(most_nested(prefixes))
         }
     }
+}
+
+/// The most of these prefixes that one value can begin with.
+fn most_nested(mut prefixes: Vec<&[u8]>) -> usize {
+    prefixes.sort_unstable();
+    let (mut nested, mut most) = (Vec::new(), 0);
+    for prefix in prefixes {
+        while nested.pop_if(|outer: &mut &[u8]| !prefix.starts_with(outer)).is_some() {}
+        nested.push(prefix);
+        most = most.max(nested.len());
+    }
+    most
 }
 
 #[cfg(test)]
@@ -242,5 +258,13 @@ mod tests {
     fn only_a_pattern_with_many_states_fills_its_cache() {
         assert!(pattern(".*disk.*").cache_bytes < 2 << 10 && pattern("node-7.*").cache_bytes < 1 << 10);
         assert!(pattern(".*a.{14}").cache_bytes > 64 << 10 && pattern(".{0,8}a.{0,8}b.{8}").cache_bytes > 64 << 10);
+    }
+
+    #[test]
+    fn branches_are_free_only_if_their_prefixes_exclude_each_other() {
+        let steps = |branch: fn(usize) -> String| pattern(&format!("db|{}", Vec::from_iter((0..30).map(branch)).join("|"))).steps_per_byte;
+        assert_eq!(steps(|number| format!("web{number}.*")), 1);
+        assert!(steps(|number| format!("web.*{number}")) > 100);
+        assert!(steps(|number| format!("(web.*{number}|x{number})")) > 100);
     }
 }
