@@ -3,6 +3,8 @@
 //!
 //! A series must match all filters. VictoriaMetrics accepts a match of any one, but a node cannot distinguish a proxy's filter from one
 //! that the client added, so here another filter can only narrow the result.
+//!
+//! They go before a selector's own matchers, in the order of the request: storage tries a pattern only on what the earlier ones have left.
 
 use axum::http::Uri;
 use formats::url_labels::extra_label;
@@ -60,7 +62,7 @@ pub fn enforce(selectors: &mut Vec<Vec<Matcher>>, app: &App, params: &Params) ->
     if selectors.is_empty() && !conditions.is_empty() {
         selectors.push(Vec::new());
     }
-    selectors.iter_mut().for_each(|selector| selector.extend_from_slice(&conditions));
+    selectors.iter_mut().for_each(|selector| drop(selector.splice(..0, conditions.iter().cloned())));
     Ok(())
 }
 

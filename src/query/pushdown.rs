@@ -36,7 +36,7 @@ impl Source for ShardSource {
             return Ok(Vec::new());
         }
         let (replica, metrics) = (Arc::clone(&self.replica), Arc::clone(&self.metrics));
-        let matchers = Vec::from_iter(request.matchers.iter().chain(&self.conditions).cloned());
+        let matchers = Vec::from_iter(self.conditions.iter().chain(&request.matchers[..]).cloned());
         let cursor =
             LocalCursor::open(replica, &matchers, (start_ms, request.end_ms), (&request.hints, usize::MAX), &self.deadline, metrics)?;
         Ok(vec![Box::new(cursor)])

@@ -301,6 +301,9 @@ async fn a_deletion_whose_pattern_misses_its_deadline_deletes_nothing() -> TestR
     }
     let refused = admin(&client, "delete_series", &[("match[]", "{v=~\".*a.{900}[cd].*\"}")]).await?;
     assert!(refused.status == 503 && refused.text().contains("nothing was deleted"), "{}", refused.text());
+    // Neither the trial nor the deletion runs it on the values of other series.
+    expect_status(&client.ingest(&json!([element("short", &[("v", "a")], at, 1)])).await?, 204);
+    expect_status(&admin(&client, "delete_series", &[("match[]", "short{v=~\".*a.{900}[cd].*\"}")]).await?, 204);
     assert_eq!(client.number("count(m)", at as f64).await?, Some(3000.0));
     expect_status(&admin(&client, "delete_series", &[("match[]", "{__name__=~\".*m\"}")]).await?, 204);
     assert_eq!(client.number("count(m)", at as f64).await?, None);

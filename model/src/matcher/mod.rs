@@ -136,7 +136,7 @@ impl Matcher {
         match &self.pattern {
             Some(pattern) => {
                 let deadline = self.deadline.as_ref().filter(|_| self.runs_pattern());
-                let is_late = deadline.is_some_and(|deadline| deadline.is_too_late_for(pattern.regex.match_time_max(value)));
+                let is_late = deadline.is_some_and(|deadline| deadline.is_too_late_for(pattern.match_time_max(value)));
                 !is_late && pattern.accepts(value)
             }
             None => *self.value == *value,

@@ -3,6 +3,7 @@
 
 use std::iter::repeat_n;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use go_regex::AnchoredRegex;
 use regex_syntax::hir::{Class, Hir, HirKind};
@@ -45,6 +46,15 @@ pub enum Shape {
 }
 
 impl Pattern {
+    /// A value with none of the prefixes is rejected at once, and an index would not even offer it. Only a long time is worth checking that.
+    pub fn match_time_max(&self, value: &str) -> Duration {
+        let time = self.regex.match_time_max(value);
+        match self.shape() {
+            Shape::Prefixes(all) if time.as_millis() > 0 && !all.iter().any(|prefix| value.starts_with(&**prefix)) => Duration::ZERO,
+            _ => time,
+        }
+    }
+
     pub fn accepts(&self, value: &str) -> bool {
         match self.shape.get() {
             Some(Shape::Everything) => true,

@@ -68,8 +68,7 @@ pub async fn delete_series(
 /// Runs the slow selectors on one replica of each shard, with a deadline. Once a deletion is in the log, every replica has to match it to
 /// the end while the shard's writes wait, and again when it replays the log.
 async fn try_patterns(app: &App, read: &Read, selectors: &[Vec<Matcher>]) -> Result<(), Failure> {
-    let is_slow = |selector: &&Vec<Matcher>| Matcher::are_many(selector) || selector.iter().any(Matcher::runs_pattern);
-    let selectors: Vec<Vec<Matcher>> = selectors.iter().filter(is_slow).cloned().collect();
+    let selectors: Vec<Vec<Matcher>> = selectors.iter().filter(|selector| Deletion::may_be_slow(selector)).cloned().collect();
     if selectors.is_empty() {
         return Ok(());
     }

@@ -36,7 +36,7 @@ struct Selections {
 
 impl Selections {
     fn selectors(&self, query: &ReadQuery) -> Vec<Vec<Matcher>> {
-        vec![[&query.inner_matchers(&self.settings.external_labels)[..], &self.conditions].concat()]
+        vec![[&self.conditions[..], &query.inner_matchers(&self.settings.external_labels)].concat()]
     }
 }
 

@@ -70,7 +70,7 @@ impl ClusterSource {
         if start_ms > request.end_ms {
             return Ok(Vec::new());
         }
-        let matchers = Vec::from_iter(request.matchers.iter().chain(&self.conditions).cloned());
+        let matchers = Vec::from_iter(self.conditions.iter().chain(&request.matchers[..]).cloned());
         let parts = (0..self.replicas.shards())
             .map(|shard| {
                 let Some(replica) = self.replicas.local(shard) else { return Ok(remote(shard, start_ms)) };
@@ -85,7 +85,7 @@ impl ClusterSource {
     }
 
     fn remote<'a>(&self, shard: ShardId, request: &SelectRequest, start_ms: i64) -> Cursor<'a> {
-        let matchers = matchers_to_wire(&[&request.matchers[..], &self.conditions].concat());
+        let matchers = matchers_to_wire(&[&self.conditions[..], &request.matchers[..]].concat());
         let selection = self.selection(shard, matchers, start_ms, request.end_ms);
         Box::new(RemoteCursor::open(&self.peers, &self.runtime, &self.deadline, selection, &request.hints).at_most(self.series_bytes_max))
     }

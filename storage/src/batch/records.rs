@@ -55,6 +55,11 @@ pub struct Deletion {
 impl Deletion {
     /// The most matchers of one deletion. A batch with more is refused as corrupt.
     pub const MATCHERS_MAX: usize = 256;
+
+    /// Whether these matchers should be tried in a query with a deadline first. Applying them then does the same work as that query.
+    pub fn may_be_slow(matchers: &[Matcher]) -> bool {
+        Matcher::are_many(matchers) || matchers.iter().any(Matcher::runs_pattern)
+    }
 }
 
 /// One of the two steps that remove series without samples from the index; see `shard::series_removal`.

@@ -3,6 +3,9 @@
 //! Equality matchers come first: the smallest of their postings is intersected with the others. Each further matcher then filters the
 //! remaining series, which is far cheaper than building the union of its own postings. These filters stop at the matchers' deadline, because
 //! the caller holds the index's lock (`shard/matching.rs`).
+//!
+//! Patterns come last, in their order, and only a value of a remaining series can make a query miss its deadline at once. Otherwise its
+//! error would tell a tenant about the values of other tenants.
 
 use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
@@ -18,6 +21,8 @@ use crate::series_set::{Posting, SeriesSet};
 const PAIRS_PER_LOOK: usize = 4;
 /// Label values, or series, that are looked at between two checks of a deadline: a few milliseconds at most.
 const VALUES_AT_ONCE: usize = 128;
+/// Of dozens of patterns, so many are applied one after the other: a proxy's come first. The others are joined by name, which is quicker.
+const PATTERNS_IN_ORDER: usize = 4;
 
 impl Index {
     /// Those of the series that were active in a day of `start_ms..=end_ms`.
@@ -33,7 +38,8 @@ impl Index {
         if matchers.first().is_some_and(Matcher::is_overdue) {
             return SeriesSet::default();
         }
-        let (equal, others): (Vec<&Matcher>, Vec<_>) = matchers.iter().partition(|matcher| is_equality(matcher));
+        let (equal, mut others): (Vec<&Matcher>, Vec<_>) = matchers.iter().partition(|matcher| is_equality(matcher));
+        others.sort_by_key(|matcher| matcher.runs_pattern());
         let Some(postings) = self.postings(&equal) else { return SeriesSet::default() };
         let mut selected = intersection(postings).unwrap_or_else(|| SeriesSet::below(self.len()));
         selected.subtract(&self.removed);
@@ -102,7 +108,7 @@ impl Index {
         if matches!(*matcher.shape(), Shape::Everything | Shape::NonEmpty) {
             return labeled.clone();
         }
-        let Some(pairs) = self.accepted_pairs(matcher, name, labeled.len() * PAIRS_PER_LOOK) else {
+        let Some(pairs) = self.accepted_pairs(matcher, name, labeled) else {
             return self.accepted_series(labeled, matcher, name);
         };
         let mut accepted = SeriesSet::default();
@@ -157,9 +163,9 @@ impl Index {
         Some(active)
     }
 
-    /// The pairs of `name` whose value is accepted (before any negation); none when more than `most` would have to be looked at.
-    fn accepted_pairs(&self, matcher: &Matcher, name: NameId, most: usize) -> Option<Arc<Vec<PairId>>> {
-        let mut pairs = Vec::new();
+    /// Pairs of `name` whose value is accepted (before any negation), at least all of `labeled`; none if reading those series is quicker.
+    fn accepted_pairs(&self, matcher: &Matcher, name: NameId, labeled: &SeriesSet) -> Option<Arc<Vec<PairId>>> {
+        let (mut pairs, most) = (Vec::new(), labeled.len() * PAIRS_PER_LOOK);
         match &*matcher.shape() {
             Shape::Literals(literals) if literals.len() > most => return None,
             Shape::Literals(literals) => pairs.extend(literals.iter().filter_map(|literal| self.pairs.pair_id(name, literal))),
@@ -169,7 +175,7 @@ impl Index {
                     if looked_at == most {
                         return None;
                     }
-                    if matcher.accepts(value) {
+                    if self.pairs.pair(pair).posting.intersects(labeled) && matcher.accepts(value) {
                         pairs.push(pair);
                     }
                 }
@@ -184,10 +190,36 @@ impl Index {
 
 /// As [`Index::matching`], but calls `lock` anew for each short step. Series that are added meanwhile may be left out.
 pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
-    let resolved = Matcher::without_patterns(matchers, |name| lock().all_values(name));
+    let (patterns, plain): (Vec<_>, Vec<_>) = matchers.iter().cloned().partition(Matcher::runs_pattern);
+    let resolved = Matcher::without_patterns(&plain, |name| lock().all_values(name));
     let (equal, others): (Vec<_>, Vec<_>) = resolved.into_iter().partition(is_equality);
-    let mut selected = lock().matching(&equal);
-    for matcher in &others {
+    let selected = lock().matching(&equal);
+    let mut selected = narrowed_in_steps(selected, &others, &lock);
+    let (first, rest) = patterns.split_at(if Matcher::are_many(&patterns) { PATTERNS_IN_ORDER } else { patterns.len() });
+    for some in first.chunks(1).chain([rest]) {
+        selected.remove_runs();
+        let resolved = Matcher::without_patterns(some, |name| values_in_steps(&selected, name, &some[0], &lock));
+        selected = narrowed_in_steps(selected, &resolved, &lock);
+    }
+    selected
+}
+
+/// The values of a label that any of `series` has, until the deadline of `matcher`.
+fn values_in_steps<I: Deref<Target = Index>>(series: &SeriesSet, name: &str, matcher: &Matcher, lock: impl Fn() -> I) -> Vec<Arc<str>> {
+    let Some(name) = lock().pairs.name_id(name) else { return Vec::new() };
+    let (all, mut values) = (lock().pairs.name(name).pairs.clone(), Vec::new());
+    for some in all.chunks(VALUES_AT_ONCE).take_while(|_| !matcher.is_overdue()) {
+        matcher.checkpoint();
+        let index = lock();
+        let pairs = some.iter().map(|pair| index.pairs.pair(*pair));
+        values.extend(pairs.filter(|pair| pair.posting.intersects(series)).map(|pair| Arc::clone(&pair.value)));
+    }
+    values
+}
+
+/// Filters series by matchers that run no pattern.
+fn narrowed_in_steps<I: Deref<Target = Index>>(mut selected: SeriesSet, matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
+    for matcher in matchers {
         let mut found = SeriesSet::default();
         if let Shape::Literals(literals) = &*matcher.shape() {
             for values in literals.chunks(VALUES_AT_ONCE) {

@@ -364,3 +364,20 @@ fn days_and_removed_series_are_counted() {
     index.optimize_activity(&BTreeSet::from([0]));
     assert!((8000..9000).contains(&(index.series_bytes() - before)), "a bit for each series");
 }
+
+#[test]
+fn another_tenants_values_make_no_pattern_miss_its_deadline() {
+    let series = |tenant: &str, user: String| LabelSet::from([("tenant".to_owned(), tenant.to_owned()), ("user".to_owned(), user)]);
+    let index = index_of(&[series("a", "own".repeat(5000)), series("b", "secret".repeat(2500))]);
+    let misses = |tenants: &str, prefix: &str| {
+        let matchers = [("tenant", tenants), ("user", &*format!(r"{prefix}.*\pL{{200}}"))]
+            .map(|(name, value)| Matcher::new(MatchOp::Regex, name, value).unwrap());
+        let ways: [&dyn Fn(&[Matcher]) -> SeriesSet; 2] = [&|all| index.matching(all), &|all| matching_in_steps(all, || &index)];
+        ways.map(|select| {
+            let deadline = RegexDeadline::new(Instant::now() + std::time::Duration::from_secs(5), None, drop);
+            Matcher::until(&[&matchers], deadline, |limited| select(&limited[0])).is_none()
+        })
+    };
+    assert_eq!(misses("b|c", "sec"), [true; 2], "the pattern must be too slow for this value, or this tests nothing");
+    assert_eq!([misses("a|c", "sec"), misses("a.*", "sec"), misses("a|c", "other")], [[false; 2]; 3]);
+}

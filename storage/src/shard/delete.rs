@@ -21,7 +21,7 @@ impl ShardState {
         let (start_ms, end_ms) = (deletion.start_ms, deletion.end_ms);
         Matcher::analyze(&deletion.matchers);
         // Include inactive series: the loaded activity may be newer than this entry, while replay has restored their samples.
-        let series = match Matcher::are_many(&deletion.matchers) {
+        let series = match Deletion::may_be_slow(&deletion.matchers) {
             // As in the query with which the deletion was tried first. Both ways select the same series.
             true => matching_in_steps(&deletion.matchers, || self.series.index()),
             false => self.series.index().matching(&deletion.matchers),
