@@ -3,7 +3,7 @@
 //!
 //! An uncompressed body is passed through.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::ops::RangeInclusive;
 use std::ptr::NonNull;
 use std::sync::Mutex;
@@ -90,17 +90,19 @@ pub fn decompress(content_encoding: &str, raw: Bytes, decompressed_bytes_max: us
             Ok(raw)
         }
         Encoding::Snappy => snappy(&raw, decompressed_bytes_max),
-        _ => drain(encoding, &raw, decompressed_bytes_max, |_| Ok(())),
+        _ => drain(encoding, &raw, decompressed_bytes_max, |_| Ok(()), &|| false),
     }
 }
 
 /// Decompresses gzip like [`decompress`], and calls `reserve` before allocating memory. An error from `reserve` is passed on.
+/// It fails once `is_late` is true, which it asks every 64 KiB: the size of a body says little about its time.
 pub fn gunzip_counted<E: From<DecodeError>>(
     raw: &[u8],
     decompressed_bytes_max: usize,
     reserve: impl FnMut(usize) -> Result<(), E>,
+    is_late: &dyn Fn() -> bool,
 ) -> Result<Bytes, E> {
-    drain(Encoding::Gzip, raw, decompressed_bytes_max, reserve)
+    drain(Encoding::Gzip, raw, decompressed_bytes_max, reserve, is_late)
 }
 
 /// The same for any encoding.
@@ -113,7 +115,7 @@ pub fn decompress_counted<E: From<DecodeError>>(
     match Encoding::from_header(content_encoding)? {
         Encoding::Identity => {}
         Encoding::Snappy => reserve(claimed_bytes(content_encoding, &raw).filter(|bytes| *bytes <= decompressed_bytes_max).unwrap_or(0))?,
-        encoding => return drain(encoding, &raw, decompressed_bytes_max, reserve),
+        encoding => return drain(encoding, &raw, decompressed_bytes_max, reserve, &|| false),
     }
     Ok(decompress(content_encoding, raw, decompressed_bytes_max)?)
 }
@@ -149,11 +151,30 @@ pub fn claimed_bytes(content_encoding: &str, raw: &[u8]) -> Option<usize> {
     }
 }
 
-fn open<'a>(encoding: Encoding, raw: &'a mut &[u8]) -> Result<Box<dyn Read + 'a>, DecodeError> {
+/// Hands out its bytes in pieces, and fails once it is late.
+struct UntilLate<'a, 'b>(&'a mut &'b [u8], &'a dyn Fn() -> bool);
+
+impl Read for UntilLate<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?.read(buffer).inspect(|bytes| self.consume(*bytes))
+    }
+}
+
+impl BufRead for UntilLate<'_, '_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if (self.1)() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(&self.0[..self.0.len().min(CHUNK_BYTES)]) }
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.0.consume(bytes);
+    }
+}
+
+fn open<'a>(encoding: Encoding, raw: &'a mut &[u8], is_late: &'a dyn Fn() -> bool) -> Result<Box<dyn Read + 'a>, DecodeError> {
     Ok(match encoding {
         Encoding::Identity | Encoding::Snappy => Box::new(raw),
         Encoding::SnappyFramed => Box::new(snap::read::FrameDecoder::new(raw)),
-        Encoding::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(raw)),
+        Encoding::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(UntilLate(raw, is_late))),
         Encoding::Deflate if is_zlib(raw) => Box::new(flate2::bufread::ZlibDecoder::new(raw)),
         Encoding::Deflate => Box::new(flate2::bufread::DeflateDecoder::new(raw)),
         Encoding::Zstd => Box::new(ZstdBody { frames: ZstdFrames::new().map_err(|error| damaged(encoding, error))?, raw }),
@@ -299,9 +320,10 @@ fn drain<E: From<DecodeError>>(
     mut raw: &[u8],
     limit_bytes: usize,
     mut reserve: impl FnMut(usize) -> Result<(), E>,
+    is_late: &dyn Fn() -> bool,
 ) -> Result<Bytes, E> {
     let compressed = raw.len();
-    let mut stream = open(encoding, &mut raw)?;
+    let mut stream = open(encoding, &mut raw, is_late)?;
     let mut out = Vec::new();
     let mut filled = 0;
     loop {
@@ -458,6 +480,17 @@ mod tests {
             let mut damaged = member.clone();
             damaged[at] ^= 1;
             assert_eq!(gunzip_small(&damaged, 1 << 20), None);
+        }
+    }
+
+    #[test]
+    fn gzip_stops_in_the_middle_when_it_is_late() {
+        let mut member = Vec::new();
+        flate2::read::GzEncoder::new(&vec![0; 4 << 20][..], flate2::Compression::none()).read_to_end(&mut member).unwrap();
+        for (late_after, is_read) in [(usize::MAX, true), (40, false)] {
+            let calls = std::cell::Cell::new(0);
+            let is_late = || calls.replace(calls.get() + 1) >= late_after;
+            assert_eq!(gunzip_counted::<DecodeError>(&member, 8 << 20, |_| Ok(()), &is_late).is_ok(), is_read);
         }
     }
 }

@@ -101,6 +101,10 @@ impl Lease {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     fn give_back(&mut self, bytes: usize) {
         self.share.budget.used.fetch_sub(bytes, Ordering::Relaxed);
         self.share.used.fetch_sub(bytes, Ordering::Relaxed);

@@ -1,7 +1,12 @@
 //! Limits how many scrape responses are parsed at once. The parser's working memory, tens of MiB for some small pages, is not part of
 //! `scraping.bytes_in_flight_max`.
+//!
+//! A page waits only for pages that are about as slow (a multilevel feedback queue): each level has its own parsers and a time limit, and a
+//! page that exceeds it starts again on the next.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
@@ -9,27 +14,57 @@ use crate::system::cpu_time::CpuTimer;
 
 /// More than a small machine has cores, so that a few large pages do not hold up the others.
 const PARSERS_MIN: usize = 4;
+/// The CPU time of a page on each level.
+const LEVELS: [Option<Duration>; 3] = [Some(Duration::from_millis(10)), Some(Duration::from_millis(200)), None];
+/// A target returns to the previous level after this many pages that were quick enough for it.
+const PAGES_PER_LEVEL: usize = 16;
 
 /// Shared out by target; one whose page took long gives way to the others.
-pub struct Parsers(Arc<FairSemaphore<u64>>);
+pub struct Parsers([Arc<FairSemaphore<u64>>; LEVELS.len()]);
+
+/// Where a target's next page starts, in units of 1/[`PAGES_PER_LEVEL`].
+#[derive(Default)]
+pub struct Level(AtomicUsize);
+
+/// The largest page to try within `time_max`. Not all of the parser can be interrupted, and those parts take up to 20 ns a byte.
+pub fn page_bytes_max(time_max: Duration) -> usize {
+    usize::try_from(time_max.as_nanos() / 20).unwrap_or(usize::MAX).max(1 << 20)
+}
 
 impl Default for Parsers {
     fn default() -> Parsers {
-        Parsers(FairSemaphore::new(std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN), usize::MAX))
+        let permits = std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN);
+        Parsers(LEVELS.map(|_| FairSemaphore::new(permits, usize::MAX)))
     }
 }
 
 impl Parsers {
-    /// Runs `parse` on a blocking thread, when the target with this hash has its turn.
-    pub async fn run<T: Send + 'static>(&self, target: u64, parse: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-        let permit = self.0.acquire(target).await.map_err(|_| "too many scrapes wait to be parsed")?;
-        let parsing = spawn_blocking(move || {
-            let timer = CpuTimer::start();
-            let parsed = parse();
-            permit.charge(timer.elapsed());
-            parsed
-        });
-        parsing.await.map_err(|error| error.to_string())
+    /// Runs `parse` on a blocking thread, when the target with this hash has its turn. It gets its level's limit, and returns `None` if it
+    /// needs more.
+    pub async fn run<T, P>(&self, target: u64, start: &Level, mut parse: P) -> Result<T, String>
+    where
+        T: Send + 'static,
+        P: FnMut(Option<Duration>) -> Result<Option<T>, String> + Send + 'static,
+    {
+        let before = start.0.load(Ordering::Relaxed);
+        for (level, time_max) in LEVELS.into_iter().enumerate().skip(before / PAGES_PER_LEVEL) {
+            let permit = self.0[level].acquire(target).await.map_err(|_| "too many scrapes wait to be parsed")?;
+            let parsing = spawn_blocking(move || {
+                let timer = CpuTimer::start();
+                let (parsed, took) = (parse(time_max), timer.elapsed());
+                permit.charge(took);
+                (parsed, took, parse)
+            });
+            let (parsed, took, again) = parsing.await.map_err(|error| error.to_string())?;
+            if let Some(parsed) = parsed? {
+                let exceeded = LEVELS.iter().flatten().filter(|limit| took > **limit).count();
+                let needed = if level > before / PAGES_PER_LEVEL { level.max(exceeded) } else { exceeded };
+                start.0.store(before.max((needed + 1) * PAGES_PER_LEVEL) - 1, Ordering::Relaxed);
+                return Ok(parsed);
+            }
+            parse = again;
+        }
+        Err("a parse without a time limit was given up".to_owned())
     }
 }
 
@@ -42,15 +77,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_parse_waits_for_a_free_parser() {
-        let parsers = Parsers(FairSemaphore::new(1, usize::MAX));
-        let (finish, finished) = std::sync::mpsc::channel::<()>();
-        let mut first = pin!(parsers.run(1, move || finished.recv().is_ok()));
-        assert!(first.as_mut().now_or_never().is_none());
-        let _reserved = parsers.0.acquire(2).now_or_never().expect("the reserved permit");
-        assert!(parsers.0.acquire(3).now_or_never().is_none());
-        finish.send(()).expect("the parse waits");
-        assert_eq!(first.await, Ok(true));
-        assert_eq!(parsers.run(3, || 7).await, Ok(7));
+    async fn a_slow_target_waits_for_other_slow_ones_and_a_quick_one_does_not() {
+        let (parsers, quick, slow) = (Parsers::default(), Level::default(), Level::default());
+        let its_limit = |time_max| Ok(Some(time_max));
+        assert_eq!(parsers.run(1, &slow, |time_max| Ok(time_max.is_none().then_some(7))).await, Ok(7));
+        let taken = Vec::from_iter((10..).map_while(|target| parsers.0[2].acquire(target).now_or_never()));
+        let mut waiting = pin!(parsers.run(1, &slow, its_limit));
+        assert!(waiting.as_mut().now_or_never().is_none() && parsers.0[2].is_awaited());
+        assert_eq!(parsers.run(2, &quick, its_limit).await, Ok(LEVELS[0]));
+        drop(taken);
+        assert_eq!(waiting.await, Ok(None));
+        for page in 1..=PAGES_PER_LEVEL {
+            assert_eq!(parsers.run(1, &slow, its_limit).await, Ok(LEVELS[2 - page / PAGES_PER_LEVEL]), "page {page}");
+        }
     }
 }

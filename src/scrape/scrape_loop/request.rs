@@ -115,7 +115,9 @@ impl Job {
 
     /// Returns whether the body is small enough to be parsed inline. If so, it is decompressed and accounted in `held`.
     pub fn unpack_if_small(&self, response: &mut RawResponse, held: &mut Lease) -> bool {
+        // This cannot be interrupted, and its time depends on the compressed size. Real pages shrink to a tenth.
         if response.is_gzip
+            && response.body.len() <= SMALL_BYTES / 8
             && let Some(body) = compression::gunzip_small(&response.body, self.unpacked_max().min(SMALL_BYTES))
             && held.grow(body.len()).is_ok()
         {
@@ -124,15 +126,14 @@ impl Job {
         !response.is_gzip && response.body.len() <= SMALL_BYTES
     }
 
-    /// Decompresses the body and accounts it in `held`. Slow for large bodies.
-    pub fn unpack(&self, mut packed: RawResponse, held: &mut Lease) -> Result<(Format, Bytes), ScrapeError> {
+    /// Decompresses the body and accounts it in `held`. Slow for large bodies; it fails once `is_late` is true.
+    pub fn unpack(&self, mut packed: RawResponse, held: &mut Lease, is_late: &dyn Fn() -> bool) -> Result<(Format, Bytes), ScrapeError> {
         self.unpack_if_small(&mut packed, held);
         if !packed.is_gzip {
             return Ok((packed.format, packed.body));
         }
-        let body =
-            compression::gunzip_counted(&packed.body, self.unpacked_max(), |bytes| held.grow(bytes).map_err(ScrapeError::BudgetExceeded))?;
-        Ok((packed.format, body))
+        let reserve = |bytes| held.grow(bytes).map_err(ScrapeError::BudgetExceeded);
+        Ok((packed.format, compression::gunzip_counted(&packed.body, self.unpacked_max(), reserve, is_late)?))
     }
 
     /// A body of exactly `body_size_limit` bytes is too large, as in Prometheus.
@@ -188,7 +189,7 @@ mod tests {
         let groups = [TargetGroup { targets: vec![TargetGroup::target(address)], ..TargetGroup::default() }];
         let target = targets_of(&job.config, &groups).active.remove(0);
         let mut held = FairBudget::new(1 << 20, "scraping.bytes_in_flight_max").share().lease();
-        let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held));
+        let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held, &|| false));
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
             Err(ScrapeError::Failed(failure)) => Err(failure.to_string()),

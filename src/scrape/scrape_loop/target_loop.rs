@@ -13,7 +13,7 @@ use super::cache::ScrapeCache;
 use super::failure_log;
 use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
-use super::parsers::Parsers;
+use super::parsers::{Level, Parsers, page_bytes_max};
 use super::reachability::{Reachability, is_unreachable};
 use super::request::{Job, RawResponse, ScrapeError};
 use super::staging;
@@ -98,6 +98,7 @@ pub struct TargetLoop {
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
     cache_lease: Mutex<Lease>,
+    parser_level: Level,
     /// The cache's metadata, for the API: the cache is locked for a whole parse, which may take many seconds.
     metadata: Mutex<Arc<[Metadata]>>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
@@ -124,6 +125,7 @@ impl TargetLoop {
             share: context.outbox.budget().share(),
             cache_lease: Mutex::new(context.caches.share().lease()),
             context,
+            parser_level: Level::default(),
             outcome: Mutex::default(),
             cache: Mutex::new(ScrapeCache::new(&first.job, &first.target)),
             metadata: Mutex::default(),
@@ -331,26 +333,24 @@ impl TargetLoop {
             let is_inline = self.cache.lock().expects_quick_parse(&assignment.job, answer.is_ok())
                 && !pause.is_on(assignment.target.hash, start)
                 && answer.as_mut().ok().is_none_or(|response| assignment.job.unpack_if_small(response, &mut held));
-            if is_inline {
-                let parsed = self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE);
-                pause.record(assignment.target.hash, start, start + timer.elapsed());
-                if let Some(parsed) = parsed? {
-                    return Ok(parsed);
-                }
+            let parsed =
+                if is_inline { self.parse(assignment, (time_ms, began), answer.clone(), &mut held, QUICK_PARSE) } else { Ok(None) };
+            // Also if only the decompression has run.
+            pause.record(assignment.target.hash, start, start + timer.elapsed());
+            if let Some(parsed) = parsed? {
+                return Ok(parsed);
             }
         }
         let (target_loop, hash, assignment) = (Arc::clone(self), assignment.target.hash, Arc::clone(assignment));
-        let parse = move || {
-            let time_max = assignment.target.timeout.max(PARSE_TIME_MAX);
-            let parsed = target_loop.parse(&assignment, (time_ms, began), answer, &mut held, time_max)?;
+        let parse = move |attempt: Option<Duration>| {
+            let time_max = attempt.unwrap_or(assignment.target.timeout.max(PARSE_TIME_MAX));
+            let mut parse = |answer, time_max| target_loop.parse(&assignment, (time_ms, began), answer, &mut held, time_max);
+            let parsed = parse(answer.clone(), time_max)?;
             let cure = "let the target expose less, use simpler metric_relabel_configs, or raise scrape_timeout";
             let failure = || Failure::Refused(format!("parsing the answer takes more than {time_max:?} of CPU time; {cure}")).into();
-            parsed.map_or_else(
-                || target_loop.parse(&assignment, (time_ms, began), Err(failure()), &mut held, Duration::MAX),
-                |it| Ok(Some(it)),
-            )
+            if parsed.is_some() || attempt.is_some() { Ok(parsed) } else { parse(Err(failure()), Duration::MAX) }
         };
-        self.context.parsers.run(hash, parse).await??.ok_or_else(|| "a parse without a time limit was given up".to_owned())
+        self.context.parsers.run(hash, &self.parser_level, parse).await
     }
 
     /// Parses the response, stages its samples and moves `held` into the result. `None` if that takes longer than `time_max`.
@@ -365,7 +365,9 @@ impl TargetLoop {
         let (Assignment { job, target, .. }, timer) = (assignment, CpuTimer::start());
         let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
         let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
-        let unpacked = answer.and_then(|packed| job.unpack(packed, held));
+        let (is_late, held_before) = (|| timer.exceeds(time_max), held.bytes());
+        let unpacked = answer.and_then(|packed| job.unpack(packed, held, &is_late));
+        let unpacked_bytes = held.bytes() - held_before;
         let mut over_budget = if let Err(ScrapeError::BudgetExceeded(refusal)) = unpacked { Some(refusal) } else { None };
         let mut reserve = |bytes| held.grow(bytes).map_err(|refusal| too_large(over_budget.insert(refusal)));
         let answer = match &unpacked {
@@ -382,7 +384,12 @@ impl TargetLoop {
         let scrape = Scrape { job: &job.config, target, time_ms, duration: began.elapsed() };
         let mut batch = Batch::default();
         let store = &mut |labels: &LabelSet| keys.add(&target.labels, labels);
-        let Some(mut report) = state.try_apply(&scrape, answer, store, &mut batch, &|| timer.exceeds(time_max)) else { return Ok(None) };
+        let may_fit = !is_late() && !unpacked.as_ref().is_ok_and(|(_, body)| body.len() > page_bytes_max(time_max));
+        let Some(mut report) = may_fit.then(|| state.try_apply(&scrape, answer, store, &mut batch, &is_late)).flatten() else {
+            // The rest stays charged: the next attempt finds the new series in the cache.
+            let _ = held.resize(held.bytes() - unpacked_bytes);
+            return Ok(None);
+        };
         let has_secret =
             |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| memchr::memmem::find(body, secret.as_bytes()).is_some());
         if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
