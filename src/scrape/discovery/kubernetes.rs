@@ -10,7 +10,7 @@ use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::kubernetes_access::Access;
 use super::results::{DiscoveryResults, Refresh};
@@ -41,8 +41,6 @@ const NAMED_MAX: usize = 20;
 struct Shared {
     server: String,
     client: WebClient,
-    /// Without HTTP/2, where a list that waits for its turn would use up the flow-control window of other requests.
-    list_client: WebClient,
     /// Held while the targets are built, which can take long. Watches must not wait for it on the threads that all sections share.
     cluster: AsyncMutex<Cluster>,
     /// A large cluster has some hundred megabytes of objects.
@@ -59,27 +57,25 @@ pub async fn follow(config: KubernetesSd, results: &DiscoveryResults) {
     loop {
         let settings = config.clone();
         match spawn_blocking(move || Access::find(&settings)).await {
-            Ok(Ok(access)) => return follow_cluster(&config, access, results).await,
+            Ok(Ok(access)) => results.failed(&follow_cluster(&config, access, results).await.to_string()),
             Ok(Err(error)) => results.failed(&error),
-            Err(_) => return,
+            Err(panic) => results.failed(&panic.to_string()),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn follow_cluster(config: &KubernetesSd, access: Access, results: &DiscoveryResults) {
+/// Returns only if one of its tasks has panicked.
+async fn follow_cluster(config: &KubernetesSd, access: Access, results: &DiscoveryResults) -> JoinError {
     let role = config.role.unwrap_or_default();
     let mut namespaces: Vec<Option<String>> = config.namespaces.names.iter().cloned().map(Some).collect();
     namespaces.extend(access.own_namespace.map(Some));
     if namespaces.is_empty() {
         namespaces.push(None);
     }
-    let mut list_http = access.http.clone();
-    list_http.enable_http2 = false;
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        list_client: WebClient::new(&list_http),
         cluster: AsyncMutex::new(Cluster::new(results.budget)),
         list_bytes_max: results.budget.answer_bytes_max(),
         large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
@@ -102,6 +98,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     loop {
         tokio::select! {
             () = shared.changed.notified() => {}
+            Some(Err(panic)) = watches.join_next() => return panic,
             error = failed.recv() => {
                 results.failed(&error.unwrap_or_default());
                 continue;
@@ -122,7 +119,10 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             });
             (groups, count, first.join(", "))
         });
-        let Ok((groups, count, first)) = building.await else { return };
+        let (groups, count, first) = match building.await {
+            Ok(built) => built,
+            Err(panic) => return panic,
+        };
         if count > 0 && complaints.is_due() {
             tracing::warn!(
                 count,
@@ -192,8 +192,8 @@ impl Watch {
 
     /// The text of the list, and for a large one its permit of [`Shared::large_lists`].
     async fn read_list(&self) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), String> {
-        let Shared { list_client, list_bytes_max, large_lists, .. } = &*self.shared;
-        let mut response = list_client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
+        let Shared { client, list_bytes_max, large_lists, .. } = &*self.shared;
+        let mut response = client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
         let (mut body, mut permit) = (Vec::new(), None);
         while let Some(piece) = next_piece(&mut response).await? {
             if body.len() + piece.len() > *list_bytes_max {

@@ -32,32 +32,48 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, "__meta_docker_")?;
-    let by_id: HashMap<String, &Value> = containers.iter().map(|container| (text(container, "/Id"), container)).collect();
+    // Once for each container, because many may share the networks of one.
+    let networking: Vec<Networking<'_>> = {
+        let by_id: HashMap<String, usize> = containers.iter().map(|container| text(container, "/Id")).zip(0..).collect();
+        containers.iter().map(|container| Networking::of(container, &by_id)).collect()
+    };
+    let networks_max = if config.match_first_network { 1 } else { usize::MAX };
     let mut targets = Vec::new();
-    for container in containers.iter().filter(|container| !list(container, "/Names").is_empty()) {
-        for network in networks_of(container, &by_id, config.match_first_network) {
+    for (index, container) in containers.iter().enumerate().filter(|(_, container)| !list(container, "/Names").is_empty()) {
+        for network in networks_of(index, &networking).iter().take(networks_max) {
             for_each_target(container, network, &networks, config, |target| budget.push(&mut targets, target))?;
         }
     }
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })
 }
 
-/// The networks of a container by name. A container that shares another's network gets that container's networks.
-fn networks_of<'v>(container: &'v Value, by_id: &HashMap<String, &'v Value>, only_first: bool) -> Vec<&'v Value> {
-    let mut owner = container;
-    for _ in 0..SHARING_CONTAINERS_MAX {
-        let attached = owner.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
+enum Networking<'v> {
+    /// Sorted by name.
+    Own(Vec<&'v Value>),
+    /// The networks of the container with this index.
+    Shared(usize),
+}
+
+impl<'v> Networking<'v> {
+    fn of(container: &'v Value, by_id: &HashMap<String, usize>) -> Self {
+        let attached = container.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
         if let Some(networks) = attached {
             let sorted: BTreeMap<_, _> = networks.iter().filter(|(_, network)| !network.is_null()).collect();
-            let limit = if only_first { 1 } else { usize::MAX };
-            return sorted.into_values().take(limit).collect();
+            return Networking::Own(sorted.into_values().collect());
         }
-        let mode = text(owner, "/HostConfig/NetworkMode");
-        let other = mode.strip_prefix("container:").and_then(|id| by_id.get(id).copied());
-        let Some(other) = other else { return Vec::new() };
-        owner = other;
+        let other = text(container, "/HostConfig/NetworkMode").strip_prefix("container:").and_then(|id| by_id.get(id).copied());
+        other.map_or(Networking::Own(Vec::new()), Networking::Shared)
     }
-    Vec::new()
+}
+
+fn networks_of<'n>(mut container: usize, all: &'n [Networking<'n>]) -> &'n [&'n Value] {
+    for _ in 0..SHARING_CONTAINERS_MAX {
+        match &all[container] {
+            Networking::Own(networks) => return networks,
+            Networking::Shared(other) => container = *other,
+        }
+    }
+    &[]
 }
 
 /// One target for each TCP port, or one with the port of the configuration.

@@ -95,11 +95,12 @@ pub fn services(port: u16, services: &[u8], networks: &[u8], mut budget: Discove
             ("service_updating_status", "/UpdateStatus/State"),
         ];
         common.set_all(service, &fields);
+        let ports = Vec::from_iter(tcp_ports(service));
         for virtual_ip in list(service, "/Endpoint/VirtualIPs") {
             let ip = text(virtual_ip, "/Addr");
             let network = networks.get(&text(virtual_ip, "/NetworkID"));
             let fields = [("service_endpoint_port_name", "/Name"), ("service_endpoint_port_publish_mode", "/PublishMode")];
-            at_ports(&common.labels, network, without_length(&ip), tcp_ports(service), &fields, port)
+            at_ports(&common.labels, network, without_length(&ip), ports.iter().copied(), &fields, port)
                 .try_for_each(|target| budget.push(&mut targets, target))?;
         }
     }
@@ -119,6 +120,10 @@ pub fn tasks(
     let networks = network_labels(networks, PREFIX)?;
     let services = by_id(parse_list(services, "the list of services")?);
     let nodes = by_id(parse_list(nodes, "the list of nodes")?);
+    // Once for each, because what becomes no label is not charged.
+    let services: HashMap<_, _> =
+        services.iter().map(|(id, it)| (id, (service_labels(it).labels, Vec::from_iter(tcp_ports(it))))).collect();
+    let nodes: HashMap<_, _> = nodes.iter().map(|(id, node)| (id, (node_labels(node).labels, text(node, "/Status/Addr")))).collect();
     let mut targets = Vec::new();
     for task in &parse_list(tasks, "the list of tasks")? {
         let published = || list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
@@ -135,17 +140,17 @@ pub fn tasks(
         common.set_map("container_label_", task, "/Spec/ContainerSpec/Labels");
         let service = services.get(&text(task, "/ServiceID"));
         let node = nodes.get(&text(task, "/NodeID"));
-        service.into_iter().for_each(|service| common.add(&service_labels(service).labels));
-        node.into_iter().for_each(|node| common.add(&node_labels(node).labels));
+        service.into_iter().for_each(|(labels, _)| common.add(labels));
+        node.into_iter().for_each(|(labels, _)| common.add(labels));
         let mode = [("task_port_publish_mode", "/PublishMode")];
-        let node_address = node.map(|node| text(node, "/Status/Addr")).unwrap_or_default();
+        let node_address = node.map_or("", |(_, address)| address);
         for published in published() {
-            budget.push(&mut targets, at_port(&common.labels, None, &node_address, published, &mode))?;
+            budget.push(&mut targets, at_port(&common.labels, None, node_address, published, &mode))?;
         }
         for attachment in list(task, "/NetworksAttachments") {
             let network = networks.get(&text(attachment, "/Network/ID"));
             for ip in list(attachment, "/Addresses").iter().filter_map(Value::as_str) {
-                let ports = service.into_iter().flat_map(tcp_ports);
+                let ports = service.into_iter().flat_map(|(_, ports)| ports.iter().copied());
                 at_ports(&common.labels, network, without_length(ip), ports, &mode, port)
                     .try_for_each(|target| budget.push(&mut targets, target))?;
             }

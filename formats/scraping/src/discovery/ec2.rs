@@ -38,7 +38,7 @@ fn items<'a, 'i>(node: Node<'a, 'i>, path: &str) -> impl Iterator<Item = Node<'a
 
 /// The service's error message, if the response is an error.
 pub fn error_message(body: &str) -> Option<String> {
-    let document = Document::parse(body).ok()?;
+    let document = document(body).ok()?;
     let error = document.descendants().find(|node| node.tag_name().name() == "Error")?;
     Some(format!("{}: {}", text(error, "Code"), text(error, "Message")))
 }
@@ -68,13 +68,12 @@ pub fn page(
     for reservation in items(root, "reservationSet") {
         let owner = text(reservation, "ownerId");
         for instance in items(reservation, "instancesSet") {
-            let mut meta = MetaLabels::new("__meta_ec2_");
+            // Only targets are charged, so nothing shared is copied for other instances.
+            let Some(mut meta) = target(instance, port) else { continue };
             meta.set("region", region);
             meta.set("owner_id", owner.clone());
             meta.set("availability_zone_id", zones.get(&text(instance, "placement/availabilityZone")).cloned().unwrap_or_default());
-            if let Some(target) = target(instance, port, meta) {
-                budget.push(&mut page.targets, target)?;
-            }
+            budget.push(&mut page.targets, meta.labels)?;
         }
     }
     Ok(page)
@@ -98,7 +97,8 @@ const FIELDS: [(&str, &str); 13] = [
 ];
 
 /// `None` for an instance without an address, such as a terminated one.
-fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option<LabelSet> {
+fn target(instance: Node<'_, '_>, port: u16) -> Option<MetaLabels<'static>> {
+    let mut meta = MetaLabels::new("__meta_ec2_");
     FIELDS.iter().for_each(|(name, path)| meta.set(name, text(instance, path)));
     let (all, primary) = ipv6_addresses(instance);
     let default = primary.iter().chain(&all).find(|address| !address.is_empty()).cloned().unwrap_or_default();
@@ -119,7 +119,7 @@ fn target(instance: Node<'_, '_>, port: u16, mut meta: MetaLabels<'_>) -> Option
     }
     let tags: Vec<_> = items(instance, "tagSet").map(|tag| (text(tag, "key"), text(tag, "value"))).collect();
     meta.set_keys("tag_", tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-    Some(meta.labels)
+    Some(meta)
 }
 
 /// Lists start and end with a comma, so that a relabel rule need not consider positions.

@@ -23,6 +23,8 @@ const NAMESPACE_SHARE: usize = 2;
 /// Groups that do not fit take time to build all the same. After this many whole budgets of them, a namespace gets only small ones.
 const BUILT_BUDGETS_MAX: usize = 2;
 const SMALL_GROUP_BYTES: usize = 1 << 20;
+/// A small one that does not fit has still copied the annotations of a service or pod, so these are counted too.
+const FAILED_GROUPS_MAX: usize = 32;
 
 /// The memory that parsed JSON takes.
 pub fn value_bytes(value: &Value) -> usize {
@@ -67,6 +69,11 @@ impl DiscoveryBudget {
     pub(super) fn for_next_group(self, built_bytes: usize) -> DiscoveryBudget {
         let group = self.for_one_group();
         if built_bytes / BUILT_BUDGETS_MAX < self.bytes_max { group } else { DiscoveryBudget::new(group.bytes_max.min(SMALL_GROUP_BYTES)) }
+    }
+
+    /// Whether that namespace has used one more budget on small groups, or `failed` at too many groups.
+    pub(super) fn is_used_up(self, built_bytes: usize, failed: usize) -> bool {
+        built_bytes / (BUILT_BUDGETS_MAX + 1) >= self.bytes_max || failed >= FAILED_GROUPS_MAX
     }
 
     pub(super) fn bytes_max(self) -> usize {

@@ -296,6 +296,28 @@ fn a_namespace_with_many_huge_objects_keeps_only_its_small_ones() {
 }
 
 #[test]
+fn a_namespace_whose_slices_keep_copying_a_large_service_is_given_up() {
+    let slice = |namespace: &str, name: &str, service: &str| {
+        let labels = format!(r#"{{"kubernetes.io/service-name": "{service}"}}"#);
+        let endpoints = r#""ports": [{"port": 80}], "endpoints": [{"addresses": ["192.0.2.1"]}]"#;
+        format!(r#"{{"metadata": {{"namespace": "{namespace}", "name": "{name}", "labels": {labels}}}, {endpoints}}}"#)
+    };
+    // Groups that count as small, and groups that do not.
+    for bytes in [100_000, 500_000] {
+        let service = format!(r#"{{"metadata": {{"namespace": "a", "name": "large", "annotations": {{"x": "{}"}}}}}}"#, "x".repeat(bytes));
+        let mut slices: Vec<String> = (0..600).map(|number| slice("a", &number.to_string(), "large")).collect();
+        slices.extend([slice("a", "last", "none"), slice("b", "other", "none")]);
+        let mut cluster = Cluster::new(ample());
+        cluster.replace(Kind::Service, None, &list_of(&service)).unwrap();
+        cluster.replace(Kind::EndpointSlice, None, &list_of(&slices.join(","))).unwrap();
+        let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::EndpointSlice, DiscoveryBudget::new(64 << 20));
+        assert!(skipped.iter().any(|name| name.ends_with("a/last")), "{bytes}");
+        assert!(found.iter().any(|name| name.ends_with("b/other")), "{bytes}");
+        assert_eq!(found.len() + skipped.len(), 602);
+    }
+}
+
+#[test]
 fn pods_with_large_annotations_take_no_other_pods_along() {
     let pod = |namespace: &str, name: &str, bytes: usize| {
         POD.replace("shop", namespace).replace("cart-7f", name).replace(r#""9""#, &format!(r#""{}""#, "x".repeat(bytes)))

@@ -57,14 +57,20 @@ impl Cluster {
     ) -> Vec<TargetGroup> {
         self.skipped().for_each(|(kind, key)| skipped(*kind, key));
         let mut groups = FairGroups::new(budget, budget.for_one_namespace());
-        let mut built_bytes: HashMap<String, usize> = HashMap::new();
+        // Only there can tiny objects copy a large one of their namespace again and again.
+        let is_joined = matches!(role, KubernetesRole::Endpoints | KubernetesRole::EndpointSlice);
+        let mut work: HashMap<String, (usize, usize)> = HashMap::new();
         for object in self.all(role.kind()) {
             let namespace = text(object, "/metadata/namespace");
-            let built = built_bytes.entry(namespace.clone()).or_default();
-            let allowed = budget.for_next_group(*built);
-            let group = self.group(role, attach, object, allowed);
-            *built = built.saturating_add(group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes));
-            let Ok(group) = group else {
+            let (built_bytes, failed) = work.entry(namespace.clone()).or_default();
+            let is_given_up = is_joined && budget.is_used_up(*built_bytes, *failed);
+            let group = (!is_given_up).then(|| budget.for_next_group(*built_bytes)).and_then(|allowed| {
+                let group = self.group(role, attach, object, allowed);
+                *built_bytes = built_bytes.saturating_add(group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes));
+                group.ok()
+            });
+            let Some(group) = group else {
+                *failed += 1;
                 skipped(role.kind(), &key(object));
                 continue;
             };
