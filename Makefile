@@ -22,7 +22,7 @@ LTO := --config .config/lto.toml
 # Says how far RocksDB is, the first time.
 CARGO := deploy/progress.sh cargo
 
-.PHONY: help build build-lto install cluster cluster-down clean-cluster tidy check test verify bench bench-alerts flood programs programs-failover compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets dashboards package image hosts
+.PHONY: help build build-lto install cluster cluster-down clean-cluster tidy check test verify bench bench-alerts flood programs programs-failover programs-discovery compare grafana-test acceptance fuzz jepsen jepsen-clean sim seeded-bugs cluster-netns cluster-netns-down ui ui-dev ui-test ui-budgets dashboards package image hosts
 
 help:
 	@echo 'make cluster        three nodes that scrape this machine, and a load balancer'
@@ -41,6 +41,7 @@ help:
 	@echo 'make flood          floods every route of one node on loopback for four minutes; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names, or --quick for those of CI)'
 	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
+	@echo 'make programs-discovery  Tern and Prometheus must discover the same targets in a real Kubernetes API server and a real Consul'
 	@echo "make compare        the same samples, over 9 000 queries and the same alerts for Tern and for today's Prometheus and Alertmanager; lists the differences"
 	@echo "make grafana-test   Grafana's own Prometheus data source from npm against three nodes"
 	@echo 'make fuzz           every fuzz target for SECONDS=60'
@@ -174,6 +175,11 @@ programs-failover:
 	@deploy/install.sh python3-venv zstd
 	@[ -n "$(TERN)" ] || $(MAKE) build
 	python3 -B bench/programs/failover.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) --minutes $(MINUTES) $(PROGRAMS)
+
+# Needs micromamba.
+programs-discovery:
+	@[ -n "$(TERN)" ] || $(MAKE) build
+	python3 -B bench/programs/discovery.py $(or $(TERN),$(CARGO_TARGET_DIR)/release/tern) $(PROGRAMS)
 
 # One line more in jepsen/ledger.jsonl. See jepsen/README.md.
 MINUTES ?= 10
