@@ -85,7 +85,7 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     exit::leave(0)
 }
 
-/// One tokio runtime for each kind of peer. Whatever a client, a target, a receiver or a remote store makes its threads do, the kernel
+/// One tokio runtime for each kind of work. Whatever a client, a target, a receiver or a remote store makes its threads do, the kernel
 /// still runs those of the others. Service discovery has one too (`scrape::discovery`).
 struct Runtimes {
     http: Runtime,

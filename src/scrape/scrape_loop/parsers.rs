@@ -1,7 +1,7 @@
 //! Limits how many scrape responses are parsed at once. The parser's working memory, tens of MiB for some small pages, is not part of
 //! `scraping.bytes_in_flight_max`.
 //!
-//! A page waits only for pages that are about as slow (a multilevel feedback queue): each level has its own parsers and a time limit, and a
+//! Pages queue by their target's recent parse times (a multilevel feedback queue): each level has its own parsers and a time limit, and a
 //! page that exceeds it starts again on the next.
 
 use std::sync::Arc;

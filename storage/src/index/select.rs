@@ -21,7 +21,7 @@ use crate::series_set::{Posting, SeriesSet};
 const PAIRS_PER_LOOK: usize = 4;
 /// Label values, or series, that are looked at between two checks of a deadline: a few milliseconds at most.
 const VALUES_AT_ONCE: usize = 128;
-/// Of dozens of patterns, so many are applied one after the other: a proxy's come first. The others are joined by name, which is quicker.
+/// If a selector has dozens of patterns, only this many run in order; a proxy's come first. The rest are grouped by label name.
 const PATTERNS_IN_ORDER: usize = 4;
 
 impl Index {

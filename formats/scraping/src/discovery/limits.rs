@@ -23,7 +23,7 @@ const NAMESPACE_SHARE: usize = 2;
 /// Groups that do not fit take time to build all the same. After this many whole budgets of them, a namespace gets only small ones.
 const BUILT_BUDGETS_MAX: usize = 2;
 const SMALL_GROUP_BYTES: usize = 1 << 20;
-/// A small one that does not fit has still copied the annotations of a service or pod, so these are counted too.
+/// The limit on oversized groups per namespace. Each has copied the annotations of a service or pod before it is rejected.
 const FAILED_GROUPS_MAX: usize = 32;
 
 /// The memory that parsed JSON takes.
@@ -71,7 +71,7 @@ impl DiscoveryBudget {
         if built_bytes / BUILT_BUDGETS_MAX < self.bytes_max { group } else { DiscoveryBudget::new(group.bytes_max.min(SMALL_GROUP_BYTES)) }
     }
 
-    /// Whether that namespace has used one more budget on small groups, or `failed` at too many groups.
+    /// Whether a namespace gets no more groups: it has built three budgets of them, or too many have `failed`.
     pub(super) fn is_used_up(self, built_bytes: usize, failed: usize) -> bool {
         built_bytes / (BUILT_BUDGETS_MAX + 1) >= self.bytes_max || failed >= FAILED_GROUPS_MAX
     }
