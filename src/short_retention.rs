@@ -97,8 +97,10 @@ async fn delete_due(node: &Node, writer: &Writer, rules: &[BySelector<Duration>]
     if !deletions.is_empty() && !is_new && due_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX {
         return Ok(());
     }
+    for deletion in &deletions {
+        writer.delete(writer.deletion_turn().await, deletion).await.map_err(|failure| anyhow::anyhow!("{failure}"))?;
+    }
     if !deletions.is_empty() {
-        writer.delete(&deletions).await.map_err(|failure| anyhow::anyhow!("{failure}"))?;
         tracing::info!(selectors = deletions.len(), "deleted old samples of series that are kept for a shorter time");
     }
     *due_since = None;

@@ -439,20 +439,14 @@ impl Writer {
         }
     }
 
-    /// Deletes samples on all shards; it affects writes that precede it in the log. After a failure some samples may be deleted already,
-    /// and retrying is safe.
-    ///
-    /// Each deletion is a log entry of its own, sent when the node's previous one is applied: it may visit every series of a shard, and
-    /// the shard's writes wait for a whole entry.
-    pub async fn delete(&self, deletions: &[Deletion]) -> Result<(), WriteFailure> {
-        for deletion in deletions {
-            let _turn = self.deleting.lock().await;
-            self.delete_one(deletion).await?;
-        }
-        Ok(())
+    /// Waits until this node's earlier deletions are applied: each may visit every series of a shard, whose writes wait for it.
+    pub async fn deletion_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.deleting.lock().await
     }
 
-    async fn delete_one(&self, deletion: &Deletion) -> Result<(), WriteFailure> {
+    /// Deletes samples on all shards; it affects writes that precede it in the log. After a failure some samples may be deleted already,
+    /// and retrying is safe.
+    pub async fn delete(&self, _turn: tokio::sync::MutexGuard<'_, ()>, deletion: &Deletion) -> Result<(), WriteFailure> {
         let deadline = Instant::now() + self.timeout;
         let topology = Topology::of(&self.node)?;
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);

@@ -287,6 +287,52 @@ async fn each_selector_of_a_deletion_is_a_log_entry_of_its_own() -> TestResult {
     cluster.finish()
 }
 
+/// Matches no value of these tests, but makes the DFA of any pattern large.
+const LARGE_DFA: &str = "|[yz]*y[yz]{12}";
+
+#[tokio::test]
+async fn a_pattern_that_can_be_slow_is_logged_as_the_values_that_it_matches() -> TestResult {
+    let mut cluster = Cluster::start_with(TERN, 1, &ADMIN).await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    let series = |n: usize| element("m", &[("v", &format!("{n}.|(\\\n ü-~")), ("w", ["", "a", "b"][n % 3])], at, 1);
+    expect_status(&client.ingest(&json!(Vec::from_iter((0..6000).map(series)))).await?, 204);
+    expect_status(&client.ingest(&json!([element("m", &[], at, 1), element("m", &[("v", "0x")], at, 1)])).await?, 204);
+    let entries = async || -> anyhow::Result<usize> {
+        let log = client.get("/debug/log", &[("group", "1"), ("from", "0"), ("to", "1000")]).await?.json()?;
+        Ok(log["entries"].as_array().map_or(0, Vec::len))
+    };
+    let before = entries().await?;
+    // Half of the values of `v`, and two thirds of those.
+    let selector = format!("m{{v=~\".*[02468][.].*{LARGE_DFA}\", w!~\"b{LARGE_DFA}\"}}");
+    expect_status(&admin(&client, "delete_series", &[("match[]", &selector)]).await?, 204);
+    assert_eq!(client.number(&format!("count({selector})"), at as f64).await?, None);
+    assert_eq!(client.number("count(m)", at as f64).await?, Some(4002.0));
+    assert!(entries().await? >= before + 7, "2 000 values of about 30 bytes, in parts of 8 KiB");
+    let no_value = format!("m{{v=~\"none{LARGE_DFA}\"}}");
+    expect_status(&admin(&client, "delete_series", &[("match[]", &no_value)]).await?, 204);
+    cluster.kill(1)?;
+    cluster.start_node(1)?;
+    cluster.wait_node_ready(1).await?;
+    assert_eq!(cluster.client(1).number("count(m)", at as f64).await?, Some(4002.0));
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn only_a_simple_pattern_deletes_any_number_of_values() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--web-enable-admin-api", "true", "--ingest-timeout", "1m"]).await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    for part in 0..25 {
+        let series = |n: usize| element("m", &[("v", &format!("{part}/{n:01900}"))], at, 1);
+        expect_status(&client.ingest(&json!(Vec::from_iter((0..100).map(series)))).await?, 204);
+    }
+    let refused = admin(&client, "delete_series", &[("match[]", "m"), ("match[]", &format!("m{{v=~\".*/.*{LARGE_DFA}\"}}"))]).await?;
+    assert!(refused.status == 400 && refused.text().contains("too many values of the label v"), "{}", refused.text());
+    assert_eq!(client.number("count(m)", at as f64).await?, Some(2500.0));
+    expect_status(&admin(&client, "delete_series", &[("match[]", "m{v=~\".*/.*\"}")]).await?, 204);
+    assert_eq!(client.number("count(m)", at as f64).await?, None);
+    cluster.finish()
+}
+
 /// The first pattern would take about a minute.
 #[tokio::test]
 async fn a_deletion_whose_pattern_misses_its_deadline_deletes_nothing() -> TestResult {

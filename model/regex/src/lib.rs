@@ -15,8 +15,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use regex_automata::dfa::{StartKind, dense};
 use regex_automata::meta;
-use regex_automata::nfa::thompson::WhichCaptures;
+use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
 pub use search::SearchRegex;
@@ -72,8 +73,7 @@ impl AnchoredRegex {
     }
 
     fn with_captures(pattern: &str, parsed: syntax::Parsed, captures: WhichCaptures) -> Result<Self, RegexError> {
-        let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
-        let compiled = compile(&anchored, captures, pattern.len(), parsed.steps)?;
+        let compiled = compile(&anchored(parsed.hir), captures, pattern.len(), parsed.steps)?;
         Ok(Self {
             pattern: pattern.to_owned(),
             compiled_bytes: compiled.memory_usage(),
@@ -148,6 +148,17 @@ impl AnchoredRegex {
         Duration::from_nanos((value.len() as u64).saturating_mul(self.compiled_bytes as u64) / VISITED_BYTES_PER_NANOSECOND)
     }
 
+    /// Whether all states of its DFA fit into the cache of a search. [`Self::is_match`] then takes a few nanoseconds a byte, whatever the
+    /// value. It builds the DFA to find out, which can take milliseconds.
+    pub fn has_small_dfa(&self) -> bool {
+        let limit = Some(DFA_BYTES / 2);
+        let Some(tree) = self.tree() else { return false };
+        let nfa_limits = thompson::Config::new().nfa_size_limit(limit).which_captures(WhichCaptures::None);
+        let dfa_limits = dense::Config::new().start_kind(StartKind::Anchored).dfa_size_limit(limit).determinize_size_limit(limit);
+        let nfa = thompson::Compiler::new().configure(nfa_limits).build_from_hir(&anchored(tree));
+        nfa.is_ok_and(|nfa| dense::Builder::new().configure(dfa_limits).build_from_nfa(&nfa).is_ok())
+    }
+
     /// Whether the whole of `value` matches.
     pub fn is_match(&self, value: &str) -> bool {
         self.compiled.is_match(value)
@@ -175,6 +186,15 @@ impl RegexError {
     fn too_large() -> RegexError {
         RegexError("expression too large".to_owned())
     }
+}
+
+/// A pattern that matches exactly `text`, like Go's `regexp.QuoteMeta`.
+pub fn quote_meta(text: &str) -> String {
+    regex_syntax::escape(text)
+}
+
+fn anchored(tree: Hir) -> Hir {
+    Hir::concat(vec![Hir::look(Look::Start), tree, Hir::look(Look::End)])
 }
 
 fn dfa_bytes(pattern_bytes: usize) -> usize {
@@ -390,5 +410,19 @@ mod tests {
         assert!(cache.memory_usage() < 2 * regex.usual_cache_bytes(), "{} bytes", cache.memory_usage());
         assert!(AnchoredRegex::for_matching("node_cpu.*").unwrap().usual_cache_bytes() < 4 << 10);
         assert_eq!(AnchoredRegex::for_matching(r"(a\.example:9100|b-1)").unwrap().usual_cache_bytes(), 0);
+    }
+
+    #[test]
+    fn usual_patterns_have_a_small_dfa() {
+        let is_small = |pattern| AnchoredRegex::for_matching(pattern).expect("valid").has_small_dfa();
+        let uuid = "/api/users/[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}";
+        for pattern in
+            ["/api/.*", ".*_bucket", "(?i).*canary.*", "(go|process|promhttp)_.+", r"10\.\d+\.\d+\.\d+:\d+", "prod-.*-api-.*", uuid]
+        {
+            assert!(is_small(pattern), "{pattern}");
+        }
+        for pattern in ["[ab]*a[ab]{12}", ".{500}"] {
+            assert!(!is_small(pattern), "{pattern}");
+        }
     }
 }

@@ -6,6 +6,7 @@ pub mod node_facts;
 pub mod metric_families;
 pub mod self_metrics;
 pub mod cluster;
+mod deletion;
 pub mod tsdb;
 pub mod kv;
 pub mod refused_samples;

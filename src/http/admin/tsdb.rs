@@ -10,15 +10,14 @@ use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
-use model::matcher::Matcher;
 use model::time_text::rfc3339;
 use serde_json::json;
 use storage::Deletion;
 
 use crate::clock;
-use crate::config::Consistency;
 use crate::http::App;
 use crate::http::admin::cluster::allow;
+use crate::http::admin::deletion;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers::enforce;
 use crate::http::failure::{Failure, Kind};
@@ -26,8 +25,6 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
 use crate::http::request;
 use crate::http::transport::client::PeerAddress;
-use crate::query::failure::QueryFailure;
-use crate::query::label_queries::Scope;
 use crate::system::blocking::spawn_blocking;
 
 /// The subdirectory of the data directory that holds snapshots.
@@ -59,30 +56,8 @@ pub async fn delete_series(
     if selectors.iter().any(|selector| selector.len() > Deletion::MATCHERS_MAX) {
         return Err(Failure::bad_data(format!("a selector of a deletion may have at most {} matchers", Deletion::MATCHERS_MAX)));
     }
-    try_patterns(&app, &read, &selectors).await?;
-    let deletions: Vec<_> = selectors.into_iter().map(|matchers| Deletion { matchers, start_ms, end_ms }).collect();
-    app.writer.delete(&deletions).await?;
+    deletion::delete(&app, &read.admitted, selectors, start_ms, end_ms).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-/// Runs the slow selectors on one replica of each shard, with a deadline. Once a deletion is in the log, every replica has to match it to
-/// the end while the shard's writes wait, and again when it replays the log.
-async fn try_patterns(app: &App, read: &Read, selectors: &[Vec<Matcher>]) -> Result<(), Failure> {
-    let selectors: Vec<Vec<Matcher>> = selectors.iter().filter(|selector| Deletion::may_be_slow(selector)).cloned().collect();
-    if selectors.is_empty() {
-        return Ok(());
-    }
-    let scope = Scope { selectors, start_ms: EARLIEST_MS, end_ms: LATEST_MS, consistency: Consistency::Eventual };
-    let admitted = read.admitted.for_at_most(app.settings.ingest.timeout / 2);
-    match app.queries.series_count(scope, &admitted).await {
-        Ok(_) => Ok(()),
-        Err(QueryFailure::Timeout(_)) => Err(Failure::new(
-            Kind::Timeout,
-            "nothing was deleted: matching takes more than half of ingest.timeout, and would hold up writes; \
-             use fewer or simpler regular expressions, or raise it",
-        )),
-        Err(failure) => Err(failure.into()),
-    }
 }
 
 /// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: removes deleted data from this node's disk.
