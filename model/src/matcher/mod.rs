@@ -7,7 +7,7 @@ mod pattern;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use go_regex::{AnchoredRegex, RegexError};
@@ -105,7 +105,7 @@ impl Matcher {
         value: Arc<str>,
         compile: fn(&str) -> Result<AnchoredRegex, RegexError>,
     ) -> Result<Self, RegexError> {
-        let regex = op.is_regex().then(|| compile(&value)).transpose()?;
+        let regex = op.is_regex().then(|| compile(&value).map(Arc::new)).transpose()?;
         let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: OnceLock::new(), cost: OnceLock::new() }));
         Ok(Self { name, op, value, pattern, deadline: None })
     }
@@ -117,7 +117,7 @@ impl Matcher {
 
     /// The compiled pattern of a regular expression matcher.
     pub fn regex(&self) -> Option<&AnchoredRegex> {
-        self.pattern.as_ref().map(|pattern| &pattern.regex)
+        self.pattern.as_ref().map(|pattern| &*pattern.regex)
     }
 
     /// What its regular expression costs. The first call parses the pattern again.
@@ -215,7 +215,8 @@ impl Matcher {
             let mut literals: Vec<Arc<str>> = passing.collect();
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
-            let regex = AnchoredRegex::for_matching("").ok();
+            static UNUSED: LazyLock<Option<Arc<AnchoredRegex>>> = LazyLock::new(|| AnchoredRegex::for_matching("").ok().map(Arc::new));
+            let regex = UNUSED.clone();
             let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: Shape::Literals(literals).into(), cost: OnceLock::new() }));
             plain.push(Self { op: MatchOp::Regex, pattern, ..group[0].clone() });
         }
@@ -397,5 +398,12 @@ mod tests {
             Matcher::until(&[&many], RegexDeadline::new(Instant::now(), None, drop), |selectors| selectors[0][0].is_overdue()),
             None
         );
+    }
+
+    #[test]
+    fn many_label_names_do_not_compile_a_pattern_each() {
+        let matchers = Vec::from_iter((0..=FEW_MATCHERS).map(|number| Matcher::equal(format!("a{number}"), "1")));
+        let lists = Matcher::without_patterns(&matchers, |_| Vec::new());
+        assert!(lists.iter().all(|list| list.regex().map(std::ptr::from_ref) == lists[0].regex().map(std::ptr::from_ref)));
     }
 }

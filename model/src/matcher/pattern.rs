@@ -23,7 +23,7 @@ const CLASS_CHARACTERS_MAX: usize = 64;
 /// A regular expression and what is known about the values it accepts. Compiling one costs more than most selections.
 #[derive(Debug)]
 pub(super) struct Pattern {
-    pub regex: AnchoredRegex,
+    pub regex: Arc<AnchoredRegex>,
     /// Computed when an index first asks for it.
     pub shape: OnceLock<Shape>,
     /// Computed when a caller first asks for it.
