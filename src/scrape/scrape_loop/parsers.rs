@@ -19,8 +19,9 @@ const LEVELS: [Option<Duration>; 3] = [Some(Duration::from_millis(10)), Some(Dur
 /// A target returns to the previous level after this many pages that were quick enough for it.
 const PAGES_PER_LEVEL: usize = 16;
 
-/// Shared out by target; one whose page took long gives way to the others.
-pub struct Parsers([Arc<FairSemaphore<u64>>; LEVELS.len()]);
+/// Shared out by target; one whose page took long gives way to the others. Pages that have just exceeded the previous level count as one
+/// target, `None`: if many become slow at once, the level's own targets do not wait for all of them.
+pub struct Parsers([Arc<FairSemaphore<Option<u64>>>; LEVELS.len()]);
 
 /// Where a target's next page starts, in units of 1/[`PAGES_PER_LEVEL`].
 #[derive(Default)]
@@ -48,17 +49,19 @@ impl Parsers {
     {
         let before = start.0.load(Ordering::Relaxed);
         for (level, time_max) in LEVELS.into_iter().enumerate().skip(before / PAGES_PER_LEVEL) {
-            let permit = self.0[level].acquire(target).await.map_err(|_| "too many scrapes wait to be parsed")?;
+            let has_exceeded = level > before / PAGES_PER_LEVEL;
+            let permit =
+                self.0[level].acquire((!has_exceeded).then_some(target)).await.map_err(|_| "too many scrapes wait to be parsed")?;
             let parsing = spawn_blocking(move || {
                 let timer = CpuTimer::start();
                 let (parsed, took) = (parse(time_max), timer.elapsed());
-                permit.charge(took);
+                permit.charge(if has_exceeded { Duration::ZERO } else { took });
                 (parsed, took, parse)
             });
             let (parsed, took, again) = parsing.await.map_err(|error| error.to_string())?;
             if let Some(parsed) = parsed? {
                 let exceeded = LEVELS.iter().flatten().filter(|limit| took > **limit).count();
-                let needed = if level > before / PAGES_PER_LEVEL { level.max(exceeded) } else { exceeded };
+                let needed = if has_exceeded { level.max(exceeded) } else { exceeded };
                 start.0.store(before.max((needed + 1) * PAGES_PER_LEVEL) - 1, Ordering::Relaxed);
                 return Ok(parsed);
             }
@@ -81,7 +84,7 @@ mod tests {
         let (parsers, quick, slow) = (Parsers::default(), Level::default(), Level::default());
         let its_limit = |time_max| Ok(Some(time_max));
         assert_eq!(parsers.run(1, &slow, |time_max| Ok(time_max.is_none().then_some(7))).await, Ok(7));
-        let taken = Vec::from_iter((10..).map_while(|target| parsers.0[2].acquire(target).now_or_never()));
+        let taken = Vec::from_iter((10..).map_while(|target| parsers.0[2].acquire(Some(target)).now_or_never()));
         let mut waiting = pin!(parsers.run(1, &slow, its_limit));
         assert!(waiting.as_mut().now_or_never().is_none() && parsers.0[2].is_awaited());
         assert_eq!(parsers.run(2, &quick, its_limit).await, Ok(LEVELS[0]));
@@ -90,5 +93,20 @@ mod tests {
         for page in 1..=PAGES_PER_LEVEL {
             assert_eq!(parsers.run(1, &slow, its_limit).await, Ok(LEVELS[2 - page / PAGES_PER_LEVEL]), "page {page}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_target_does_not_wait_for_all_that_have_just_become_slow() {
+        let (parsers, begun) = (Parsers::default(), Arc::new(AtomicUsize::new(0)));
+        let page = || {
+            let begun = Arc::clone(&begun);
+            move |time_max| Ok((time_max != LEVELS[0]).then(|| begun.fetch_add(1, Ordering::Relaxed)))
+        };
+        let mut taken = Vec::from_iter((100..).map_while(|target| parsers.0[1].acquire(Some(target)).now_or_never()));
+        let (levels, own) = ([(); 20].map(|()| Level::default()), Level(PAGES_PER_LEVEL.into()));
+        let mut slow = pin!(futures::future::join_all((1..).zip(&levels).map(|(target, level)| parsers.run(target, level, page()))));
+        assert!(tokio::time::timeout(Duration::from_millis(200), &mut slow).await.is_err());
+        let (place, (), _) = tokio::join!(parsers.run(0, &own, page()), async { drop(taken.pop()) }, slow);
+        assert!(matches!(place, Ok(0 | 1)), "{place:?}");
     }
 }
