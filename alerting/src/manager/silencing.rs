@@ -189,7 +189,7 @@ impl Manager {
     pub(super) fn silences_matching(&mut self, labels: &LabelSet) -> (SilenceSet, Result<(), TooMuchWork>) {
         let (mut positions, mut work) = (SilenceSet::default(), Work::new(ALERT_STEPS_MAX));
         let result = self.current.silences.find(labels, &mut positions, &mut work);
-        self.steps += (ALERT_STEPS_MAX - work.steps_left()) as u64;
+        self.steps += work.steps_taken();
         (positions, result)
     }
 }

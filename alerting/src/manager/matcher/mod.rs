@@ -143,8 +143,7 @@ pub fn all_match_within(matchers: &[Matcher], labels: &LabelSet, work: &mut Work
     let with_pattern = |wanted: bool| matchers.iter().filter(move |matcher| matcher.op.is_regex() == wanted);
     for matcher in with_pattern(false).chain(with_pattern(true)) {
         let value = labels.get(&matcher.name);
-        work.spend(steps(matcher, value))?;
-        if !matcher.matches(value) {
+        if !work.matches(matcher, value, steps(matcher, value))? {
             return Ok(false);
         }
     }

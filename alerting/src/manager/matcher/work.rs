@@ -2,10 +2,25 @@
 //! work is done.
 //!
 //! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
+//!
+//! The cost of a regular expression is an estimate, and can be a hundred times too low. So matches are also timed.
+
+use std::time::{Duration, Instant};
+
+use model::matcher::Matcher;
+
+/// The time of a step on a slow machine.
+const STEP_NANOS: u64 = 10;
+/// A task fails once its matches have taken this much longer than their steps.
+const OVERRUN_MAX: Duration = Duration::from_millis(300);
+/// A shorter overrun is not counted: the first matches of any pattern are slow.
+const OVERRUN_MIN: Duration = Duration::from_millis(5);
 
 /// The remaining steps of one task.
 pub struct Work {
+    steps_max: usize,
     steps_left: usize,
+    overrun: Duration,
 }
 
 /// The task would exceed its step limit.
@@ -14,7 +29,7 @@ pub struct TooMuchWork;
 
 impl Work {
     pub fn new(steps_max: usize) -> Work {
-        Work { steps_left: steps_max }
+        Work { steps_max, steps_left: steps_max, overrun: Duration::ZERO }
     }
 
     /// Charges steps that are about to be taken. Fails, and charges nothing, if fewer are left.
@@ -28,12 +43,28 @@ impl Work {
         const STEPS_MAX: usize = 30_000_000;
         let mut work = Work::new(STEPS_MAX);
         let result = task(&mut work);
-        *taken += (STEPS_MAX - work.steps_left) as u64;
+        *taken += work.steps_taken();
         result
     }
 
-    pub fn steps_left(&self) -> usize {
-        self.steps_left
+    /// Charges `steps`, and returns whether `value` passes. Also fails if earlier matches have taken far longer than their steps.
+    pub fn matches(&mut self, matcher: &Matcher, value: &str, steps: usize) -> Result<bool, TooMuchWork> {
+        self.spend(steps)?;
+        let Some(regex) = matcher.regex() else { return Ok(matcher.matches(value)) };
+        if self.overrun > OVERRUN_MAX {
+            return Err(TooMuchWork);
+        }
+        let start = Instant::now();
+        let passes = matcher.matches(value);
+        // Beyond the worst case, the thread was not running.
+        let took = start.elapsed().min(regex.match_time_max(value));
+        self.overrun += took.saturating_sub(Duration::from_nanos(steps as u64 * STEP_NANOS));
+        Ok(passes)
+    }
+
+    /// The steps that were charged, and those that would have fitted into the overrun.
+    pub fn steps_taken(&self) -> u64 {
+        (self.steps_max - self.steps_left) as u64 + self.overrun.saturating_sub(OVERRUN_MIN).as_nanos() as u64 / STEP_NANOS
     }
 }
 
@@ -50,4 +81,19 @@ pub fn compile_bytes(text: &str) -> usize {
         text.split('-').skip(1).filter(|rest| rest.starts_with(|end: char| end > '\u{7ff}') || rest.starts_with("\\x")).count();
     let complements = ["\\D", "\\S", "\\W", "[:^"].iter().map(|class| text.matches(class).count()).sum::<usize>();
     text.len() * 32 + (tables + wide_ranges + complements) * (256 << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::matcher::MatchOp;
+
+    use super::*;
+
+    #[test]
+    fn matches_that_were_charged_too_little_end_the_task() {
+        let (matcher, value) = (Matcher::new(MatchOp::Regex, "x", ".*a.*b.*").unwrap(), "a".repeat(1 << 20));
+        let mut work = Work::new(100);
+        assert!((0..100_000).any(|_| work.matches(&matcher, &value, 0) == Err(TooMuchWork)));
+        assert!(work.steps_taken() > 20_000_000);
+    }
 }
