@@ -163,7 +163,7 @@ impl AlertManager {
         if call.method != "GET" || !is_listing(&call.path) {
             return self.call_leader(call).await;
         }
-        let listing = self.listings.get(format!("{}?{}", call.path, call.query), self.call_leader(call));
+        let listing = self.listings.get(format!("{}?{}", call.path, call.query), call.sender.clone(), self.call_leader(call));
         // It may wait in the queue as long as for a leader.
         let answer = tokio::time::timeout(2 * LEADER_WAIT, listing).await;
         answer.unwrap_or_else(|_| Err("too many requests to list alerts or silences; try again later".to_string()))
@@ -354,7 +354,7 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
     let is_silence = path == "/silences";
     let queue = (is_silence || body.len() > SMALL_BYTES).then(|| format!("{is_silence} {sender}"));
     let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
-    let sender = AlertSender::client(&sender);
+    let (sender, client) = (AlertSender::client(&sender), sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
     // The parser holds the permit until it ends, even if the call times out.
     let (read, _turn) = read_on_blocking_thread(queue.as_deref(), move || (read(), turn)).await.map_err(Status::internal)?;
@@ -363,7 +363,7 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
         Err(refusal) => return Ok(refusal),
     };
     let line = if matches!(change, Change::Alerts(_)) { Queue::Clients } else { Queue::Silences };
-    let write = leadership.work_in_parts(line, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
+    let write = leadership.work_in_parts(line, &client, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
     write.await.map_err(|_| not_here())
 }
 
@@ -374,7 +374,7 @@ async fn post_here(
 ) -> Result<wire::PostAlertsReply, Status> {
     let mut alerts = read_on_blocking_thread(None, alerts).await.map_err(Status::internal)?;
     let mut begun = None;
-    let post = leadership.work_in_parts(Queue::Rules, move |state, now_ms| {
+    let post = leadership.work_in_parts(Queue::Rules, "rules", move |state, now_ms| {
         let (batch, refusals) = begun.get_or_insert_with(|| state.batch_of_rules(std::mem::take(&mut alerts), now_ms));
         state.manager.take_part(batch, now_ms);
         batch.is_done().then(|| [std::mem::take(refusals), batch.errors()].concat())

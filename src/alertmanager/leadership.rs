@@ -28,6 +28,7 @@ use super::state::{ManagerContext, ManagerState};
 use crate::clock;
 use crate::coordination::ownership::{Epoch, leadership_lost};
 use crate::coordination::store::{self, StoreError};
+use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 
@@ -65,6 +66,8 @@ pub struct Leadership {
     /// The state thread ends when this is dropped.
     jobs: mpsc::Sender<Job>,
     queues: [Arc<FairMutex<()>>; Queue::Readers as usize + 1],
+    /// Shares each queue out by sender.
+    turns: [Arc<FairSemaphore<String>>; Queue::Readers as usize + 1],
     /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
     context: ManagerContext,
@@ -93,7 +96,8 @@ impl Leadership {
             start_state_thread(move || ManagerState::load(thread_context, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
         let (queues, counts) = Default::default();
         let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
-        Ok(Arc::new(Leadership { node, epoch, jobs, queues, counts, context, changed, committed, ended, sending: TaskTracker::new() }))
+        let (turns, sending) = (std::array::from_fn(|_| FairSemaphore::new(1, usize::MAX)), TaskTracker::new());
+        Ok(Arc::new(Leadership { node, epoch, jobs, queues, turns, counts, context, changed, committed, ended, sending }))
     }
 
     /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
@@ -134,15 +138,18 @@ impl Leadership {
     }
 
     /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
-    /// uncommitted at a time, so that a flush never waits for a large write.
+    /// uncommitted at a time, so that a flush never waits for a large write. Senders take turns.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
         queue: Queue,
+        sender: &str,
         mut part: impl FnMut(&mut ManagerState, i64) -> Option<T> + Send + 'static,
     ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
+            let turn = self.turns[queue as usize].acquire(sender.to_owned()).await;
             let ((answer, rest), change_number) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
+            drop(turn);
             if let Some(answer) = answer {
                 return self.until_committed(change_number).await.map(|()| answer);
             }

@@ -16,9 +16,14 @@ use crate::http::other_systems;
 use crate::http::transport::body::Received;
 
 /// `GET /api/v2/…`
-pub async fn read(State(app): State<Arc<App>>, Path(path): Path<String>, RawQuery(query): RawQuery) -> Response {
+pub async fn read(
+    State(app): State<Arc<App>>,
+    Path(path): Path<String>,
+    Extension(client): Extension<Client>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let call = ApiCall { method: "GET".to_string(), path: format!("/{path}"), query: query.unwrap_or_default(), ..ApiCall::default() };
-    answer(&app, call).await
+    answer(&app, ApiCall { sender: client.to_string(), ..call }).await
 }
 
 /// Every other method.
