@@ -25,6 +25,8 @@ const BATCH_HISTOGRAM_BYTES_MAX: usize = 1 << 20;
 const BATCH_HISTOGRAMS_MAX: u64 = 1024;
 /// How many samples a histogram counts as in [`ShardBatch::weight`].
 const HISTOGRAM_WEIGHT: u64 = 16;
+/// The same for an exemplar, and for each of its labels: they are allocated one by one, however short.
+const EXEMPLAR_WEIGHT: u64 = 4;
 
 /// Builders for reuse, of up to 5 MiB each. Fresh memory is faulted in page by page, which takes as long as filling it.
 static SPARE_BUILDERS: Mutex<Vec<BatchBuilder>> = Mutex::new(Vec::new());
@@ -36,21 +38,27 @@ pub struct ShardBatch {
     pub samples: u64,
     /// How many of the samples are histograms.
     pub histograms: u64,
+    /// The part of [`Self::weight`] that is due to exemplars.
+    pub exemplar_weight: u64,
     pub payload: Bytes,
 }
 
 impl ShardBatch {
     /// What it may cost to apply, in float samples.
     pub fn weight(&self) -> u64 {
-        self.samples + (HISTOGRAM_WEIGHT - 1) * self.histograms
+        self.samples + (HISTOGRAM_WEIGHT - 1) * self.histograms + self.exemplar_weight
     }
 
     /// Whether it may take more than some milliseconds to apply. The batches of Prometheus and vmagent usually do not.
     pub fn is_large(&self) -> bool {
-        self.samples as usize > BATCH_SAMPLES_MAX / 16
+        (self.samples + self.exemplar_weight) as usize > BATCH_SAMPLES_MAX / 16
             || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
             || self.histograms >= BATCH_HISTOGRAMS_MAX
     }
+}
+
+fn weight_of(exemplar: &Exemplar) -> u64 {
+    EXEMPLAR_WEIGHT * (1 + exemplar.labels.len() as u64)
 }
 
 /// Groups batches by shard. They must be sorted by shard.
@@ -73,6 +81,7 @@ pub struct ShardEncoder<'m> {
     builder: BatchBuilder,
     label_bytes: usize,
     histograms: u64,
+    exemplar_weight: u64,
     done: Vec<ShardBatch>,
 }
 
@@ -80,7 +89,7 @@ impl<'m> ShardEncoder<'m> {
     pub fn new(shard: ShardId, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
         let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
         builder.restart(policy);
-        ShardEncoder { shard, memory, builder, label_bytes: 0, histograms: 0, done: Vec::new() }
+        ShardEncoder { shard, memory, builder, label_bytes: 0, histograms: 0, exemplar_weight: 0, done: Vec::new() }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -159,7 +168,7 @@ impl<'m> ShardEncoder<'m> {
     }
 
     fn flush_if_full(&mut self) -> bool {
-        let is_full = self.builder.len() >= BATCH_SAMPLES_MAX
+        let is_full = self.builder.len() + self.exemplar_weight as usize >= BATCH_SAMPLES_MAX
             || self.builder.histogram_bytes() >= BATCH_HISTOGRAM_BYTES_MAX
             || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
@@ -174,6 +183,7 @@ impl<'m> ShardEncoder<'m> {
     pub fn push_known_exemplars<'a>(&mut self, series: SeriesId, exemplars: impl Iterator<Item = &'a Exemplar>) {
         for exemplar in exemplars {
             self.builder.push_exemplar(series, exemplar);
+            self.exemplar_weight += weight_of(exemplar);
             self.flush_if_full();
         }
     }
@@ -184,6 +194,7 @@ impl<'m> ShardEncoder<'m> {
         for exemplar in exemplars {
             let series = *defined.get_or_insert_with(|| self.define(labels));
             self.builder.push_defined_exemplar(series, exemplar);
+            self.exemplar_weight += weight_of(exemplar);
             if self.flush_if_full() {
                 defined = None;
             }
@@ -206,7 +217,8 @@ impl<'m> ShardEncoder<'m> {
         let (payload, samples) = (Bytes::from(self.builder.encode()), self.builder.len() as u64);
         self.builder.clear();
         self.label_bytes = 0;
-        ShardBatch { shard: self.shard, samples, histograms: std::mem::take(&mut self.histograms), payload }
+        let (histograms, exemplar_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.exemplar_weight));
+        ShardBatch { shard: self.shard, samples, histograms, exemplar_weight, payload }
     }
 
     /// Errors: the write was refused memory.
@@ -276,7 +288,7 @@ mod tests {
 
     #[test]
     fn batches_of_one_shard_stay_together_and_in_order() {
-        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, payload: Bytes::new() };
+        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, exemplar_weight: 0, payload: Bytes::new() };
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
         let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
         assert_eq!(shown, [vec![1, 2], vec![3]]);
@@ -310,5 +322,17 @@ mod tests {
             encoder.finish().map(|batches| batches.len())
         };
         assert_eq!((encode(10 << 10).ok(), encode(400 << 10).ok()), (Some(10), None));
+    }
+
+    #[test]
+    fn exemplars_weigh_by_the_number_of_their_labels() {
+        let batches = |labels: u8, count: usize| {
+            let memory = WriteMemory::unlimited();
+            let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+            let labels = (0..labels).map(|number| (char::from(b'0' + number).to_string(), "v".to_owned())).collect();
+            encoder.push_known_exemplars(7, std::iter::repeat_n(&Exemplar { timestamp_ms: 0, value: 1.0, labels }, count));
+            Vec::from_iter(encoder.finish().expect("no limit").iter().map(ShardBatch::is_large))
+        };
+        assert_eq!((batches(2, 200), batches(63, 200), batches(63, 512)), (vec![false], vec![true], vec![true, true]));
     }
 }
