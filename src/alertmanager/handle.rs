@@ -13,7 +13,6 @@ use proto::alerting as wire;
 use proto::alerting::alerting_client::AlertingClient;
 use raft::meta::kv::Kv;
 use raft::{META_GROUP, Node, NodeId, PeerChannel, RateLimitedLog};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -65,7 +64,7 @@ pub struct AlertManager {
     leading: ArcSwapOption<Leadership>,
     listings: Listings,
     /// Limits the lists that the leader builds concurrently, for all nodes.
-    listers: Arc<Semaphore>,
+    listers: Arc<FairSemaphore<String>>,
     /// See [`LARGE_BYTES`].
     large_writes: Arc<FairSemaphore<String>>,
     started_ms: i64,
@@ -87,7 +86,7 @@ impl AlertManager {
         let context = ManagerContext { external_url, history_ms, metrics: Arc::new(ManagerMetrics::default()) };
         let sender = Arc::new(Sender::new(&settings));
         let (leading, started_ms, start_warnings) = (ArcSwapOption::empty(), clock::now_ms(), RateLimitedLog::default());
-        let (listings, listers) = (Listings::new(), Arc::new(Semaphore::new(LISTINGS_MAX)));
+        let (listings, listers) = (Listings::new(), FairSemaphore::new(LISTINGS_MAX, usize::MAX));
         let publisher = Publisher::new(Arc::clone(&node), "alertmanager");
         Arc::new(AlertManager {
             node,
@@ -246,10 +245,10 @@ impl AlertManager {
     }
 
     async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
-        let wire::ApiCall { path, query, .. } = call;
+        let wire::ApiCall { path, query, sender, .. } = call;
         let queue = (!query.is_empty()).then_some(READERS);
         let parameters = read_on_blocking_thread(queue, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
-        let slot = if is_listing(&path) { Arc::clone(&self.listers).acquire_owned().await.ok() } else { None };
+        let slot = if is_listing(&path) { self.listers.acquire(sender).await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
             // Held until the work ends, even if the client has disconnected.

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::fairness::FairSemaphore;
 use crate::system::mutex::Mutex;
 
-/// Lists that are built or fetched concurrently. One more may be fetched for a client that has no other.
+/// Lists that are built or fetched concurrently. One more is reserved for a client that has no other.
 pub const LISTINGS_MAX: usize = 2;
 
 type Listing = Result<ApiAnswer, String>;
