@@ -185,11 +185,12 @@ impl Manager {
         }
     }
 
-    /// The silences that match an alert, and whether all were tried.
+    /// The silences that match an alert, and whether its labels are short enough for all of them.
     pub(super) fn silences_matching(&mut self, labels: &LabelSet) -> (SilenceSet, Result<(), TooMuchWork>) {
         let (mut positions, mut work) = (SilenceSet::default(), Work::new(ALERT_STEPS_MAX));
         let result = self.current.silences.find(labels, &mut positions, &mut work);
         self.steps += work.steps_taken();
-        (positions, result)
+        // An overrun is the fault of the silences. The alert is kept, and those that were not tried do not mute it.
+        (positions, if work.has_overrun() { Ok(()) } else { result })
     }
 }

@@ -148,6 +148,15 @@ fn a_flood_of_silences_keeps_out_only_its_like() {
 }
 
 #[test]
+fn a_silence_takes_room_for_all_states_that_can_be_active_together() {
+    for matcher in ["a=~.*(word){250}", "a=~(.{40}|)(word){250}"] {
+        let mut world = World::new(CONFIG);
+        let kept = (0..20).take_while(|_| mute(&mut world, matcher).0 == 200).count();
+        assert!((1..=8).contains(&kept), "{kept} of {matcher}");
+    }
+}
+
+#[test]
 fn an_alert_is_matched_once_and_only_against_silences_that_can_match() {
     let steps = |silences: usize, begin: &str| {
         let mut world = World::new(CONFIG);

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use go_regex::AnchoredRegex;
-use regex_syntax::hir::{Hir, HirKind};
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 /// The longest prefix that is kept of a pattern or a value, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 64;
@@ -19,6 +19,8 @@ const SHORT_LITERAL_BYTES: usize = 128;
 const CACHED_SIZE: usize = 8 << 10;
 /// What a branch costs for each byte when they do not.
 const BRANCH_STEPS: usize = 4;
+/// [`PatternCost::visits_per_byte`] holds for values of at least this many bytes.
+const SHORT_VALUE_BYTES: usize = 32;
 
 /// The results of a static analysis of a regular expression.
 #[derive(Debug)]
@@ -29,6 +31,9 @@ pub struct PatternCost {
     pub infix: Vec<u8>,
     /// An estimate of the worst case; 1 for usual patterns.
     pub steps_per_byte: usize,
+    /// How many states of its NFA a byte can visit, on average over a value. Unlike the steps, this does not assume that the lazy DFA
+    /// helps. A visit takes 10 to 20 ns.
+    pub visits_per_byte: usize,
     /// An estimate of the most that its cache of states grows to, in bytes. The pattern keeps that memory.
     pub cache_bytes: usize,
 }
@@ -61,7 +66,42 @@ impl PatternCost {
             prefix,
             infix,
             steps_per_byte,
+            visits_per_byte: visits(&tree, &mut 1) / SHORT_VALUE_BYTES,
             cache_bytes: cached_states.saturating_mul(regex.state_bytes()).min(regex.cache_bytes_max()),
+        }
+    }
+}
+
+/// The visits of states for a value of [`SHORT_VALUE_BYTES`]: each state counts once for each offset at which it can be active.
+/// `offsets` is at how many this part can begin, and becomes at how many it can end.
+fn visits(tree: &Hir, offsets: &mut usize) -> usize {
+    let before = *offsets;
+    let widened = |by: Option<usize>| before.saturating_add(by.unwrap_or(usize::MAX)).min(SHORT_VALUE_BYTES);
+    let lengths = tree.properties().maximum_len().zip(tree.properties().minimum_len()).map(|(max, min)| max.saturating_sub(min));
+    match tree.kind() {
+        HirKind::Literal(literal) => before * literal.0.len(),
+        // A state's ranges are tried one by one, and a byte has at most 128.
+        HirKind::Class(Class::Unicode(class)) => before * (1 + class.ranges().len().min(128) / 16),
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => before,
+        HirKind::Capture(group) => visits(&group.sub, offsets),
+        HirKind::Concat(parts) => parts.iter().map(|part| visits(part, offsets)).fold(0, usize::saturating_add),
+        HirKind::Repetition(repetition) => {
+            let is_class = matches!(repetition.sub.kind(), HirKind::Class(_));
+            *offsets = widened(if is_class { repetition.max.map(|max| (max - repetition.min) as usize) } else { lengths });
+            let mut of_round = if repetition.max.is_some_and(|max| is_class || max == 1) { before } else { *offsets };
+            let choice = if repetition.max == Some(repetition.min) { 0 } else { of_round };
+            let rounds = repetition.max.unwrap_or(repetition.min).max(1) as usize;
+            visits(&repetition.sub, &mut of_round).saturating_add(choice).saturating_mul(rounds)
+        }
+        HirKind::Alternation(branches) => {
+            *offsets = widened(lengths);
+            let of_all = branches.iter().map(|branch| visits(branch, &mut { before })).fold(before, usize::saturating_add);
+            if !branches.iter().all(|branch| matches!(branch.kind(), HirKind::Literal(_))) {
+                return of_all;
+            }
+            // Literals are joined into a trie. A path through it forks only where one of them ends.
+            let paths = 1 << (most_nested(branches.iter().map(prefix).collect()) - 1).min(20);
+            of_all.min(before * paths * literal_bytes(tree).0)
         }
     }
 }
@@ -266,5 +306,16 @@ mod tests {
         assert_eq!(steps(|number| format!("web{number}.*")), 1);
         assert!(steps(|number| format!("web.*{number}")) > 100);
         assert!(steps(|number| format!("(web.*{number}|x{number})")) > 100);
+    }
+
+    #[test]
+    fn a_state_is_visited_at_every_offset_that_reaches_it() {
+        let visits = |text: &str| pattern(text).visits_per_byte;
+        assert_eq!((visits(".*disk.*"), visits("(ab){64}"), visits(".*(ab){64}"), visits("(.{40}|)(ab){64}")), (8, 4, 130, 129));
+        let hosts = |ending: &str| Vec::from_iter((0..500).map(|number| format!("web{number}{ending}"))).join("|");
+        for usual in [&hosts(""), &format!(".*({}).*", hosts("")), "(?i).*postgres-primary-7.*", r"10\.\d{1,3}\.\d{1,3}\.\d{1,3}:9100"] {
+            assert!(visits(usual) < 32, "{usual}");
+        }
+        assert!(visits(&hosts(".example.org")) < 300);
     }
 }

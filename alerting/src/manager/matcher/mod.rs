@@ -98,9 +98,11 @@ pub fn cache_bytes(matcher: &Matcher) -> usize {
     matcher.cost().filter(|_| !is_looked_up).map_or(0, |cost| cost.cache_bytes)
 }
 
-/// The steps per byte of a value for its regular expression; 0 without one.
+/// The steps per byte of a value to reserve for a stored regular expression; 0 without one. It will run on others' alerts, so only a small
+/// one is trusted to be as quick as estimated.
 pub fn steps_per_byte(matcher: &Matcher) -> usize {
-    matcher.cost().map_or(0, |cost| cost.steps_per_byte)
+    const FREE_VISITS: usize = 48;
+    matcher.cost().map_or(0, |cost| cost.steps_per_byte.max(cost.visits_per_byte.saturating_sub(FREE_VISITS)))
 }
 
 /// The steps that it takes regardless of the value.

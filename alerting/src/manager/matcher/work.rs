@@ -15,6 +15,8 @@ const STEP_NANOS: u64 = 10;
 const OVERRUN_MAX: Duration = Duration::from_millis(300);
 /// A shorter overrun is not counted: the first matches of any pattern are slow.
 const OVERRUN_MIN: Duration = Duration::from_millis(5);
+/// A match cannot be interrupted, so none begins that may visit more states: about [`OVERRUN_MAX`].
+const MATCH_VISITS_MAX: usize = 20_000_000;
 
 /// The remaining steps of one task.
 pub struct Work {
@@ -47,11 +49,13 @@ impl Work {
         result
     }
 
-    /// Charges `steps`, and returns whether `value` passes. Also fails if earlier matches have taken far longer than their steps.
+    /// Charges `steps`, and returns whether `value` passes. Also fails if this match may take long, or if the task
+    /// [has overrun](Self::has_overrun).
     pub fn matches(&mut self, matcher: &Matcher, value: &str, steps: usize) -> Result<bool, TooMuchWork> {
         self.spend(steps)?;
         let Some(regex) = matcher.regex() else { return Ok(matcher.matches(value)) };
-        if self.overrun > OVERRUN_MAX {
+        let running = matcher.cost().filter(|cost| value.as_bytes().starts_with(&cost.prefix));
+        if self.has_overrun() || running.is_some_and(|cost| cost.visits_per_byte.saturating_mul(value.len()) > MATCH_VISITS_MAX) {
             return Err(TooMuchWork);
         }
         let start = Instant::now();
@@ -60,6 +64,11 @@ impl Work {
         let took = start.elapsed().min(regex.match_time_max(value));
         self.overrun += took.saturating_sub(Duration::from_nanos(steps as u64 * STEP_NANOS));
         Ok(passes)
+    }
+
+    /// Whether its matches have taken far longer than their steps.
+    pub fn has_overrun(&self) -> bool {
+        self.overrun > OVERRUN_MAX
     }
 
     /// The steps that were charged, and those that would have fitted into the overrun.
@@ -95,5 +104,12 @@ mod tests {
         let mut work = Work::new(100);
         assert!((0..100_000).any(|_| work.matches(&matcher, &value, 0) == Err(TooMuchWork)));
         assert!(work.steps_taken() > 20_000_000);
+    }
+
+    #[test]
+    fn a_match_that_may_take_long_does_not_begin() {
+        let matcher = Matcher::new(MatchOp::Regex, "x", ".*(word){500}").unwrap();
+        let matches = |bytes: usize| Work::new(100).matches(&matcher, &"-".repeat(bytes), 0);
+        assert_eq!((matches(900), matches(60_000)), (Ok(false), Err(TooMuchWork)));
     }
 }
