@@ -21,6 +21,8 @@ const CACHED_SIZE: usize = 8 << 10;
 const BRANCH_STEPS: usize = 4;
 /// [`PatternCost::visits_per_byte`] holds for values of at least this many bytes.
 const SHORT_VALUE_BYTES: usize = 32;
+/// A state's transitions are tried one by one, and this many take as long as a visit.
+const RANGES_PER_VISIT: usize = 16;
 
 /// The results of a static analysis of a regular expression.
 #[derive(Debug)]
@@ -80,8 +82,8 @@ fn visits(tree: &Hir, offsets: &mut usize) -> usize {
     let lengths = tree.properties().maximum_len().zip(tree.properties().minimum_len()).map(|(max, min)| max.saturating_sub(min));
     match tree.kind() {
         HirKind::Literal(literal) => before * literal.0.len(),
-        // A state's ranges are tried one by one, and a byte has at most 128.
-        HirKind::Class(Class::Unicode(class)) => before * (1 + class.ranges().len().min(128) / 16),
+        // A byte has at most 128 ranges.
+        HirKind::Class(Class::Unicode(class)) => before * (1 + class.ranges().len().min(128) / RANGES_PER_VISIT),
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => before,
         HirKind::Capture(group) => visits(&group.sub, offsets),
         HirKind::Concat(parts) => parts.iter().map(|part| visits(part, offsets)).fold(0, usize::saturating_add),
@@ -95,15 +97,27 @@ fn visits(tree: &Hir, offsets: &mut usize) -> usize {
         }
         HirKind::Alternation(branches) => {
             *offsets = widened(lengths);
-            let of_all = branches.iter().map(|branch| visits(branch, &mut { before })).fold(before, usize::saturating_add);
-            if !branches.iter().all(|branch| matches!(branch.kind(), HirKind::Literal(_))) {
-                return of_all;
-            }
-            // Literals are joined into a trie. A path through it forks only where one of them ends.
-            let paths = 1 << (most_nested(branches.iter().map(prefix).collect()) - 1).min(20);
-            of_all.min(before * paths * literal_bytes(tree).0)
+            visits_of_branches(branches, before)
         }
     }
+}
+
+/// [`visits`] for alternatives that can begin at so many offsets.
+fn visits_of_branches(branches: &[Hir], offsets: usize) -> usize {
+    let each = Vec::from_iter(branches.iter().map(|branch| (prefix(branch), visits(branch, &mut { offsets }))));
+    let of_all = each.iter().map(|(_, visits)| *visits).fold(offsets, usize::saturating_add);
+    let of_largest = each.iter().map(|(_, visits)| *visits).max().unwrap_or(0);
+    let prefixes = || each.iter().map(|(prefix, _)| *prefix);
+    let nested = most_nested(prefixes().collect());
+    if branches.iter().all(|branch| matches!(branch.kind(), HirKind::Literal(_))) {
+        // Literals are joined into a trie. A path through it forks only where one of them ends.
+        let (paths, bytes) = (1 << (nested - 1).min(20), prefixes().flatten().collect::<HashSet<_>>().len());
+        return of_all.min(paths * of_largest * (1 + bytes / RANGES_PER_VISIT));
+    }
+    // From one offset, only the branches whose prefix is there get past it. Assertions may precede a prefix.
+    let until_prefix = |branch: &Hir| if branch.properties().look_set().is_empty() { Some(1 + prefix(branch).len()) } else { None };
+    let of_prefixes: usize = branches.iter().zip(&each).map(|(branch, (_, visits))| until_prefix(branch).unwrap_or(*visits)).sum();
+    of_all.min(offsets.saturating_mul(of_prefixes + nested.saturating_mul(of_largest)))
 }
 
 /// What a pattern has in and after its first loop, where every byte of a value may begin a new attempt.
@@ -316,6 +330,8 @@ mod tests {
         for usual in [&hosts(""), &format!(".*({}).*", hosts("")), "(?i).*postgres-primary-7.*", r"10\.\d{1,3}\.\d{1,3}\.\d{1,3}:9100"] {
             assert!(visits(usual) < 32, "{usual}");
         }
-        assert!(visits(&hosts(".example.org")) < 300);
+        assert!(visits(&hosts(".example.org")) < 128 && visits(&hosts("-.*-production")) < 160, "prefixes exclude each other");
+        let wide = Vec::from_iter(('a'..='z').chain('A'..='Z').map(|letter| format!("{letter}-"))).join("|");
+        assert_eq!((visits(".*(a-|b-){10}"), visits(&format!(".*({wide}){{10}}"))), (22, 82));
     }
 }

@@ -60,8 +60,8 @@ impl Work {
         }
         let start = Instant::now();
         let passes = matcher.matches(value);
-        // Beyond the worst case, the thread was not running.
-        let took = start.elapsed().min(regex.match_time_max(value));
+        // Beyond the worst case, the thread was not running. An empty value can visit every state once, too.
+        let took = start.elapsed().min(regex.match_time_max(if value.is_empty() { " " } else { value }));
         self.overrun += took.saturating_sub(Duration::from_nanos(steps as u64 * STEP_NANOS));
         Ok(passes)
     }
@@ -111,5 +111,11 @@ mod tests {
         let matcher = Matcher::new(MatchOp::Regex, "x", ".*(word){500}").unwrap();
         let matches = |bytes: usize| Work::new(100).matches(&matcher, &"-".repeat(bytes), 0);
         assert_eq!((matches(900), matches(60_000)), (Ok(false), Err(TooMuchWork)));
+    }
+
+    #[test]
+    fn matches_of_a_missing_label_are_timed_too() {
+        let (matcher, mut work) = (Matcher::new(MatchOp::Regex, "x", "(?:a?){1000}".repeat(10)).unwrap(), Work::new(100));
+        assert!((0..200_000).any(|_| work.matches(&matcher, "", 0) == Err(TooMuchWork)));
     }
 }
