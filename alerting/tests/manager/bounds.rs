@@ -149,7 +149,7 @@ fn a_flood_of_silences_keeps_out_only_its_like() {
 
 #[test]
 fn a_silence_takes_room_for_all_states_that_can_be_active_together() {
-    for matcher in ["a=~.*(word){250}", "a=~(.{40}|)(word){250}"] {
+    for matcher in ["a=~.*(word){250}s", "a=~(.{40}|)(word){250}s"] {
         let mut world = World::new(CONFIG);
         let kept = (0..20).take_while(|_| mute(&mut world, matcher).0 == 200).count();
         assert!((1..=8).contains(&kept), "{kept} of {matcher}");
