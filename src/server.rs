@@ -263,10 +263,10 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         configured_labels: external_labels(&scraper),
         send_alerts: alert_sender(Arc::clone(&alertmanager), Arc::clone(&notifier)),
     };
-    let rules = RuleDriver::new(parts, &settings);
-    let lanes = http::Lanes::new(&settings);
-    let read_budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
     Ok(Arc::new(App {
+        rules: RuleDriver::new(parts, &settings),
+        lanes: http::Lanes::new(&settings),
+        read_budget: http::ReadBudget::new(settings.query.bytes_in_flight_max),
         notifications: Arc::new(Notifications::new(settings.web.notification_subscribers)),
         pushes: push::Gateway::new(Arc::clone(&node), Arc::clone(&writer), &settings),
         settings,
@@ -277,11 +277,8 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         log_db,
         writer,
         queries,
-        rules,
         notifier,
         scraper,
-        lanes,
-        read_budget,
         metrics,
         alertmanager,
         accounts: trust.accounts.clone(),

@@ -60,7 +60,8 @@ impl Notifier {
                     Err(_) => break,
                 },
                 _ = ticks.tick() => {
-                    for section in self.sections.load_full().iter().cloned() {
+                    for section in self.sections.load_full().iter() {
+                        let section = Arc::clone(section);
                         let _ = stop.run_until_cancelled(spawn_blocking(move || section.apply_discovery())).await;
                     }
                 }

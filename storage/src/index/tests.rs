@@ -372,7 +372,8 @@ fn another_tenants_values_make_no_pattern_miss_its_deadline() {
     let misses = |tenants: &str, prefix: &str| {
         let matchers = [("tenant", tenants), ("user", &*format!(r"{prefix}.*\pL{{200}}"))]
             .map(|(name, value)| Matcher::new(MatchOp::Regex, name, value).unwrap());
-        let ways: [&dyn Fn(&[Matcher]) -> SeriesSet; 2] = [&|all| index.matching(all), &|all| matching_in_steps(all, || &index)];
+        type Select<'a> = &'a dyn Fn(&[Matcher]) -> SeriesSet;
+        let ways: [Select<'_>; 2] = [&|all| index.matching(all), &|all| matching_in_steps(all, || &index)];
         ways.map(|select| {
             let deadline = RegexDeadline::new(Instant::now() + std::time::Duration::from_secs(5), None, drop);
             Matcher::until(&[&matchers], deadline, |limited| select(&limited[0])).is_none()
