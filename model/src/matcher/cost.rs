@@ -1,4 +1,4 @@
-//! What a regular expression costs, for callers that charge for a match before it runs instead of reading a clock.
+//! What a regular expression costs, for callers that charge for a match before it runs.
 //!
 //! The unit is a step: about what a simple pattern needs for one byte, a few nanoseconds.
 
@@ -75,7 +75,7 @@ impl PatternCost {
 }
 
 /// The visits of states for a value of [`SHORT_VALUE_BYTES`]: each state counts once for each offset at which it can be active.
-/// `offsets` is at how many this part can begin, and becomes at how many it can end.
+/// On entry `offsets` is the number of offsets at which `tree` can start; on return, the number at which it can end.
 fn visits(tree: &Hir, offsets: &mut usize) -> usize {
     let before = *offsets;
     let widened = |by: Option<usize>| before.saturating_add(by.unwrap_or(usize::MAX)).min(SHORT_VALUE_BYTES);

@@ -36,7 +36,7 @@ const VALUE_BYTES: usize = 16;
 #[derive(Clone)]
 struct LoggedSelector {
     matchers: Arc<[Matcher]>,
-    /// Labels that must have one of these values. They are compiled one entry at a time, which takes far more memory.
+    /// Labels that must have one of these values. Kept as text until the entry is sent: a compiled list takes far more memory.
     lists: Vec<(Arc<str>, Vec<Arc<str>>)>,
 }
 

@@ -60,7 +60,7 @@ impl Work {
         }
         let start = Instant::now();
         let passes = matcher.matches(value);
-        // Beyond the worst case, the thread was not running. An empty value can visit every state once, too.
+        // Capped at the worst case, in case the thread was preempted. An empty value can cost as much as one byte.
         let took = start.elapsed().min(regex.match_time_max(if value.is_empty() { " " } else { value }));
         self.overrun += took.saturating_sub(Duration::from_nanos(steps as u64 * STEP_NANOS));
         Ok(passes)
@@ -71,7 +71,7 @@ impl Work {
         self.overrun > OVERRUN_MAX
     }
 
-    /// The steps that were charged, and those that would have fitted into the overrun.
+    /// The steps that were charged, plus the overrun converted to steps.
     pub fn steps_taken(&self) -> u64 {
         (self.steps_max - self.steps_left) as u64 + self.overrun.saturating_sub(OVERRUN_MIN).as_nanos() as u64 / STEP_NANOS
     }
