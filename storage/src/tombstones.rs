@@ -142,10 +142,13 @@ impl DeletedIntervals {
         if self.is_empty() {
             return;
         }
-        for (at, &(seal, end)) in parts.iter().enumerate().rev() {
-            let start = if at == 0 { 0 } else { parts[at - 1].1 };
-            self.cut(seal, start..end, timestamps, values);
+        let (mut start, mut kept) = (0, 0);
+        for &(seal, end) in parts {
+            kept = self.move_visible(seal, start..end, kept, timestamps, values);
+            start = end;
         }
+        timestamps.drain(kept..start);
+        values.drain(kept..start);
     }
 
     /// Removes hidden samples from the part `range` of the columns, which this seal wrote. Returns how many.
@@ -153,22 +156,27 @@ impl DeletedIntervals {
         if self.is_empty() {
             return 0;
         }
+        let kept = self.move_visible(seal, range.clone(), range.start, timestamps, values);
+        timestamps.drain(kept..range.end);
+        values.drain(kept..range.end);
+        range.end - kept
+    }
+
+    /// Moves the samples of `range` that are not hidden to the positions from `kept` on. Returns the position after the last one.
+    fn move_visible(&self, seal: u64, range: std::ops::Range<usize>, mut kept: usize, timestamps: &mut [i64], values: &mut [f64]) -> usize {
         // The hidden intervals, sorted by start. Each end is then raised to the running maximum, for a binary search.
         let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
         hidden.sort_unstable();
         (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));
         let hides = |time: i64| hidden[..hidden.partition_point(|(start, _)| *start <= time)].last().is_some_and(|(_, end)| time <= *end);
-        let mut kept = range.start;
-        for at in range.clone() {
+        for at in range {
             if !hides(timestamps[at]) {
                 timestamps[kept] = timestamps[at];
                 values[kept] = values[at];
                 kept += 1;
             }
         }
-        timestamps.drain(kept..range.end);
-        values.drain(kept..range.end);
-        range.end - kept
+        kept
     }
 }
 

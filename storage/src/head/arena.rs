@@ -110,6 +110,13 @@ impl Arena {
         block.first_ms
     }
 
+    /// The last time of about the `n`th block after the one that reaches `start_ms`; `None` if the chain ends before.
+    pub fn nth_block_end(&self, chain: &Chain, start_ms: i64, n: usize) -> Option<i64> {
+        let directory = self.directories.get(&chain.last)?;
+        let at = directory.partition_point(|number| self.block(*number).last_ms() < start_ms);
+        directory.get(at + n).map(|number| self.block(*number).last_ms())
+    }
+
     /// The bits of the value at exactly this time.
     pub fn find(&self, chain: &Chain, timestamp_ms: i64) -> Option<u64> {
         let mut number = self.seek(chain, timestamp_ms);

@@ -2,7 +2,7 @@
 //!
 //! Stripes of 4096 series, each under its own lock. One writer appends whole batches and holds a stripe's
 //! lock for as long as the batch stays in it (batches are sorted by series, so that is long); readers
-//! take the lock of one stripe for one series at a time.
+//! take the lock of one stripe for one series at a time, and for some thousand of its samples.
 //!
 //! `freeze` moves a sample from the open generation of its stripe to a frozen one. `release` drops it from there, and is called only after
 //! the sample is readable on disk. A reader therefore reads the head first and then the sealed tables. It refreshes its list of tables if
@@ -11,6 +11,7 @@
 mod block;
 mod arena;
 mod out_of_order;
+mod generation;
 mod stripe;
 
 #[cfg(test)]
@@ -30,40 +31,8 @@ use crate::series_set::SeriesSet;
 use crate::tombstones::{DeletedIntervals, Tombstones};
 use crate::waiting::RwLock;
 pub(crate) use block::BLOCK_BYTES;
+pub(crate) use generation::HeadSamples;
 use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, SampleOrder, Stripe};
-
-/// Samples of one series, oldest generation first; of equal times the last is the newest.
-#[derive(Default)]
-pub(crate) struct HeadSamples {
-    pub timestamps: Vec<i64>,
-    /// For a histogram, the value encodes its position in `histograms`.
-    pub values: Vec<f64>,
-    /// Encoded forms.
-    pub histograms: Vec<Arc<[u8]>>,
-    /// The seal of each frozen generation and where its samples end, so that the caller can apply tombstones.
-    pub parts: Vec<(u64, usize)>,
-    /// A read may stop once there are more samples than this; they are incomplete then.
-    pub samples_max: Option<usize>,
-    /// The same for histograms, which take much longer to copy under the stripe's lock.
-    pub histograms_max: Option<usize>,
-    /// A buffer for the block numbers of one chain.
-    blocks: Vec<u32>,
-}
-
-impl HeadSamples {
-    /// See [`Self::samples_max`].
-    pub fn at_most(samples: usize) -> Self {
-        Self { samples_max: Some(samples), ..Self::default() }
-    }
-
-    /// Removes all samples and keeps the memory.
-    pub fn clear(&mut self) {
-        self.timestamps.clear();
-        self.values.clear();
-        self.histograms.clear();
-        self.parts.clear();
-    }
-}
 
 /// The outcome of the samples of one batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -360,16 +329,33 @@ impl Head {
         self.stripes.read().iter().for_each(|stripe| stripe.write().release(seal));
     }
 
-    /// Appends a series' samples of `start_ms..=end_ms`, oldest generation first; of two with the same time the later one wins. Returns the
-    /// last released seal, which the caller must read from disk.
-    pub fn read(&self, series: SeriesId, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) -> u64 {
+    /// Appends a series' samples of `start_ms..=end_ms`; of two with the same time the later one wins. Returns the last released seal,
+    /// which the caller must read from disk.
+    ///
+    /// A long series is read in consecutive time ranges, and the writer may run between them. So a concurrent change may be seen in part.
+    pub fn read(&self, series: SeriesId, mut start_ms: i64, end_ms: i64, samples: &mut HeadSamples) -> u64 {
+        loop {
+            let (read_to_ms, released) = self.read_short_range(series, start_ms, end_ms, samples);
+            if read_to_ms == end_ms || samples.exceeds_limits() {
+                return released;
+            }
+            start_ms = read_to_ms + 1;
+        }
+    }
+
+    /// [`Self::read`] for as long as the lock may be held. Returns the time up to which it has read, and the last released seal.
+    fn read_short_range(&self, series: SeriesId, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) -> (i64, u64) {
         let stripes = self.stripes.read();
         let Some(stripe) = stripes.get((series / STRIPE_SERIES) as usize) else {
-            return 0;
+            return (end_ms, 0);
         };
-        let stripe = stripe.read();
-        stripe.read(series % STRIPE_SERIES, start_ms, end_ms, samples);
-        stripe.released()
+        let (stripe, place) = (stripe.read(), series % STRIPE_SERIES);
+        let read_to_ms = stripe.short_range_end(place, start_ms, end_ms);
+        stripe.read(place, start_ms, read_to_ms, samples);
+        if read_to_ms < end_ms {
+            samples.parts.push((u64::MAX, samples.timestamps.len()));
+        }
+        (read_to_ms, stripe.released())
     }
 
     /// Samples in the open generation.

@@ -16,7 +16,7 @@ const SERIES_BYTES: usize = 64;
 /// The bits of values, by the series' place in the stripe and by time. A time of a series is in only one of the two collections.
 #[derive(Default)]
 pub(super) struct OutOfOrder {
-    /// Times rise strictly in each list.
+    /// Times rise strictly in each list. Every series of the tree has one, which may be empty.
     rising: HashMap<u32, Vec<(i64, u64)>>,
     others: BTreeMap<(u32, i64), u64>,
     samples: usize,
@@ -64,9 +64,23 @@ impl OutOfOrder {
         removed
     }
 
-    /// The times of all samples, in any order.
-    pub fn times(&self) -> impl Iterator<Item = i64> {
-        self.rising.values().flatten().map(|sample| sample.0).chain(self.others.keys().map(|key| key.1))
+    /// The time of a series' `n`th sample of `start_ms..=end_ms`, in its list or in the tree, whichever is earlier.
+    pub fn nth_time(&self, place: u32, start_ms: i64, end_ms: i64, n: usize) -> Option<i64> {
+        if self.samples <= n || start_ms > end_ms {
+            return None;
+        }
+        let list = self.rising.get(&place)?;
+        let listed = list[positions(list, start_ms, end_ms)].get(n).map(|sample| sample.0);
+        self.others.range((place, start_ms)..=(place, listed.unwrap_or(end_ms))).nth(n).map(|(key, _)| key.1).or(listed)
+    }
+
+    /// Up to four times of each series, among them its earliest and its latest.
+    pub fn first_and_last_times(&self) -> impl Iterator<Item = i64> {
+        self.rising.iter().flat_map(|(&place, list)| {
+            let mut listed = list.iter().map(|sample| sample.0);
+            let mut others = self.others.range((place, i64::MIN)..=(place, i64::MAX)).map(|(key, _)| key.1);
+            [listed.next(), listed.next_back(), others.next(), others.next_back()].into_iter().flatten()
+        })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -110,7 +124,9 @@ mod tests {
                 prop_assert_eq!(&found, &expected);
                 prop_assert_eq!(samples.remove(place, time, time + length), expected.len());
             }
-            prop_assert_eq!((samples.samples, samples.times().count()), (map.len(), map.len()));
+            prop_assert_eq!(samples.samples, map.len());
+            prop_assert_eq!(samples.first_and_last_times().min(), map.keys().map(|key| key.1).min());
+            prop_assert_eq!(samples.first_and_last_times().max(), map.keys().map(|key| key.1).max());
         }
     }
 }

@@ -5,13 +5,13 @@
 //! search, which is the path nearly every sample takes. Any other sample is first looked up in memory
 //! and on disk, so the outcome is the same on all replicas, regardless of when each sealed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::arena::{Arena, Chain};
-use super::out_of_order::OutOfOrder;
-use super::{HeadExtent, HeadSamples};
+use super::HeadExtent;
+use super::arena::Chain;
+use super::generation::{Generation, HeadSamples};
 use crate::batch::{Columns, ConflictPolicy};
 use crate::histogram;
 use crate::index::{DAY_MS, day_of};
@@ -66,17 +66,6 @@ struct Entry {
 const REMOVED: i64 = i64::MAX;
 
 const UNUSED: Entry = Entry { time_max: i64::MIN, chain: Chain::EMPTY };
-
-/// Samples of one stripe, applied between two freezes.
-#[derive(Default)]
-struct Generation {
-    arena: Arena,
-    out_of_order: OutOfOrder,
-    samples: u64,
-    /// Encoded histograms by series and time. One is valid only while the sample's value is the NaN with its hash (decision 12).
-    histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
-    histogram_bytes: usize,
-}
 
 /// A generation that no longer changes.
 pub(crate) struct FrozenStripe {
@@ -345,6 +334,14 @@ impl Stripe {
         self.released
     }
 
+    /// Shortens `start_ms..=end_ms` to some thousand samples of a series, and returns its new end.
+    pub fn short_range_end(&self, place: u32, start_ms: i64, end_ms: i64) -> i64 {
+        let generations = self.frozen.iter().map(|frozen| (&frozen.generation, &frozen.entries)).chain([(&self.open, &self.entries)]);
+        let ends = generations
+            .filter_map(|(generation, entries)| generation.short_range_end(place, &entries.get(place as usize)?.chain, start_ms, end_ms));
+        ends.fold(end_ms, i64::min)
+    }
+
     /// Appends a series' samples of the range, oldest generation first.
     pub fn read(&self, place: u32, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
         for frozen in &self.frozen {
@@ -373,8 +370,8 @@ impl Stripe {
 
     /// Widens `extent` by what is here.
     pub fn add_extent(&self, extent: &mut HeadExtent) {
-        self.frozen.iter().for_each(|frozen| frozen.generation.add_extent(&frozen.entries, extent));
-        self.open.add_extent(&self.entries, extent);
+        self.frozen.iter().for_each(|frozen| frozen.generation.add_extent(frozen.entries.iter().map(|entry| &entry.chain), extent));
+        self.open.add_extent(self.entries.iter().map(|entry| &entry.chain), extent);
     }
 
     /// Total bytes of memory.
@@ -423,58 +420,6 @@ impl FrozenStripe {
 
     fn memory_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<Entry>() + self.generation.memory_bytes()
-    }
-}
-
-impl Generation {
-    fn find(&self, place: u32, chain: &Chain, timestamp_ms: i64) -> Option<u64> {
-        self.out_of_order.get(place, timestamp_ms).or_else(|| self.arena.find(chain, timestamp_ms))
-    }
-
-    fn read(&self, place: u32, chain: &Chain, start_ms: i64, end_ms: i64, samples: &mut HeadSamples) {
-        let (from, samples_max) = (samples.values.len(), samples.samples_max.unwrap_or(usize::MAX));
-        self.arena.read(chain, (start_ms, end_ms), samples_max, &mut samples.blocks, &mut samples.timestamps, &mut samples.values);
-        if !self.out_of_order.is_empty() && start_ms <= end_ms {
-            for (time, bits) in self.out_of_order.range(place, start_ms, end_ms).take(samples_max.saturating_add(1)) {
-                samples.timestamps.push(time);
-                samples.values.push(f64::from_bits(bits));
-            }
-        }
-        if !self.histograms.is_empty() {
-            self.attach_histograms(place, from, samples);
-        }
-    }
-
-    /// Replaces each NaN that stands for a histogram by a position in the list of histograms, and adds the histogram there.
-    fn attach_histograms(&self, place: u32, from: usize, samples: &mut HeadSamples) {
-        // The times mostly rise, so the next one is usually the next entry.
-        let mut following = std::collections::btree_map::Range::default();
-        let histograms_max = samples.histograms_max.unwrap_or(usize::MAX);
-        for (time, value) in samples.timestamps[from..].iter().zip(&mut samples.values[from..]) {
-            if histogram::is_placeholder(value.to_bits()) && samples.histograms.len() <= histograms_max {
-                let is_wanted = |(key, _): &(&(u32, i64), _)| **key == (place, *time);
-                let found = following.next().filter(is_wanted).or_else(|| {
-                    following = self.histograms.range((place, *time)..);
-                    following.next().filter(is_wanted)
-                });
-                // Invariant: a placeholder is accepted only with its histogram, in the same generation.
-                let (_, encoded) = found.expect("a placeholder with its histogram");
-                *value = histogram::mark_of_place(samples.histograms.len());
-                samples.histograms.push(encoded.clone());
-            }
-        }
-    }
-
-    fn add_extent(&self, entries: &[Entry], extent: &mut HeadExtent) {
-        for entry in entries.iter().filter(|entry| entry.chain.count > 0) {
-            extent.pieces += 1;
-            extent.add(self.arena.first_time(&entry.chain), self.arena.last_time(&entry.chain));
-        }
-        self.out_of_order.times().for_each(|time| extent.add(time, time));
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.arena.memory_bytes() + self.out_of_order.memory_bytes() + self.histogram_bytes
     }
 }
 

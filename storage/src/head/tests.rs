@@ -254,3 +254,55 @@ fn a_read_copies_one_histogram_more_than_its_limit_and_no_others() {
         assert_eq!(samples.histograms.len(), copied);
     }
 }
+
+fn append_times(head: &Head, times: impl IntoIterator<Item = i64>, value: f64) {
+    let samples = Vec::from_iter(times.into_iter().map(|time| (0, time, value)));
+    head.append(&columns(&samples), 1, ConflictPolicy::LastWriteWins, &mut nothing_sealed, &Tombstones::default(), &mut Vec::new())
+        .unwrap();
+}
+
+#[test]
+fn a_long_series_is_read_in_short_ranges_however_it_was_written() {
+    const COUNT: i64 = 100_000;
+    let (in_order, backfill, backwards) = (0..=COUNT, [COUNT].into_iter().chain(0..COUNT), (0..=COUNT).rev());
+    for times in [Vec::from_iter(in_order), backfill.collect(), backwards.collect()] {
+        let head = Head::default();
+        head.reserve(1);
+        append_times(&head, times, 1.0);
+        let (mut samples, mut read_to_ms) = (HeadSamples::default(), -1);
+        while read_to_ms < COUNT {
+            let before = samples.timestamps.len();
+            (read_to_ms, _) = head.read_short_range(0, read_to_ms + 1, COUNT, &mut samples);
+            assert!((1..20_000).contains(&(samples.timestamps.len() - before)));
+            // The first range was read from the open generation, the others are read from a frozen one.
+            head.freeze(1);
+        }
+        samples.timestamps.sort_unstable();
+        assert!(samples.timestamps.into_iter().eq(0..=COUNT));
+        let mut limited = HeadSamples::at_most(30_000);
+        head.read(0, i64::MIN, i64::MAX, &mut limited);
+        assert!((30_001..50_000).contains(&limited.timestamps.len()));
+    }
+}
+
+#[test]
+fn tombstones_hide_only_earlier_generations_of_a_long_series() {
+    let (head, mut tombstones) = (Head::default(), Tombstones::default());
+    head.reserve(1);
+    append_times(&head, 0..90_000, 1.0);
+    head.freeze(1);
+    tombstones.add(SeriesSet::of(&[0]), 10_000, 70_000, 1);
+    append_times(&head, (0..90_000).step_by(2), 2.0);
+    head.freeze(2);
+    append_times(&head, (0..30_000).rev().map(|number| 3 * number), 3.0);
+    let mut samples = HeadSamples::default();
+    head.read(0, 5, 80_000, &mut samples);
+    tombstones.of_series(0).cut_parts(&samples.parts, &mut samples.timestamps, &mut samples.values);
+    let value_at = |time: i64| match (time % 3, time % 2) {
+        (0, _) => Some(3.0_f64),
+        (_, 0) => Some(2.0),
+        _ => (!(10_000..=70_000).contains(&time)).then_some(1.0),
+    };
+    let expected = (5..=80_000).filter_map(|time| Some((time, value_at(time)?.to_bits())));
+    assert!(merged(&samples.timestamps, &samples.values).into_iter().eq(expected));
+}
