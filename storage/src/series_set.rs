@@ -299,6 +299,7 @@ impl Posting {
     }
 
     /// Bytes of memory outside the enum itself, roughly.
+    #[cfg(test)]
     pub fn memory_bytes(&self) -> usize {
         match self {
             Self::One(_) => 0,

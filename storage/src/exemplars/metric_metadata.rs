@@ -4,6 +4,7 @@
 //! alike.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::batch::records;
@@ -52,12 +53,16 @@ impl MetricMetadata {
         true
     }
 
-    /// The entries of one metric, or of all metrics by name; of each the latest first.
-    pub fn entries(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
-        match metric {
-            Some(metric) => self.metrics.get(metric).cloned().unwrap_or_default(),
-            None => self.metrics.values().flatten().cloned().collect(),
-        }
+    /// The entries of one metric, the latest first.
+    pub fn entries(&self, metric: &str) -> Vec<Arc<Metadata>> {
+        self.metrics.get(metric).cloned().unwrap_or_default()
+    }
+
+    /// The entries of the next few metrics by name; of the first few for `None`.
+    pub fn entries_after(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
+        const METRICS_AT_ONCE: usize = 256;
+        let following = self.metrics.range::<str, _>((metric.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        following.take(METRICS_AT_ONCE).flat_map(|(_, entries)| entries).cloned().collect()
     }
 
     /// Appends the form that `decode` reads.
@@ -98,7 +103,7 @@ mod tests {
         assert!((8000..8400).contains(&kept), "{kept}");
         let mut bytes = Vec::new();
         metadata.encode(&mut bytes);
-        assert!(MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap().entries(None) == metadata.entries(None));
+        assert!(MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap().metrics == metadata.metrics);
     }
 
     #[test]
@@ -107,13 +112,22 @@ mod tests {
         assert!(metadata.push(&entry("up", "a")) && metadata.push(&entry("up", "b")) && metadata.push(&entry("down", "c")));
         assert!(!metadata.push(&entry("up", "b")), "the latest once more");
         assert!(metadata.push(&entry("up", "a")));
-        assert_eq!(metadata.entries(Some("up")), [entry("up", "a"), entry("up", "b")]);
+        assert_eq!(metadata.entries("up"), [entry("up", "a"), entry("up", "b")]);
         assert!((0..20).all(|number| metadata.push(&entry("up", number))));
         let expected: Vec<_> = (12..20).rev().map(|number| entry("up", number)).collect();
-        assert_eq!(metadata.entries(Some("up")), expected);
+        assert_eq!(metadata.entries("up"), expected);
         let mut bytes = Vec::new();
         metadata.encode(&mut bytes);
         let read = MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap();
-        assert_eq!(read.entries(None), [vec![entry("down", "c")], expected].concat());
+        assert_eq!(read.entries_after(None), [vec![entry("down", "c")], expected].concat());
+    }
+
+    #[test]
+    fn all_entries_are_listed_a_few_metrics_at_a_time() {
+        let mut metadata = MetricMetadata::default();
+        let all = Vec::from_iter((0..900).map(|number| entry(&format!("m{:03}", number / 3), number)));
+        assert!(all.iter().rev().all(|entry| metadata.push(entry)));
+        let parts = [None, Some("m255"), Some("m299")].map(|after| metadata.entries_after(after));
+        assert_eq!(parts, [&all[..768], &all[768..], &[]]);
     }
 }

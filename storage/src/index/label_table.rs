@@ -1,12 +1,14 @@
 //! The labels of many series in a compact form, for listings and exports.
 
 use std::cmp::Ordering;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use model::labels::{Label, Labels};
 
 use super::Index;
+use super::listing::with_stable_ids;
 use super::pairs::PairId;
 use crate::labels::SeriesId;
 
@@ -24,23 +26,36 @@ pub struct LabelTable {
 }
 
 impl LabelTable {
-    /// Series that do not exist are left out.
-    pub(super) fn of(index: &Index, series: &[SeriesId]) -> Self {
-        let mut table = Self::default();
-        let mut known: HashMap<PairId, u32> = HashMap::new();
-        for (id, pairs) in series.iter().filter_map(|&id| Some((id, index.pair_list(id)?))) {
-            for &pair in pairs {
-                let place = *known.entry(pair).or_insert_with(|| {
-                    let (name, value) = index.text_of(pair);
-                    table.labels.push((name.clone(), value.clone()));
-                    table.labels.len() as u32 - 1
-                });
-                table.places.push(place);
+    /// Series that do not exist are left out. Calls `lock` anew for every few series.
+    pub(crate) fn of<I: Deref<Target = Index>>(lock: impl Fn() -> I, series: &[SeriesId]) -> Self {
+        const LABELS_AT_ONCE: usize = 16_384;
+        with_stable_ids(lock, |lock| {
+            let (mut table, mut known, mut rest) = (Self::default(), HashMap::new(), series.iter());
+            while rest.len() > 0 {
+                let (index, until) = (lock()?, table.places.len() + LABELS_AT_ONCE);
+                while table.places.len() < until
+                    && let Some(&id) = rest.next()
+                {
+                    table.push(&index, id, &mut known);
+                }
             }
-            table.ends.push(table.places.len());
-            table.ids.push(id);
+            Some(table)
+        })
+    }
+
+    /// Adds a series if it exists. `known` has the position of each pair in `labels`.
+    fn push(&mut self, index: &Index, id: SeriesId, known: &mut HashMap<PairId, u32>) {
+        let Some(pairs) = index.pair_list(id) else { return };
+        for &pair in pairs {
+            let place = *known.entry(pair).or_insert_with(|| {
+                let (name, value) = index.text_of(pair);
+                self.labels.push((name.clone(), value.clone()));
+                self.labels.len() as u32 - 1
+            });
+            self.places.push(place);
         }
-        table
+        self.ends.push(self.places.len());
+        self.ids.push(id);
     }
 
     /// Joins tables of one replica. After each part it calls `count` with the bytes that the result has grown by, and stops at an error.

@@ -35,7 +35,6 @@ use regex_cache::RegexCache;
 use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
-pub use listing::ListedValues;
 pub(crate) use loader::IndexLoader;
 pub(crate) use select::matching_in_steps;
 
@@ -70,6 +69,8 @@ pub(crate) struct Index {
     removed: SeriesSet,
     /// Removed series whose labels are still in memory, until the index is rebuilt.
     stale: SeriesSet,
+    /// How often it was rebuilt. Each time, names and pairs get other ids.
+    rebuilds: u64,
     regexes: RegexCache,
     interner: SeriesInterner,
 }
@@ -159,6 +160,7 @@ impl Index {
 
     /// Finishes a copy by taking over the state that is not per series.
     pub fn finish_copy(&mut self, from: &mut Self, gone: &SeriesSet) {
+        self.rebuilds = from.rebuilds + 1;
         self.metric_next = from.metric_next;
         self.active = std::mem::take(&mut from.active);
         self.removed = std::mem::take(&mut from.removed);
@@ -214,11 +216,6 @@ impl Index {
     fn text_of(&self, pair: PairId) -> (&Arc<str>, &Arc<str>) {
         let pair = self.pairs.pair(pair);
         (&self.pairs.name(pair.name).text, &pair.value)
-    }
-
-    /// The labels of many series.
-    pub fn label_table(&self, series: &[SeriesId]) -> LabelTable {
-        LabelTable::of(self, series)
     }
 
     /// Appends the canonical label bytes of a series.
@@ -314,11 +311,12 @@ impl Index {
         any
     }
 
-    /// Bytes of memory, roughly.
+    /// Bytes of memory, roughly. Every request for `/metrics` asks for it, so it does not visit the postings.
     pub fn memory_bytes(&self) -> usize {
+        let postings = self.lists.len() * size_of::<u16>();
         let lists = (self.ends.capacity() + self.lists.capacity() + self.metric_of.capacity()) * 4;
         let days: usize = self.active.values().map(SeriesSet::memory_bytes).sum();
-        self.pairs.memory_bytes() + lists + days
+        self.pairs.label_bytes() + postings + lists + days
     }
 
     /// An estimate in constant time, which includes what the node keeps for each series outside of the index.

@@ -269,14 +269,7 @@ impl LabelPairs {
         values.map(|(value, id)| (&**value, *id)).take_while(move |(value, _)| value.starts_with(prefix))
     }
 
-    /// Bytes of memory, roughly: texts with their counters, tables, sorted values, postings.
-    pub fn memory_bytes(&self) -> usize {
-        let postings: usize = self.pairs.iter().map(|pair| pair.posting.memory_bytes()).sum();
-        let names: usize = self.names.iter().map(|name| name.series.memory_bytes() + name.pairs.capacity() * 4).sum();
-        self.label_bytes() + postings + names
-    }
-
-    /// The same without the series in the postings, in constant time.
+    /// Bytes of memory, roughly: texts with their counters, tables, sorted values, and postings without their series. In constant time.
     pub fn label_bytes(&self) -> usize {
         /// Nodes are about half full when values come in order.
         const TREE_ENTRY_BYTES: usize = 50;

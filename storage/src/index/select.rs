@@ -7,7 +7,7 @@
 //! Patterns come last, in their order, and only a value of a remaining series can make a query miss its deadline at once. Otherwise its
 //! error would tell a tenant about the values of other tenants.
 
-use std::ops::{Deref, RangeInclusive};
+use std::ops::{Bound, Deref, RangeInclusive};
 use std::sync::Arc;
 
 use model::matcher::{MatchOp, Matcher, Shape};
@@ -135,14 +135,17 @@ impl Index {
         SeriesSet::of(&series.collect::<Vec<_>>())
     }
 
-    /// As `active_of`, sorted as sealed chunks are: by metric, then by series number.
-    pub fn select(&self, matching: SeriesSet, start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
-        let mut series = self.active_of(matching, start_ms, end_ms).to_vec();
-        let metric_of = self.metrics();
-        if !series.is_sorted_by_key(|&id| metric_of[id as usize]) {
-            series.sort_by_key(|&id| (metric_of[id as usize], id));
+    /// As `active_of`, sorted as sealed chunks are: by metric, then by series number. Drops `index` before it sorts.
+    pub fn select(index: impl Deref<Target = Index>, matching: SeriesSet, start_ms: i64, end_ms: i64) -> Vec<SeriesId> {
+        let series = index.active_of(matching, start_ms, end_ms).to_vec();
+        let metric_of = index.metrics();
+        if series.is_sorted_by_key(|&id| metric_of[id as usize]) {
+            return series;
         }
-        series
+        let mut keyed = Vec::from_iter(series.into_iter().map(|id| (metric_of[id as usize], id)));
+        drop(index);
+        keyed.sort_by_key(|(metric, _)| *metric);
+        keyed.iter().map(|(_, id)| *id).collect()
     }
 
     /// The series active on any day of the range; `None` when that is all of them.
@@ -206,15 +209,39 @@ pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: i
 
 /// The values of a label that any of `series` has, until the deadline of `matcher`.
 fn values_in_steps<I: Deref<Target = Index>>(series: &SeriesSet, name: &str, matcher: &Matcher, lock: impl Fn() -> I) -> Vec<Arc<str>> {
-    let Some(name) = lock().pairs.name_id(name) else { return Vec::new() };
-    let (all, mut values) = (lock().pairs.name(name).pairs.clone(), Vec::new());
-    for some in all.chunks(VALUES_AT_ONCE).take_while(|_| !matcher.is_overdue()) {
+    let (mut cursor, mut values) = (ValueCursor::new(name), Vec::new());
+    while !cursor.has_ended && !matcher.is_overdue() {
         matcher.checkpoint();
-        let index = lock();
-        let pairs = some.iter().map(|pair| index.pairs.pair(*pair));
-        values.extend(pairs.filter(|pair| pair.posting.intersects(series)).map(|pair| Arc::clone(&pair.value)));
+        cursor.advance(&lock(), VALUES_AT_ONCE, |value, posting| values.extend(posting.intersects(series).then(|| Arc::clone(value))));
     }
     values
+}
+
+/// A position among the values of a label that stays valid while the index is unlocked. A [`NameId`] or a [`PairId`] does not: the index
+/// may be rebuilt with other ids.
+pub(super) struct ValueCursor<'a> {
+    name: &'a str,
+    after: Option<Arc<str>>,
+    pub has_ended: bool,
+}
+
+impl<'a> ValueCursor<'a> {
+    pub fn new(name: &'a str) -> Self {
+        Self { name, after: None, has_ended: false }
+    }
+
+    /// Visits the next `count` values, in sorted order.
+    pub fn advance(&mut self, index: &Index, count: usize, mut visit: impl FnMut(&Arc<str>, &Posting)) {
+        let (mut last, mut visited) = (None, 0);
+        if let Some(name) = index.pairs.name_id(self.name) {
+            let from = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            for (value, pair) in index.pairs.name(name).values.range::<str, _>((from, Bound::Unbounded)).take(count) {
+                visit(value, &index.pairs.pair(*pair).posting);
+                (last, visited) = (Some(value), visited + 1);
+            }
+        }
+        (self.after, self.has_ended) = (last.cloned(), visited < count);
+    }
 }
 
 /// Filters series by matchers that run no pattern.

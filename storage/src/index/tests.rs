@@ -92,7 +92,7 @@ proptest! {
         let expected: Vec<&LabelSet> = sets.iter().filter(there).map(|(labels, _)| labels).collect();
         // Ask twice: the second time the regex cache answers.
         for _ in 0..2 {
-            let selected = index.select(index.matching(&matchers), start, end);
+            let selected = Index::select(&index, index.matching(&matchers), start, end);
             let mut ids: Vec<u32> = selected.clone();
             ids.sort_unstable();
             let naive = sets.iter().enumerate().filter(|(_, set)| there(set)).map(|(id, _)| id as u32);
@@ -101,21 +101,21 @@ proptest! {
         }
         let resolved = Matcher::without_patterns(&matchers, |name| index.all_values(name));
         prop_assert!(!resolved.iter().any(Matcher::runs_pattern));
-        prop_assert_eq!(index.select(index.matching(&resolved), start, end), index.select(index.matching(&matchers), start, end));
+        prop_assert_eq!(Index::select(&index, index.matching(&resolved), start, end), Index::select(&index, index.matching(&matchers), start, end));
         prop_assert_eq!(matching_in_steps(&matchers, || &index).to_vec(), index.matching(&matchers).to_vec());
         let many: Vec<Matcher> = matchers.iter().cycle().take(300).cloned().collect();
         prop_assert_eq!(matching_in_steps(&many, || &index).to_vec(), index.matching(&matchers).to_vec());
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
-        prop_assert_eq!(texts(&index.label_names(matching(&index, &matchers), start, end, usize::MAX).sorted()), names);
+        prop_assert_eq!(texts(&Index::label_names(|| &index, matching(&index, &matchers), start, end, usize::MAX)), names);
         let mut values: Vec<String> = expected.iter().filter_map(|labels| labels.get("a").cloned()).collect();
         values.sort_unstable();
         values.dedup();
-        prop_assert_eq!(texts(&index.label_values("a", matching(&index, &matchers), start, end, usize::MAX).sorted()), values.clone());
-        let one = index.label_values("a", matching(&index, &matchers), start, end, 1).sorted();
+        prop_assert_eq!(texts(&Index::label_values(|| &index, "a", matching(&index, &matchers), start, end, usize::MAX)), values.clone());
+        let one = Index::label_values(|| &index, "a", matching(&index, &matchers), start, end, 1);
         prop_assert_eq!(texts(&one), values.iter().take(1).cloned().collect::<Vec<_>>());
-        let counts = index.label_value_counts("a", matching(&index, &matchers), start, end);
+        let counts = Index::label_value_counts(|| &index, "a", matching(&index, &matchers), start, end);
         let with = |value: &str| expected.iter().filter(|labels| labels.get("a").is_some_and(|found| found == value)).count() as u64;
         let naive: Vec<(Arc<str>, u64)> = values.iter().map(|value| (value.as_str().into(), with(value))).collect();
         prop_assert_eq!(counts, naive);
@@ -171,7 +171,7 @@ proptest! {
             [(MatchOp::Equal, value.as_str()), (MatchOp::NotEqual, value), (MatchOp::Regex, ".+")].map(|(op, value)| [Matcher::new(op, name.as_str(), value).unwrap()])
         });
         let matchers: Vec<_> = matchers.collect();
-        let answers = |index: &Index| matchers.iter().map(|matcher| index.select(index.matching(matcher), 0, 1)).collect::<Vec<_>>();
+        let answers = |index: &Index| matchers.iter().map(|matcher| Index::select(index, index.matching(matcher), 0, 1)).collect::<Vec<_>>();
         let expected = answers(&index);
         let mut copy = Index::default();
         copy.copy_series(&index, half.min(index.len()), &gone);
@@ -268,10 +268,10 @@ fn values_that_come_later_are_found_by_a_remembered_pattern() {
     let matcher = [Matcher::new(MatchOp::Regex, "a", ".*x").unwrap()];
     index.adder().add(&canonical(&one("1x")));
     index.mark_active(0, one_series(0));
-    assert_eq!(index.select(index.matching(&matcher), i64::MIN, i64::MAX), [0]);
+    assert_eq!(Index::select(&index, index.matching(&matcher), i64::MIN, i64::MAX), [0]);
     index.adder().add(&canonical(&one("2x")));
     index.adder().add(&canonical(&one("2y")));
-    assert_eq!(index.select(index.matching(&matcher), i64::MIN, i64::MAX), [0, 1]);
+    assert_eq!(Index::select(&index, index.matching(&matcher), i64::MIN, i64::MAX), [0, 1]);
 }
 
 #[test]
@@ -285,10 +285,10 @@ fn expired_series_are_not_listed() {
     index.mark_active(2, one_series(2));
     assert!(index.forget_days_before(2) && !index.forget_days_before(2));
     let ever = (0, 100 * DAY_MS);
-    assert_eq!(texts(&index.label_names(None, ever.0, ever.1, 3).sorted()), ["__name__", "both", "young"]);
-    assert_eq!(texts(&index.label_names(None, ever.0, ever.1, 2).sorted()), ["__name__", "both"]);
-    assert_eq!(index.select(index.matching(&[Matcher::equal("__name__", "m")]), ever.0, ever.1), [1, 2]);
-    assert!(index.label_values("old", None, ever.0, ever.1, usize::MAX).sorted().is_empty());
+    assert_eq!(texts(&Index::label_names(|| &index, None, ever.0, ever.1, 3)), ["__name__", "both", "young"]);
+    assert_eq!(texts(&Index::label_names(|| &index, None, ever.0, ever.1, 2)), ["__name__", "both"]);
+    assert_eq!(Index::select(&index, index.matching(&[Matcher::equal("__name__", "m")]), ever.0, ever.1), [1, 2]);
+    assert!(Index::label_values(|| &index, "old", None, ever.0, ever.1, usize::MAX).is_empty());
     assert_eq!((index.count(None, ever.0, ever.1), index.count(None, i64::MIN, i64::MAX)), (2, 2));
 }
 
@@ -301,18 +301,23 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
         index.mark_active(0, one_series(series));
     }
     // 100 series for 200 values: by way of the series. 400 series: by way of the values.
-    let few = index.label_values("pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, usize::MAX).sorted();
+    let few = Index::label_values(|| &index, "pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, usize::MAX);
     let naive: std::collections::BTreeSet<String> =
         (0..400).filter(|series| series % 4 == 1).map(|series| format!("p{}", series % 200)).collect();
     assert_eq!(texts(&few), naive.into_iter().collect::<Vec<_>>());
     assert_eq!(
-        index
-            .label_values("pod", matching(&index, &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()]), 0, 0, usize::MAX)
-            .sorted()
-            .len(),
+        Index::label_values(
+            || &index,
+            "pod",
+            matching(&index, &[Matcher::new(MatchOp::Regex, "__name__", "m.*").unwrap()]),
+            0,
+            0,
+            usize::MAX
+        )
+        .len(),
         200
     );
-    assert_eq!(index.label_values("pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, 3).sorted(), few[..3]);
+    assert_eq!(Index::label_values(|| &index, "pod", matching(&index, &[Matcher::equal("__name__", "m1")]), 0, 0, 3), few[..3]);
 }
 
 /// Prints how long listings take over a million series: 1000 metrics, 100 000 pods, 50 jobs.
@@ -342,13 +347,13 @@ fn a_million_series_are_listed_in_no_time() {
     ];
     for (what, matchers, (start, end)) in questions {
         let begin = std::time::Instant::now();
-        let names = index.label_names(matching(&index, matchers), start, end, usize::MAX).sorted().len();
+        let names = Index::label_names(|| &index, matching(&index, matchers), start, end, usize::MAX).len();
         let took_names = begin.elapsed();
         let begin = std::time::Instant::now();
-        let pods = index.label_values("pod", matching(&index, matchers), start, end, usize::MAX).sorted().len();
+        let pods = Index::label_values(|| &index, "pod", matching(&index, matchers), start, end, usize::MAX).len();
         let took_pods = begin.elapsed();
         let begin = std::time::Instant::now();
-        let first = index.label_values("__name__", matching(&index, matchers), start, end, 10).sorted().len();
+        let first = Index::label_values(|| &index, "__name__", matching(&index, matchers), start, end, 10).len();
         println!("{what}: {names} names {took_names:?}, {pods} pods {took_pods:?}, {first} first metrics {:?}", begin.elapsed());
     }
 }
@@ -381,4 +386,42 @@ fn another_tenants_values_make_no_pattern_miss_its_deadline() {
     };
     assert_eq!(misses("b|c", "sec"), [true; 2], "the pattern must be too slow for this value, or this tests nothing");
     assert_eq!([misses("a|c", "sec"), misses("a.*", "sec"), misses("a|c", "other")], [[false; 2]; 3]);
+}
+
+/// 9000 series, of which 4000 repeat the values of others. The first ten are removed. Also returns the index as it is after a rebuild.
+fn before_and_after_rebuild() -> [Index; 2] {
+    let labels =
+        |number: u32| LabelSet::from([(format!("{number:04}"), "x".to_owned()), ("pod".to_owned(), format!("{:04}", number % 5000))]);
+    let (series, gone) = (Vec::from_iter((0..9000).map(labels)), SeriesSet::below(10));
+    let [mut before, mut old, mut after] = [index_of(&series), index_of(&series), Index::default()];
+    for index in [&mut before, &mut old] {
+        index.mark_active(0, 0..9000);
+        index.remove(&gone);
+    }
+    after.copy_series(&old, old.len(), &gone);
+    after.finish_copy(&mut old, &gone);
+    [before, after]
+}
+
+#[test]
+fn the_index_may_be_rebuilt_between_two_steps() {
+    let indexes = before_and_after_rebuild();
+    let pods = |numbers: std::ops::Range<u32>| Vec::from_iter(numbers.map(|number| format!("{number:04}")));
+    for rebuilt_at in 1..10 {
+        let lock = || {
+            let (locks, indexes) = (Cell::new(0), &indexes);
+            move || &indexes[usize::from(locks.replace(locks.get() + 1) >= rebuilt_at)]
+        };
+        let selected = matching_in_steps(&[Matcher::new(MatchOp::Regex, "pod", ".*5").unwrap()], lock());
+        assert_eq!(selected.to_vec(), Vec::from_iter((15..9000).step_by(10)));
+        let values = |matching, limit| texts(&Index::label_values(lock(), "pod", matching, i64::MIN, i64::MAX, limit));
+        let few = || Some(SeriesSet::of(&Vec::from_iter((10..2400).chain(5010..7400))));
+        assert_eq!((values(None, usize::MAX), values(None, 3000)), (pods(0..5000), pods(0..3000)));
+        assert_eq!((values(few(), usize::MAX), values(few(), 5)), (pods(10..2400), pods(10..15)));
+        assert_eq!(texts(&Index::label_names(lock(), None, i64::MIN, i64::MAX, 8990)), pods(10..9000));
+        let table = LabelTable::of(lock(), &Vec::from_iter(10..9000));
+        assert!((0..table.ids.len()).map(|at| Some(table.labels_at(at))).eq((10..9000).map(|id| indexes[0].labels(id))));
+        let counts = Index::label_value_counts(lock(), "pod", few(), i64::MIN, i64::MAX);
+        assert_eq!(counts, Vec::from_iter(pods(10..2400).into_iter().map(|pod| (Arc::from(pod), 2))));
+    }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use model::matcher::{Matcher, RegexDeadline};
 
-use crate::index::{Index, matching_in_steps};
+use crate::index::matching_in_steps;
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
 
@@ -17,13 +17,18 @@ use crate::shard::state::ShardState;
 const LOCKED_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl ShardState {
-    /// The result of `read` for the series that pass all matchers; it gets `None` if there is no matcher.
-    pub(super) fn read_index<R>(&self, matchers: &[Matcher], read: impl FnOnce(&Index, Option<SeriesSet>) -> R) -> R {
-        let matching = (!matchers.is_empty()).then(|| self.matching(matchers));
-        read(&self.series.index(), matching)
+    /// See [`crate::Shard::count`].
+    pub(super) fn count_matching(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
+        let matching = self.matching_if_any(matchers);
+        self.series.index().count(matching, start_ms, end_ms)
     }
 
-    /// See [`Index::matching`].
+    /// `None` if there is no matcher.
+    pub(super) fn matching_if_any(&self, matchers: &[Matcher]) -> Option<SeriesSet> {
+        (!matchers.is_empty()).then(|| self.matching(matchers))
+    }
+
+    /// See [`crate::index::Index::matching`].
     pub(super) fn matching(&self, matchers: &[Matcher]) -> SeriesSet {
         Matcher::analyze(matchers);
         if matchers.first().is_some_and(Matcher::is_overdue) {

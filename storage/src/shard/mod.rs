@@ -35,7 +35,7 @@ use model::needs::Needs;
 use crate::exemplar::{Exemplar, Metadata};
 use crate::fault::{Result, StorageError};
 use crate::head::{BLOCK_BYTES, HeadExtent};
-use crate::index::{DAY_MS, LabelTable, day_of};
+use crate::index::{DAY_MS, Index, LabelTable, day_of};
 use crate::labels::{self, SeriesHash, SeriesId, ShardId};
 use crate::rollup::Resolution;
 use crate::series_set::SeriesSet;
@@ -186,7 +186,7 @@ impl Shard {
     pub fn select(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Result<Vec<SeriesId>> {
         let state = self.state();
         let matching = state.matching(matchers);
-        Ok(state.series.index().select(matching, start_ms, end_ms))
+        Ok(Index::select(state.series.index(), matching, start_ms, end_ms))
     }
 
     /// The labels of a series; `None` when there is no such series.
@@ -197,35 +197,36 @@ impl Shard {
     /// Calls `take` with the labels of a series, by name, without copying them: cheaper than `labels` where
     /// they go into another form anyway. `None` when there is no such series. `take` must not use the shard.
     pub fn labels_with<R>(&self, series: SeriesId, take: impl FnOnce(&mut dyn Iterator<Item = (&Arc<str>, &Arc<str>)>) -> R) -> Option<R> {
-        let state = self.state();
-        let index = state.series.index();
-        let mut labels = index.labels_iter(series)?;
-        Some(take(&mut labels))
+        Some(take(&mut self.state().series.index().labels_iter(series)?))
     }
 
-    /// The labels of many series under one lock, with each distinct label stored once; series that do not exist are left out.
+    /// The labels of many series, with each distinct label stored once; series that do not exist are left out.
     pub fn label_table(&self, series: &[SeriesId]) -> LabelTable {
-        self.state().series.index().label_table(series)
+        let state = self.state();
+        LabelTable::of(|| state.series.index(), series)
     }
 
     /// The first `limit` names of labels of the series that pass all matchers (of all series without any), sorted.
     pub fn label_names(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matching| index.label_names(matching, start_ms, end_ms, limit)).sorted()
+        let state = self.state();
+        Index::label_names(|| state.series.index(), state.matching_if_any(matchers), start_ms, end_ms, limit)
     }
 
     /// The first `limit` values of a label of the series that pass all matchers (of all series without any), sorted.
     pub fn label_values(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64, limit: usize) -> Vec<Arc<str>> {
-        self.state().read_index(matchers, |index, matching| index.label_values(name, matching, start_ms, end_ms, limit)).sorted()
+        let state = self.state();
+        Index::label_values(|| state.series.index(), name, state.matching_if_any(matchers), start_ms, end_ms, limit)
     }
 
     /// Values of a label as `label_values`, each with how many of the series have it.
     pub fn label_value_counts(&self, name: &str, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> Vec<(Arc<str>, u64)> {
-        self.state().read_index(matchers, |index, matching| index.label_value_counts(name, matching, start_ms, end_ms))
+        let state = self.state();
+        Index::label_value_counts(|| state.series.index(), name, state.matching_if_any(matchers), start_ms, end_ms)
     }
 
     /// How many series pass all matchers and received samples on a day of `start_ms..=end_ms`.
     pub fn count(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
-        self.state().read_index(matchers, |index, matching| index.count(matching, start_ms, end_ms))
+        self.state().count_matching(matchers, start_ms, end_ms)
     }
 
     /// The extent of the samples that are only in memory. Visits every series.
@@ -240,9 +241,7 @@ impl Shard {
 
     /// The sealed tables, oldest first.
     pub fn tables(&self) -> Vec<TableInfo> {
-        let state = self.state();
-        let tables = state.tables.list();
-        tables.all().map(|table| table.info()).collect()
+        self.state().tables.list().all().map(|table| table.info()).collect()
     }
 
     /// A reader of samples.
@@ -290,7 +289,7 @@ impl Shard {
 
     /// The metadata of one metric, or of all by name; for each the latest entry first.
     pub fn metadata(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
-        self.state().exemplars.lock().metadata.entries(metric)
+        self.state().metadata(metric)
     }
 
     /// How many series there are.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::exemplar::Metadata;
 use crate::exemplars::ExemplarsAndMetadata;
 use crate::fault::{Result, StorageError};
 use crate::head::{Head, HeadSamples};
@@ -120,6 +121,21 @@ pub struct ShardStats {
 }
 
 impl ShardState {
+    /// See [`crate::Shard::metadata`]. Every write needs the lock, so it is released between a few metrics.
+    pub fn metadata(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
+        if let Some(metric) = metric {
+            return self.exemplars.lock().metadata.entries(metric);
+        }
+        let mut all: Vec<Arc<Metadata>> = Vec::new();
+        loop {
+            let next = self.exemplars.lock().metadata.entries_after(all.last().map(|last| &*last.metric));
+            if next.is_empty() {
+                return all;
+            }
+            all.extend(next);
+        }
+    }
+
     /// Loads what is on disk for this owner; nothing, for a new one.
     pub fn load(db: Arc<StateDb>, owner: Owner) -> Result<Self> {
         let times_max = catalog::read_times_max(&db.rocks, owner)?;
