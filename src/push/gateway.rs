@@ -38,6 +38,8 @@ const CLOCK_WAIT_MS_MAX: i64 = 1000;
 /// Reading the head of a stored group costs about as much as parsing this many bytes.
 pub(super) const HEAD_BYTES: usize = 16;
 
+const TOO_BUSY: &str = "too many pushes under way; try again";
+
 const RULES: WriteRules =
     WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: true, may_be_ha_pair: false, has_linear_cost: false };
 
@@ -68,6 +70,8 @@ pub struct Gateway {
     places: Arc<FairSemaphore<Client>>,
     /// An optimization only: they avoid commits that would conflict.
     locks: Vec<Mutex<()>>,
+    /// Held from the last check of the quota to the commit, by a push that grows its group by more than [`keys::SMALL_GROWTH_BYTES`].
+    growth: Mutex<()>,
 }
 
 /// A change that is ready to be committed.
@@ -90,6 +94,7 @@ impl Gateway {
             decompressed_bytes_max: settings.ingest.decompressed_bytes,
             places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
+            growth: Mutex::new(()),
         })
     }
 
@@ -161,8 +166,7 @@ impl Gateway {
             self.writer.confirm_time(clock::Unconfirmed::now()).await?;
             let now_ms = clock::now_ms();
             let at_ms = now_ms.max(keys::round_ms(&kv, now_ms).max(keys::plausible_ms(stored.changed_ms, now_ms)) + 1);
-            let mut conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, keys::ROUND)];
-            let no_growth = store::unchanged(&kv, keys::GROWTH);
+            let conditions = vec![store::unchanged(&kv, &key), store::unchanged(&kv, keys::ROUND)];
             let bytes = stored.bytes as usize + pushed.bytes + kv.len() * HEAD_BYTES;
             let change = Change { settings: self.settings.clone(), request: Arc::clone(request), kv, key: key.clone(), at_ms };
             let shared = Arc::clone(&pushed);
@@ -175,13 +179,15 @@ impl Gateway {
                 }
                 result => result?,
             };
-            let mut changes = Vec::new();
-            if Head::of(&prepared.value).bytes > stored.bytes + keys::SMALL_GROWTH_BYTES {
-                conditions.push(no_growth);
-                changes.push(KvChange::Put { key: keys::GROWTH.to_owned(), value: Vec::new() });
-            }
-            changes.push(KvChange::Put { key: key.clone(), value: std::mem::take(&mut prepared.value) });
-            match store::write(&self.node, conditions, changes, deadline).await {
+            let value = std::mem::take(&mut prepared.value);
+            let head = Head::of(&value);
+            let put = KvChange::Put { key: key.clone(), value };
+            let committed = if head.bytes > stored.bytes + keys::SMALL_GROWTH_BYTES {
+                self.commit_growth(conditions, put, head, deadline).await
+            } else {
+                store::write(&self.node, conditions, vec![put], deadline).await
+            };
+            match committed {
                 Ok(version) => break (prepared, version, at_ms, memory),
                 Err(StoreError::Conflict(_)) if Instant::now() < deadline => {}
                 Err(error) => return Err(error.into()),
@@ -197,6 +203,25 @@ impl Gateway {
             tokio::time::sleep(Duration::from_millis(ahead_ms as u64)).await;
         }
         prepared.failure.map_or(Ok((report, prepared.earlier_push_time)), Err)
+    }
+
+    /// Commits a group that has grown to `head`. It is a conflict if other pushes have taken the room since it was prepared.
+    async fn commit_growth(
+        &self,
+        mut conditions: Vec<KvCondition>,
+        put: KvChange,
+        head: Head,
+        deadline: Instant,
+    ) -> Result<u64, StoreError> {
+        let (KvChange::Put { key, .. } | KvChange::Delete { key }) = &put;
+        let (key, growth_key, bytes_max) = (key.clone(), keys::growth_key(head.owner), self.settings.bytes_max);
+        let _locked = timeout_at(deadline, self.growth.lock()).await.map_err(|_| StoreError::Unavailable(TOO_BUSY.to_owned()))?;
+        let kv = store::read(&self.node, deadline).await?;
+        conditions.push(store::unchanged(&kv, &growth_key));
+        if work(&Client::Node, Some(kv.len() * HEAD_BYTES), move || keys::check_size_limit(&kv, &key, &head, bytes_max)).await.is_err() {
+            return Err(StoreError::Conflict(growth_key));
+        }
+        store::write(&self.node, conditions, vec![KvChange::Put { key: growth_key, value: Vec::new() }, put], deadline).await
     }
 
     /// A linearizable read of the store.
@@ -308,5 +333,5 @@ pub(super) async fn work<T: Send + 'static>(
 }
 
 fn too_busy() -> PushFailure {
-    PushFailure::Unavailable("too many pushes under way; try again".to_owned())
+    PushFailure::Unavailable(TOO_BUSY.to_owned())
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `tern/push/groups/HASH` | a group: [`super::group::Group::encode`] |
 //! | `tern/push/round` | the timestamp of the last round that has started, in milliseconds |
-//! | `tern/push/growth` | empty; large pushes update it by compare-and-swap, so that they cannot exceed the quota together |
+//! | `tern/push/growth/N` | empty; see [`growth_key`] |
 
 use raft::meta::kv::Kv;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -16,8 +16,7 @@ use crate::fairness::Client;
 
 pub const GROUPS: &str = "tern/push/groups/";
 pub const ROUND: &str = "tern/push/round";
-pub const GROWTH: &str = "tern/push/growth";
-/// A push that grows its group by less does not use [`GROWTH`].
+/// A push that grows its group by less does not use a [`growth_key`].
 pub const SMALL_GROWTH_BYTES: u64 = 64 << 10;
 
 /// A stored timestamp further in the future came from a wrong clock. Waiting for it would hide all groups.
@@ -28,6 +27,12 @@ const FREE_MULTIPLE: u64 = 3;
 /// The hash is seeded with the cluster's secret, so that collisions cannot be constructed.
 pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
     format!("{GROUPS}{:032x}", xxh3_128(&[secret, grouping.identity()].concat()))
+}
+
+/// An owner's large pushes update this key by compare-and-swap, so that they cannot exceed its share through several nodes at once. The
+/// keys are never deleted, so owners share 256 of them.
+pub fn growth_key(owner: u64) -> String {
+    format!("tern/push/growth/{}", owner % 256)
 }
 
 /// The timestamp of the last round; 0 before the first.
@@ -48,8 +53,7 @@ pub fn owner_of(client: &Client) -> u64 {
     }
 }
 
-/// Fails if the group under `key` would grow beyond its owner's share of `bytes_max`. A group that does not grow always fits. Concurrent
-/// pushes are serialized by [`GROWTH`].
+/// Fails if the group under `key` would grow beyond its owner's share of `bytes_max`. A group that does not grow always fits.
 pub fn check_size_limit(kv: &Kv, key: &str, new: &Head, bytes_max: usize) -> Result<(), PushFailure> {
     if kv.get(key).is_some_and(|entry| Head::of(&entry.value).bytes >= new.bytes) {
         return Ok(());

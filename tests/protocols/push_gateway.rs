@@ -205,6 +205,53 @@ async fn one_client_cannot_fill_the_store() -> TestResult {
     Ok(())
 }
 
+/// Series of 1 KB each.
+fn wide_series(count: usize) -> String {
+    (0..count).map(|number| format!("wide{{n=\"{number:01000}\"}} 1\n")).collect()
+}
+
+#[tokio::test]
+async fn concurrent_large_pushes_stay_within_the_quota() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &["--push-bytes-max", "1MiB", "--web-trusted-proxies", "127.0.0.0/8"]).await?;
+    for (nodes, senders) in [(3, 1), (1, 6)] {
+        let send =
+            |method: &'static str, series: usize| {
+                try_join_all((0..6).map(|number| {
+                    let (client, sender) = (cluster.client(1 + number % nodes), format!("10.0.0.{}", number % senders));
+                    async move {
+                        client.send(method, &format!("/metrics/job/{number}"), &[("x-forwarded-for", &sender)], wide_series(series)).await
+                    }
+                }))
+            };
+        let mut statuses = Vec::from_iter(send("PUT", 500).await?.iter().map(|answer| answer.status));
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 400, 400, 400, 400, 400], "{senders} clients through {nodes} nodes");
+        send("DELETE", 0).await?.iter().for_each(|answer| assert_eq!(answer.status, 202));
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_large_push_is_not_starved_by_the_growing_pushes_of_another_client() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--web-trusted-proxies", "127.0.0.0/8"]).await?;
+    let client = &cluster.client(1);
+    let busy = try_join_all((0..8).map(|group| async move {
+        for series in [80, 0].into_iter().cycle() {
+            push(client, "PUT", &format!("/busy{group}"), &wide_series(series)).await?;
+        }
+        anyhow::Ok(())
+    }));
+    let large: String = (0..40_000).map(|number| format!("large{{n=\"{number}\"}} 1\n")).collect();
+    let answer = tokio::select! {
+        ended = busy => anyhow::bail!("the other client has stopped: {ended:?}"),
+        answer = client.send("PUT", "/metrics/job/large", &[("x-forwarded-for", "10.0.0.1")], large) => answer?,
+    };
+    expect_status(&answer, 200);
+    cluster.finish()?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_series_of_two_groups_has_the_later_value_and_is_reported() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--push-interval", "100ms"]).await?;
