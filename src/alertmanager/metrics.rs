@@ -181,6 +181,8 @@ impl ManagerMetrics {
         page.counter("tern_alertmanager_dropped_total", help, stats.alerts_dropped);
         let help = "Alerts that were routed, and lacked quota or time for some of their groups or inhibition rules.";
         page.counter("tern_alertmanager_partly_routed_total", help, stats.partly_routed);
+        let help = "Alerts for which some silences were skipped, because matching took too long.";
+        page.counter("tern_alertmanager_silences_skipped_total", help, stats.silences_skipped);
         let Some(counts) = counts else { return };
         let by_state = |(state, count): (&str, usize)| (label_pair("state", state), count as f64);
         let alerts = [("active", counts.alerts_active), ("suppressed", counts.alerts_suppressed)];

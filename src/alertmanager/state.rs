@@ -187,6 +187,13 @@ impl ManagerState {
                  use fewer routes with continue, integrations or inhibit_rules"
             );
         }
+        if increments.silences_skipped > 0 {
+            tracing::warn!(
+                alerts = increments.silences_skipped,
+                "matching took too long, so some silences were skipped and do not mute these alerts; \
+                 expire silences with large regular expressions, or shorten the alerts' labels"
+            );
+        }
         self.context.metrics.add(increments);
         if !(0..OBSERVE_MS).contains(&(now_ms - self.observed_ms)) {
             self.observed_ms = now_ms;

@@ -178,7 +178,8 @@ impl Manager {
         {
             let Some(alert) = self.current.alerts.get(&fingerprint).map(|record| Arc::clone(&record.alert)) else { continue };
             // The alert was already accepted and cannot be rejected now. Silences beyond the step limit do not mute it.
-            let (positions, _) = self.silences_matching(&alert.labels);
+            let (positions, matched) = self.silences_matching(&alert.labels);
+            self.increments.silences_skipped += u64::from(matched.is_err());
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.silences = Some(positions);
             }
@@ -191,6 +192,10 @@ impl Manager {
         let result = self.current.silences.find(labels, &mut positions, &mut work);
         self.steps += work.steps_taken();
         // An overrun is the fault of the silences. The alert is kept, and those that were not tried do not mute it.
-        (positions, if work.has_overrun() { Ok(()) } else { result })
+        if result.is_err() && work.has_overrun() {
+            self.increments.silences_skipped += 1;
+            return (positions, Ok(()));
+        }
+        (positions, result)
     }
 }

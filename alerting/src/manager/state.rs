@@ -435,6 +435,8 @@ pub struct CounterIncrements {
     pub alerts_dropped: u64,
     /// Alerts that were routed, and lacked quota or time for some of their groups or inhibition rules.
     pub partly_routed: u64,
+    /// Alerts for which some silences were skipped, because matching took too long.
+    pub silences_skipped: u64,
 }
 
 impl CounterIncrements {
@@ -448,5 +450,6 @@ impl CounterIncrements {
         self.muted += more.muted;
         self.alerts_dropped += more.alerts_dropped;
         self.partly_routed += more.partly_routed;
+        self.silences_skipped += more.silences_skipped;
     }
 }

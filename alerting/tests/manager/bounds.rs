@@ -192,6 +192,18 @@ fn patterns_times_long_labels_are_refused_whichever_comes_last() {
 }
 
 #[test]
+fn a_new_leader_keeps_and_counts_an_alert_that_it_cannot_match_against_all_silences() {
+    let mut world = World::new(CONFIG);
+    let alerts = ["ab".repeat(30_000), "ab".to_owned()].map(|value| alert(&[("x", &value)], NEAR_MS));
+    assert_eq!(post(&mut world, Sender::client("a"), alerts), [""; 0]);
+    (0..2).for_each(|_| assert_eq!(mute(&mut world, &vec!["x=~.*a.*b.*"; 99].join(",")).0, 200));
+    assert_eq!(world.manager.take_increments().silences_skipped, 0);
+    world.commit();
+    world.fail_over();
+    assert_eq!((world.manager.alerts().count(), world.manager.take_increments().silences_skipped), (2, 1));
+}
+
+#[test]
 fn filters_on_receivers_are_charged() {
     let world =
         World::new(&format!("route: {{receiver: a}}\nreceivers: [{{name: a}}, {{name: b, labels: {{x: {}}}}}]", "b".repeat(500_000)));
