@@ -51,10 +51,9 @@ pub async fn take_turns<F: Future>(
     let mut connection = pin!(connection);
     loop {
         let permit = turns.acquire(address).await;
-        if activity.is_turn_over() {
-            // Yield while holding the permit, so that the runtime runs out of tasks and polls the other sockets.
-            tokio::task::yield_now().await;
-        }
+        // Yield while holding the permit, so that the runtime runs out of tasks and polls the other sockets. Before a first turn too:
+        // hundreds of connections can become ready together.
+        tokio::task::yield_now().await;
         activity.begin_turn(TURN_BYTES);
         *turn.lock() = permit.ok().map(Arc::new);
         let polled = futures::poll!(&mut connection);
@@ -137,8 +136,10 @@ mod tests {
             }
         };
         let mut serving = pin!(take_turns(&turns, IpAddr::from([192, 0, 2, 7]), &turn, &activity, connection));
-        assert!(futures::poll!(&mut serving).is_pending());
-        assert_eq!(read.load(Ordering::Relaxed), TURN_BYTES);
+        for turns_taken in 0..3 {
+            assert!(futures::poll!(&mut serving).is_pending());
+            assert_eq!(read.load(Ordering::Relaxed), turns_taken * TURN_BYTES);
+        }
         serving.await;
         assert_eq!(read.load(Ordering::Relaxed), bytes.len());
     }
@@ -183,5 +184,24 @@ mod tests {
         let [unread, other] = [(); 2].map(|()| Arc::new(Semaphore::new(OWN_RESPONSES)));
         let held: Vec<_> = std::iter::from_fn(|| respond(&unread)).collect();
         assert!(held.len() > OWN_RESPONSES && respond(&other).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_task_does_not_wait_for_the_first_turns_of_all_connections() {
+        let (turns, order) = (FairSemaphore::new(TURNS, usize::MAX), Arc::new(Mutex::new(Vec::new())));
+        let mut tasks = tokio::task::JoinSet::new();
+        for is_connection in (0..=400).map(|number| number < 400) {
+            let (turns, order) = (Arc::clone(&turns), Arc::clone(&order));
+            tasks.spawn(async move {
+                let work = async { order.lock().push(is_connection) };
+                match is_connection {
+                    true => take_turns(&turns, IpAddr::from([127, 0, 0, 1]), &Turn::default(), &Activity::begin(), work).await,
+                    false => work.await,
+                }
+            });
+        }
+        tasks.join_all().await;
+        let before = order.lock().iter().take_while(|is_connection| **is_connection).count();
+        assert!(before <= 2 * TURNS, "{before} connections were served first");
     }
 }
