@@ -13,7 +13,9 @@ impl PeerAddress {
     /// The address of the client: the last one in `X-Forwarded-For` that a trusted proxy has added, else that of the connection.
     pub fn client(self, headers: &HeaderMap, trusted_proxies: &[IpNet]) -> IpAddr {
         let lines = headers.get_all("x-forwarded-for").iter().rev();
-        let mut hops = lines.flat_map(|line| line.to_str().unwrap_or("").rsplit(',')).map(str::trim);
+        // Split before decoding: a proxy appends to whatever bytes its client has sent.
+        let mut hops =
+            lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(|hop| std::str::from_utf8(hop).unwrap_or("").trim());
         let mut address = self.0.ip().to_canonical();
         while trusted_proxies.iter().any(|network| network.contains(&address)) {
             let parse = |hop: &str| hop.parse().or_else(|_| hop.parse().map(|with_port: SocketAddr| with_port.ip())).ok();
@@ -42,5 +44,6 @@ mod tests {
         assert_eq!(client("127.0.1.1:1", &[]), "127.0.1.1");
         assert_eq!(client("[::ffff:127.0.1.1]:1", &["127.0.0.5", "127.0.0.4, 127.0.0.3:80, 127.0.1.2"]), "127.0.0.3");
         assert_eq!(client("127.0.1.1:1", &["127.0.0.2, unknown"]), "127.0.1.1");
+        assert_eq!(client("127.0.1.1:1", &["café, 127.0.0.2"]), "127.0.0.2");
     }
 }
