@@ -74,8 +74,10 @@ impl QueryHistory {
     /// Totals of the queries that finished within `age`, one per text and range length, in no order.
     pub fn since(&self, age: Duration) -> Vec<QueryTotals> {
         let mut sums: HashMap<(Arc<str>, u64), (u32, Duration)> = HashMap::new();
-        for record in self.records.lock().list.iter().rev().take_while(|record| record.ended.elapsed() <= age) {
-            let sum = sums.entry((Arc::clone(&record.text), record.range_seconds)).or_default();
+        // A copy, because hashing the texts takes long, and every query needs the lock when it ends.
+        let records = self.records.lock().list.clone();
+        for record in records.into_iter().rev().take_while(|record| record.ended.elapsed() <= age) {
+            let sum = sums.entry((record.text, record.range_seconds)).or_default();
             sum.0 += 1;
             sum.1 += record.took;
         }
