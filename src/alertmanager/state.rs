@@ -32,6 +32,12 @@ const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MA
 const STORE_BYTES_MAX: usize = TOTAL_BYTES_MAX - (4 << 20);
 /// The limit for direct receivers: addresses that rules name in `__notify__`. Each adds a route.
 const DIRECT_MAX: usize = 1000;
+/// An address is kept for this long after a batch has named it, because the batch's alerts reach the manager later, in parts.
+const DIRECT_KEPT_MS: u64 = 600_000;
+/// The minimum interval at which all alerts are scanned for addresses that none of them names.
+const DIRECT_SCAN_MS: u64 = 10_000;
+/// How many refused addresses of a batch are reported.
+const REFUSALS_MAX: usize = 10;
 /// The minimum interval at which the history scans all alerts.
 const OBSERVE_MS: i64 = 1000;
 
@@ -59,6 +65,9 @@ pub struct ManagerState {
     /// The addresses of direct receivers, by name.
     direct: BTreeMap<String, String>,
     direct_changed: bool,
+    /// When a batch last named each of them, and when unused ones were last looked for.
+    direct_named_ms: BTreeMap<String, i64>,
+    direct_scanned_ms: i64,
     full_warnings: RateLimitedLog,
 }
 
@@ -101,6 +110,8 @@ impl ManagerState {
             files,
             direct,
             direct_changed: false,
+            direct_named_ms: BTreeMap::new(),
+            direct_scanned_ms: i64::MIN,
             full_warnings: RateLimitedLog::default(),
         })
     }
@@ -133,46 +144,68 @@ impl ManagerState {
     /// addresses.
     pub fn batch_of_rules(&mut self, mut alerts: Vec<PostedAlert>, now_ms: i64) -> (Batch, Vec<String>) {
         let mut refusals = Vec::new();
-        let (mut is_new, mut names) = (false, BTreeMap::new());
+        let (mut added, mut names) = (Vec::new(), BTreeMap::new());
         for alert in &mut alerts {
             let Some(address) = alert.labels.find(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
             else {
                 continue;
             };
             // Once for each address, because a rule may have many alerts.
-            let name = names.entry(address.to_owned()).or_insert_with(|| self.add_direct(address).map_err(|cause| refusals.push(cause)));
+            let name = names
+                .entry(address.to_owned())
+                .or_insert_with(|| self.add_direct(address, &mut added, now_ms).map_err(|cause| refusals.push(cause)));
             match name {
-                Ok((name, added)) => {
-                    is_new |= *added;
+                Ok(name) => {
                     alert.labels.put(NOTIFY_LABEL, name.clone());
                 }
                 // The alert falls back to the routing tree, so that it is not lost.
                 Err(()) => drop(alert.labels.remove(NOTIFY_LABEL)),
             }
         }
-        if is_new {
-            self.reload(now_ms);
+        if !added.is_empty() {
+            refusals.extend(self.manager.add_direct(&added));
+            self.context.metrics.configured(self.manager.config());
+        }
+        if refusals.len() > REFUSALS_MAX {
+            let more = refusals.drain(REFUSALS_MAX..).len();
+            refusals.push(format!("{more} more addresses were refused"));
         }
         (Batch::new(Sender::RULES, alerts), refusals)
     }
 
-    /// Returns the name of an address's receiver, and whether it is new.
-    fn add_direct(&mut self, address: &str) -> Result<(String, bool), String> {
+    /// Returns the name of an address's receiver. A new address is appended to `added`.
+    fn add_direct(&mut self, address: &str, added: &mut Vec<String>, now_ms: i64) -> Result<String, String> {
         let name = direct_name(address);
-        if self.direct.contains_key(&name) {
-            return Ok((name, false));
+        if !self.direct.contains_key(&name) {
+            if self.direct.len() >= DIRECT_MAX && !self.remove_unused_direct(now_ms) {
+                let advice = "name a receiver of the configuration instead";
+                return Err(format!("notify {name:.200}: rules name {DIRECT_MAX} addresses already; {advice}"));
+            }
+            self.config.check_direct(address).map_err(|cause| format!("notify {name:.200}: {cause}"))?;
+            self.direct.insert(name.clone(), address.to_owned());
+            self.direct_changed = true;
+            added.push(address.to_owned());
         }
-        self.config.check_direct(address).map_err(|cause| format!("notify {name:.200}: {cause}"))?;
-        if self.direct.len() >= DIRECT_MAX {
-            let used: BTreeSet<&str> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.find(NOTIFY_LABEL)).collect();
-            self.direct.retain(|name, _| used.contains(name.as_str()));
+        self.direct_named_ms.insert(name.clone(), now_ms);
+        Ok(name)
+    }
+
+    /// Removes the addresses that no alert and no recent batch names. Returns whether there were any.
+    fn remove_unused_direct(&mut self, now_ms: i64) -> bool {
+        if now_ms.abs_diff(self.direct_scanned_ms) < DIRECT_SCAN_MS {
+            return false;
         }
-        if self.direct.len() >= DIRECT_MAX {
-            return Err(format!("notify {name}: rules name {DIRECT_MAX} addresses already; name a receiver of the configuration instead"));
+        self.direct_scanned_ms = now_ms;
+        self.direct_named_ms.retain(|_, named_ms| now_ms.abs_diff(*named_ms) < DIRECT_KEPT_MS);
+        let used: BTreeSet<&str> = self.manager.alerts().filter_map(|(_, alert)| alert.labels.find(NOTIFY_LABEL)).collect();
+        let before = self.direct.len();
+        self.direct.retain(|name, _| used.contains(name.as_str()) || self.direct_named_ms.contains_key(name));
+        if self.direct.len() == before {
+            return false;
         }
-        self.direct.insert(name.clone(), address.to_string());
         self.direct_changed = true;
-        Ok((name, true))
+        self.reload(now_ms);
+        true
     }
 
     /// Flushes the groups that are due. Retention uses `certain_ms`, a lower bound of the current time.
@@ -463,5 +496,42 @@ mod tests {
         let refusals = post(&mut state, vec![alert("me@example.org")], 1_000);
         assert!(refusals[0].contains("smtp_smarthost"), "{refusals:?}");
         assert_eq!(state.manager.alerts().count(), 1);
+    }
+
+    fn to_addresses(numbers: std::ops::Range<usize>) -> Vec<PostedAlert> {
+        numbers.map(|number| alert(&format!("http://hooks.test/{number}"))).collect()
+    }
+
+    #[test]
+    fn addresses_beyond_the_limit_do_not_displace_those_of_unfinished_batches() {
+        let mut state = state();
+        let (mut unfinished, _) = state.batch_of_rules(to_addresses(0..500), 1_000);
+        let refusals = post(&mut state, to_addresses(500..DIRECT_MAX + 50), 1_000);
+        assert_eq!(refusals.last().map(String::as_str), Some("40 more addresses were refused"));
+        while !unfinished.is_done() {
+            state.manager.take_part(&mut unfinished, 1_000);
+        }
+        assert_eq!(state.tick(31_000, 31_000).iter().filter(|sent| sent.receiver.contains("hooks.test")).count(), DIRECT_MAX);
+    }
+
+    #[test]
+    fn addresses_without_alerts_make_room_for_new_ones() {
+        let mut state = state();
+        post(&mut state, to_addresses(0..1), 1_000);
+        drop(state.batch_of_rules(to_addresses(1..DIRECT_MAX), 1_000));
+        assert_eq!(post(&mut state, vec![alert("http://new.test/")], 700_000), Vec::<String>::new());
+        assert_eq!(state.manager.config().receivers.len(), state.config.receivers.len() + 2);
+        assert!(state.tick(731_000, 731_000).iter().any(|sent| sent.receiver.contains("new.test")));
+    }
+
+    #[test]
+    fn a_new_address_routes_no_other_alert_again() {
+        let mut state = state();
+        post(&mut state, to_addresses(0..100), 1_000);
+        let before = state.manager.steps();
+        post(&mut state, to_addresses(100..101), 1_000);
+        assert!(state.manager.steps() - before < before / 50);
+        let receivers = BTreeSet::from_iter(state.tick(31_000, 31_000).into_iter().map(|sent| sent.receiver));
+        assert_eq!(receivers, (0..101).map(|number| direct_name(&format!("http://hooks.test/{number}"))).collect());
     }
 }

@@ -126,6 +126,15 @@ impl Manager {
         self.regroup(now_ms);
     }
 
+    /// Adds receivers for addresses, and returns the errors of [`Config::add_direct`]. Unlike a reload it routes no alert again: their
+    /// routes come last in the tree, so all others keep their indexes.
+    pub fn add_direct(&mut self, addresses: &[String]) -> Vec<String> {
+        let config = Arc::make_mut(&mut self.current.setup.config);
+        let errors = addresses.iter().filter_map(|address| config.add_direct(address).err()).collect();
+        self.current.tree = Arc::new(RoutingTree::new(config));
+        errors
+    }
+
     pub fn config(&self) -> &Config {
         &self.current.setup.config
     }
