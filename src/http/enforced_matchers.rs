@@ -4,7 +4,8 @@
 //! A series must match all filters. VictoriaMetrics accepts a match of any one, but a node cannot distinguish a proxy's filter from one
 //! that the client added, so here another filter can only narrow the result.
 //!
-//! They go before a selector's own matchers, in the order of the request: storage tries a pattern only on what the earlier ones have left.
+//! They go before a selector's own matchers, and those of the URL, where a proxy puts its own, before those of a form. Storage tries a
+//! pattern only on what the earlier ones have left.
 
 use axum::http::Uri;
 use formats::url_labels::extra_label;
@@ -36,7 +37,7 @@ const MATCHER_BYTES: usize = 128;
 pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
     let mut matchers = Vec::new();
     let mut patterns = PatternBudget::default();
-    for (name, text) in params.iter().filter(|(name, _)| PARAMETERS.contains(name)) {
+    for (name, text) in params.url_first().filter(|(name, _)| PARAMETERS.contains(name)) {
         if name == "extra_label" {
             let (name, value) = extra_label(text).map_err(|problem| Failure::parameter("extra_label", problem))?;
             matchers.push(Matcher::equal(name, value));

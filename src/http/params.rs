@@ -25,6 +25,8 @@ const FIELD_BYTES_MAX: usize = 512 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Params {
     pairs: Arc<Vec<(String, String)>>,
+    /// How many of them come from the form.
+    form_fields: usize,
     /// The first field that failed to parse. Go skips such a field and lets the handler decide.
     broken: Option<String>,
 }
@@ -32,7 +34,7 @@ pub struct Params {
 impl Params {
     /// The parameters of a URL's query alone.
     pub fn from_query(query: &str) -> Params {
-        Params::read(&[query.as_bytes()])
+        Params::read(b"", query.as_bytes())
     }
 
     /// The parameters of the form, if the request has one, and of the URL.
@@ -46,7 +48,7 @@ impl Params {
         if fields > FIELDS_MAX {
             return Err(Failure::bad_data(format!("more than {FIELDS_MAX} parameters")));
         }
-        let params = Params::read(&[form, query]);
+        let params = Params::read(form, query);
         let is_promql = |name: &str| matches!(name, "query" | "expr") || name.starts_with("match") || name.starts_with("extra_filters");
         if let Some((name, _)) = params.iter().find(|(name, value)| name.len() + value.len() > FIELD_BYTES_MAX && !is_promql(name)) {
             return Err(Failure::bad_data(format!("the parameter {name:.100} is longer than {FIELD_BYTES_MAX} bytes")));
@@ -55,24 +57,31 @@ impl Params {
     }
 
     /// Parses the fields of `a=1&b=%20`. Invalid UTF-8 is replaced, and then matches nothing.
-    fn read(parts: &[&[u8]]) -> Params {
-        let (mut pairs, mut broken) = (Vec::new(), None);
-        let fields = parts.iter().flat_map(|encoded| encoded.split(|&byte| byte == b'&'));
-        for field in fields.filter(|field| !field.is_empty()) {
-            let equals = field.iter().position(|&byte| byte == b'=').unwrap_or(field.len());
-            match (decode_component(&field[..equals]), decode_component(field.get(equals + 1..).unwrap_or(b""))) {
-                (Ok(name), Ok(value)) => pairs.push((name, value)),
-                (Err(escape), _) | (_, Err(escape)) => {
-                    broken.get_or_insert_with(|| format!("invalid URL escape {escape:?}"));
+    fn read(form: &[u8], query: &[u8]) -> Params {
+        let (mut pairs, mut form_fields, mut broken) = (Vec::new(), 0, None);
+        for encoded in [form, query] {
+            form_fields = pairs.len();
+            for field in encoded.split(|&byte| byte == b'&').filter(|field| !field.is_empty()) {
+                let equals = field.iter().position(|&byte| byte == b'=').unwrap_or(field.len());
+                match (decode_component(&field[..equals]), decode_component(field.get(equals + 1..).unwrap_or(b""))) {
+                    (Ok(name), Ok(value)) => pairs.push((name, value)),
+                    (Err(escape), _) | (_, Err(escape)) => {
+                        broken.get_or_insert_with(|| format!("invalid URL escape {escape:?}"));
+                    }
                 }
             }
         }
-        Params { pairs: Arc::new(pairs), broken }
+        Params { pairs: Arc::new(pairs), form_fields, broken }
     }
 
     /// All names with their values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Like [`Self::iter`], but those of the URL come first.
+    pub fn url_first(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.iter().skip(self.form_fields).chain(self.iter().take(self.form_fields))
     }
 
     /// Fails if a field could not be parsed. For calls that must see every parameter.
@@ -222,6 +231,7 @@ mod tests {
         let params = Params::of_request(&request.into_parts().0, b"match%5B%5D=%7Bjob%3D%22a+b%22%7D&limit=7").expect("valid");
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["{job=\"a b\"}", "up"]);
         assert_eq!(params.limit("limit").expect("number"), Some(7));
+        assert_eq!(params.url_first().map(|(_, value)| value).collect::<Vec<_>>(), ["up", "5", "{job=\"a b\"}", "7"]);
     }
 
     #[test]
