@@ -15,7 +15,7 @@ use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::query_slots::QuerySlots;
-use super::running_step::{GroupPermits, RunningStep, copied_bytes, histogram_size};
+use super::running_step::{GroupPermits, RunningGroup, RunningStep, copied_bytes, histogram_size};
 use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::unwritten::{Unwritten, has_in_templates};
@@ -112,7 +112,7 @@ impl Evaluator {
         metrics: &GroupMetrics,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written, began) = (Unwritten::default(), WrittenSeries::default(), Instant::now());
+        let (mut unwritten, mut written, running) = (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits));
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
@@ -126,7 +126,7 @@ impl Evaluator {
             }
             let start = Instant::now();
             let is_available =
-                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, began), (&mut outcome, &mut unwritten)).await;
+                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, &running), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -165,21 +165,24 @@ impl Evaluator {
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, since, began): (i64, Instant, Instant),
+        (eval_ms, since, running): (i64, Instant, &RunningGroup<'_>),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = eval_ms - group.group.query_offset_ms;
-        let result = self.query(RuleQuery::of(rule), (time_ms, since), timeout).await;
+        let query = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout));
+        let result = if self.slots.was_slow(&rule.definition.expr) { query.await } else { running.query(query).await };
+        let result = result.inspect(|(_, took)| running.record(*took)).map(|(value, _)| value);
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, began), memory.allow(timeout)).await;
+        let (mut step, allowance) =
+            self.step((group, index), before, result, (eval_ms, is_settling, running.began), memory.allow(timeout)).await;
         if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
             memory.keep(index, allowance);
         }
@@ -268,7 +271,7 @@ impl Evaluator {
             let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
             // The result of a recording rule becomes its series at once, and counts as those.
             let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
-            let query = |text: &str| template_samples(running.query(evaluator.query_text(text, eval_ms))?);
+            let query = |text: &str| template_samples(evaluator.template_query(&running, text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),
                 checkpoint: Some(&|| running.measure()),
@@ -313,7 +316,7 @@ impl Evaluator {
                 // The remaining rules would time out too, and meanwhile the group's alerts would expire.
                 return false;
             }
-            let result = result.map_err(EvalError::text);
+            let result = result.map(|(value, _)| value).map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) };
@@ -329,21 +332,22 @@ impl Evaluator {
         true
     }
 
-    async fn query_text(&self, text: &str, time_ms: i64) -> Result<Value, String> {
-        let expression = self.queries.parse(text).map_err(|failure| failure.to_string())?;
-        let answer = self
-            .query(RuleQuery { text, expression: &expression, count_first_value: false }, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN)
-            .await;
-        answer.map_err(EvalError::text)
+    fn template_query(&self, running: &RunningStep<'_>, text: &str, time_ms: i64) -> Result<Value, String> {
+        let parse = || self.queries.parse(text).map_err(|failure| failure.to_string());
+        let may_compile = (text.contains('~') || text.contains("label_replace")) && !self.queries.has_parsed(text);
+        let expression = if may_compile { running.compile(parse)? } else { parse()? };
+        let query = RuleQuery { text, expression: &expression, count_first_value: false };
+        let answer = self.query(query, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN);
+        running.query(async { answer.await.map(|(value, _)| value).map_err(EvalError::text) })
     }
 
-    /// Runs an instant query that sees all writes acknowledged before `since`.
+    /// Runs an instant query that sees all writes acknowledged before `since`. Also returns how long it ran, without its waiting.
     async fn query(
         &self,
         RuleQuery { text, expression, count_first_value }: RuleQuery<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
-    ) -> Result<Value, EvalError> {
+    ) -> Result<(Value, Duration), EvalError> {
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
             let deadline = Instant::now() + timeout.min(self.queries.timeout());
@@ -373,14 +377,21 @@ impl Evaluator {
         }
     }
 
-    async fn ask(&self, text: &str, query: impl Fn() -> Query, since: Instant, deadline: Instant) -> Result<Value, QueryFailure> {
+    async fn ask(
+        &self,
+        text: &str,
+        query: impl Fn() -> Query,
+        since: Instant,
+        deadline: Instant,
+    ) -> Result<(Value, Duration), QueryFailure> {
         // Before the slot, so that an election does not make a query count as slow.
         let (replicas, passed) = (self.barrier.pass(&self.queries, since, deadline).await?, Instant::now());
         let run = || async {
             let (query, admitted) = (query(), self.admission.enter(&Client::Node).await?);
             let is_recent = passed.elapsed() < AGE_MAX;
             let replicas = if is_recent { replicas.clone() } else { self.barrier.pass(&self.queries, since, deadline).await? };
-            Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
+            let began = Instant::now();
+            Ok((self.queries.run_over(query, admitted, replicas).await?.output.value, began.elapsed()))
         };
         let answer = self.slots.run(text, &self.permits, deadline.into(), run).await;
         answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))

@@ -40,11 +40,17 @@ impl QuerySlots {
         concurrency + concurrency.max(SLOW_SLOTS_MIN)
     }
 
+    /// Whether this query was slow the last time, and so will not take a slot for quick ones.
+    pub fn was_slow(&self, text: &str) -> bool {
+        let hash = xxh3_64(text.as_bytes());
+        self.were_slow.lock().contains(&hash)
+    }
+
     /// Calls `query` up to twice. While it is slow, another group may run in the place of its own. `None` if no slot was free before the
     /// `deadline`.
     pub async fn run<F: Future>(&self, text: &str, groups: &GroupPermits, deadline: Instant, query: impl Fn() -> F) -> Option<F::Output> {
         let hash = xxh3_64(text.as_bytes());
-        let was_slow = self.were_slow.lock().contains(&hash);
+        let was_slow = self.was_slow(text);
         if !was_slow {
             let quick = timeout_at(deadline, self.quick.acquire()).await.ok()?;
             let mut running = Box::pin(query());
@@ -84,6 +90,7 @@ mod tests {
 
     use futures::future::join_all;
 
+    use super::super::running_step::RunningGroup;
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -113,5 +120,22 @@ mod tests {
         assert_eq!(took(&slots, "up", Duration::ZERO).await, None);
         assert_eq!(took(&slots, "up", Duration::ZERO).await, Some(Duration::ZERO));
         assert_eq!(took(&slots, "slow", MINUTE).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_of_many_quick_queries_delay_another_group_briefly() {
+        let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
+        let group = |after: Duration, queries: usize, time: Duration| async move {
+            tokio::time::sleep(after).await;
+            let (began, _permit, running) = (Instant::now(), permits.acquire().await, RunningGroup::new(permits));
+            for _ in 0..queries {
+                running.query(took(slots, "query", time)).await.expect("no timeout");
+                running.record(time);
+            }
+            began.elapsed()
+        };
+        let busy = join_all((0..20).map(|_| group(Duration::ZERO, 100, SLOW / 5)));
+        let (_, quick) = tokio::join!(busy, group(MINUTE, 1, Duration::ZERO));
+        assert!(quick < SLOW, "{quick:?}");
     }
 }

@@ -1,10 +1,11 @@
-//! Limits the part of a rule's evaluation that runs on a blocking thread, where templates may take minutes and hundreds of megabytes.
+//! Limits running groups and their steps on blocking threads, where templates may take minutes and hundreds of megabytes.
 //!
-//! What it holds counts against `rules.memory_bytes`. It ends soon after its group was changed or deleted. And once it is slow, another
+//! What a step holds counts against `rules.memory_bytes`. It ends soon after its group was changed or deleted. And once it is slow, another
 //! group may run in its place, so that up to [`SLOW_STEPS_MAX`] slow groups do not delay the alerts of others.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use model::heap;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::memory::{EvaluationBudget, out_of_memory};
 use crate::fairness::Lease;
+use crate::system::mutex::Mutex;
 use crate::system::throttle;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
@@ -35,6 +37,10 @@ const CANCELED: &str = "the group was changed, or has moved to another node";
 pub struct GroupPermits {
     groups: Arc<Semaphore>,
     slow_steps: Arc<Semaphore>,
+    /// For the queries of busy groups; see [`RunningGroup`].
+    busy_queries: Semaphore,
+    /// For compiling the regular expressions of templates' queries, whose memory can only be counted afterwards.
+    compilations: Semaphore,
 }
 
 /// While it exists, one more group may run.
@@ -46,7 +52,12 @@ pub struct ExtraPermit<'a> {
 impl GroupPermits {
     /// `queries` is `rules.concurrency`.
     pub fn new(queries: usize) -> GroupPermits {
-        GroupPermits { groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)), slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)) }
+        GroupPermits {
+            groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)),
+            slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)),
+            busy_queries: Semaphore::new(queries + 1),
+            compilations: Semaphore::new(queries + 1),
+        }
     }
 
     /// Waits until one more group may run.
@@ -59,6 +70,15 @@ impl GroupPermits {
         let extra = ExtraPermit { slow_step: Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?), groups: &self.groups };
         self.groups.add_permits(1);
         Some(extra)
+    }
+
+    /// [`Self::try_add`] for a holder that keeps at most one.
+    fn add_once<'a>(&'a self, held: &OnceLock<ExtraPermit<'a>>) {
+        if held.get().is_none()
+            && let Some(extra) = self.try_add()
+        {
+            held.get_or_init(|| extra);
+        }
     }
 }
 
@@ -73,12 +93,48 @@ impl Drop for ExtraPermit<'_> {
     }
 }
 
+/// One iteration of a group. It is *busy* once its quick queries have taken [`SLOW`] together. Then another group may run in its place,
+/// and it takes turns with the other busy groups, so that few of their queries are ahead of anybody else's.
+pub struct RunningGroup<'a> {
+    pub began: Instant,
+    permits: &'a GroupPermits,
+    query_time: Mutex<Duration>,
+    extra_permit: OnceLock<ExtraPermit<'a>>,
+}
+
+impl<'a> RunningGroup<'a> {
+    pub fn new(permits: &'a GroupPermits) -> RunningGroup<'a> {
+        RunningGroup { began: Instant::now(), permits, query_time: Mutex::default(), extra_permit: OnceLock::new() }
+    }
+
+    /// Records how long a query ran, without its waiting. A slow one does not count, because it has left the slots of quick ones.
+    pub fn record(&self, took: Duration) {
+        if took < SLOW {
+            *self.query_time.lock() += took;
+        }
+    }
+
+    /// Runs a query; in a busy group, once it is its turn. A turn ends after [`SLOW`].
+    pub async fn query<F: Future>(&self, query: F) -> F::Output {
+        let mut query = pin!(query);
+        let is_busy = *self.query_time.lock() >= SLOW;
+        if is_busy {
+            self.permits.add_once(&self.extra_permit);
+            let _turn = self.permits.busy_queries.acquire().await;
+            if let Ok(output) = tokio::time::timeout(SLOW, &mut query).await {
+                return output;
+            }
+        }
+        query.await
+    }
+}
+
 /// One step of one rule. It belongs to the blocking thread that runs the step.
 pub struct RunningStep<'a> {
     /// For the rule's new state, which outlasts the step.
     budget: &'a EvaluationBudget,
     permits: &'a GroupPermits,
-    extra_permit: OnceCell<ExtraPermit<'a>>,
+    extra_permit: OnceLock<ExtraPermit<'a>>,
     canceled: CancellationToken,
     /// When the evaluation of the group began.
     began: Instant,
@@ -99,7 +155,7 @@ impl<'a> RunningStep<'a> {
         RunningStep {
             budget,
             permits,
-            extra_permit: OnceCell::new(),
+            extra_permit: OnceLock::new(),
             canceled,
             began,
             result: budget.lease().into(),
@@ -115,9 +171,21 @@ impl<'a> RunningStep<'a> {
         self.result.borrow_mut().grow(copied_bytes(&result)).map_err(out_of_memory).map(|()| result)
     }
 
+    /// Parses a template's query that has regular expressions, and charges them before the next step may compile its own.
+    pub fn compile<T>(&self, parse: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        self.check(0)?;
+        if self.permits.compilations.available_permits() == 0 {
+            self.permits.add_once(&self.extra_permit);
+        }
+        let _turn = Handle::current().block_on(self.canceled.run_until_cancelled(self.permits.compilations.acquire())).ok_or(CANCELED)?;
+        let parsed = parse()?;
+        self.measure().map(|()| parsed)
+    }
+
     /// Runs a template's query, and charges its result until the template ends.
     pub fn query(&self, query: impl Future<Output = Result<Value, String>>) -> Result<Value, String> {
         self.check(0)?;
+        self.measure()?;
         let answer = Handle::current().block_on(self.canceled.run_until_cancelled(query)).ok_or(CANCELED)??;
         self.queries_bytes.set(self.queries_bytes.get() + copied_bytes(&answer));
         if self.queries_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
@@ -158,11 +226,7 @@ impl<'a> RunningStep<'a> {
         }
         let now = Instant::now();
         if now - self.began > SLOW {
-            if self.extra_permit.get().is_none()
-                && let Some(extra) = self.permits.try_add()
-            {
-                self.extra_permit.get_or_init(|| extra);
-            }
+            self.permits.add_once(&self.extra_permit);
             throttle::checkpoint(now);
         }
         self.budget.reserve(bytes)
