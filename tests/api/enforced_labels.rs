@@ -173,3 +173,18 @@ async fn a_deletion_keeps_to_the_enforced_label_and_to_its_bounds() -> TestResul
     assert_eq!(client.number("sum(x)", at as f64).await?, Some(2.0));
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_filter_in_a_form_is_not_tried_on_another_tenants_values() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let lines = format!("m{{tenant=\"a1\"}} 1\nm{{tenant=\"b\",user=\"{}\"}} 1\n", "secret".repeat(2500));
+    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    // The pattern is refused for the long value, which only its own tenant may learn.
+    let form = r"query=m&timeout=5&extra_filters={user=~`sec.*\pL{200}`}";
+    for (tenant, status) in [("a", 200), ("b", 503)] {
+        let path = format!("/api/v1/query?extra_filters=%7Btenant=~%22{tenant}.*%22%7D");
+        expect_status(&client.post(&path, &[("content-type", "application/x-www-form-urlencoded")], form).await?, status);
+    }
+    cluster.finish()
+}
