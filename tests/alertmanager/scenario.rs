@@ -61,6 +61,8 @@ pub async fn play(scenario: &Scenario, nodes: u64) -> anyhow::Result<()> {
 
 fn write_config(path: &Path, config: &Value, sink: &Sink) -> anyhow::Result<()> {
     let config = config.as_str().context("a configuration")?.replace("${sink}", &sink.url());
+    // It counts from the delivery, which may be `LATE_MS` after its flush. Both values repeat at the fourth flush of one a second.
+    let config = config.replace("repeat_interval: 3900ms", "repeat_interval: 3500ms");
     Ok(std::fs::write(path, config)?)
 }
 
