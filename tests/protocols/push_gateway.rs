@@ -234,7 +234,8 @@ async fn concurrent_large_pushes_stay_within_the_quota() -> TestResult {
 
 #[tokio::test]
 async fn a_large_push_is_not_starved_by_the_growing_pushes_of_another_client() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--web-trusted-proxies", "127.0.0.0/8"]).await?;
+    let arguments = ["--web-trusted-proxies", "127.0.0.0/8", "--ingest-timeout", "1m", "--push-interval", "1h"];
+    let cluster = Cluster::start_with(TERN, 1, &arguments).await?;
     let client = &cluster.client(1);
     let busy = try_join_all((0..8).map(|group| async move {
         for series in [80, 0].into_iter().cycle() {
