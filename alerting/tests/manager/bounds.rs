@@ -225,7 +225,8 @@ fn a_new_leader_flushes_before_it_has_matched_all_long_labels() {
     world.now_ms += 10_500;
     world.fail_over();
     world.happen();
-    assert!(world.manager.steps() < 150_000_000 && world.received.len() == 1, "{}", world.manager.steps());
+    // All alerts take 320 million. The load and the tick get 120 million, and each may end with an alert that overruns by 30 million.
+    assert!(world.manager.steps() < 250_000_000 && world.received.len() == 1, "{}", world.manager.steps());
     world.run_until(START_MS + 30_000);
     assert_eq!((world.received.len(), world.manager.snapshot().counts(world.now_ms).alerts_suppressed), (1, 40));
 }
