@@ -22,7 +22,7 @@ use super::keys::{CONFIG, HISTORY};
 use super::leadership::{Leadership, Queue};
 use super::listings::{LISTINGS_MAX, Listings, is_listing};
 use super::metrics::{ClusterGauges, ManagerMetrics};
-use super::reading::{READERS, read_on_blocking_thread};
+use super::reading::{Heavy, read_on_blocking_thread};
 use super::sender::Sender;
 use super::state::{ManagerContext, stored};
 use crate::clock;
@@ -30,7 +30,7 @@ use crate::config::AlertmanagerSettings;
 use crate::coordination::members::Members;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store;
-use crate::fairness::FairSemaphore;
+use crate::fairness::{Client, FairSemaphore};
 use crate::self_metrics::Page;
 use crate::system::blocking::parse_one_at_a_time;
 use crate::version;
@@ -246,8 +246,8 @@ impl AlertManager {
 
     async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
         let wire::ApiCall { path, query, sender, .. } = call;
-        let queue = (!query.is_empty()).then_some(READERS);
-        let parameters = read_on_blocking_thread(queue, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
+        let heavy = (!query.is_empty()).then(|| Heavy::Read(sender.clone()));
+        let parameters = read_on_blocking_thread(heavy, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
         let slot = if is_listing(&path) { self.listers.acquire(sender).await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {
@@ -317,10 +317,10 @@ impl AlertManager {
 
     /// Returns alert episodes with their notifications, newest first. The outer error means that the cluster is unavailable, the inner one
     /// that the matchers are too expensive.
-    pub async fn history(&self, query: HistoryQuery) -> Result<Result<Vec<Episode>, String>, String> {
+    pub async fn history(&self, query: HistoryQuery, client: &Client) -> Result<Result<Vec<Episode>, String>, String> {
         let kv = self.read_store().await?;
         let read = move || episodes(kv.list(HISTORY).map(|(key, entry)| (key, entry.value.as_slice())), &query);
-        read_on_blocking_thread(Some(READERS), read).await
+        read_on_blocking_thread(Some(Heavy::Read(client.to_string())), read).await
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
@@ -351,12 +351,12 @@ async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<St
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
     // Silences contain regular expressions, and a large list of alerts takes long to parse.
     let is_silence = path == "/silences";
-    let queue = (is_silence || body.len() > SMALL_BYTES).then(|| format!("{is_silence} {sender}"));
+    let heavy = (is_silence || body.len() > SMALL_BYTES).then(|| Heavy::Write(format!("{is_silence} {sender}")));
     let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
     let (sender, client) = (AlertSender::client(&sender), sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
     // The parser holds the permit until it ends, even if the call times out.
-    let (read, _turn) = read_on_blocking_thread(queue.as_deref(), move || (read(), turn)).await.map_err(Status::internal)?;
+    let (read, _turn) = read_on_blocking_thread(heavy, move || (read(), turn)).await.map_err(Status::internal)?;
     let mut change = match read {
         Ok(change) => change,
         Err(refusal) => return Ok(refusal),

@@ -6,21 +6,30 @@ use std::sync::{Arc, LazyLock};
 use alerting::manager::matcher::{PatternBudget, parse_matcher};
 use model::matcher::Matcher;
 
-use crate::fairness::FairSemaphore;
+use crate::fairness::{Client, FairSemaphore};
 use crate::system::blocking::spawn_blocking;
 
-/// Concurrent heavy requests: those with regular expressions or many alerts. Other requests do not wait for them.
-const HEAVY_READERS_MAX: usize = 4;
-static HEAVY_READERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(HEAVY_READERS_MAX, usize::MAX));
-/// The queue of all heavy requests that only read.
-pub const READERS: &str = "";
+/// Concurrent heavy requests: those with regular expressions or many alerts. Other requests do not wait for them, and writes do not wait
+/// for reads.
+static HEAVY_READS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
+static HEAVY_WRITES: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(4, usize::MAX));
 
-/// Runs `read` on a blocking thread. A heavy request names its `queue`, and the queues take turns.
+/// A heavy request, with the name of its client. Clients take turns.
+pub enum Heavy {
+    Read(String),
+    Write(String),
+}
+
+/// Runs `read` on a blocking thread. Fails if it panics.
 pub async fn read_on_blocking_thread<T: Send + 'static>(
-    queue: Option<&str>,
+    heavy: Option<Heavy>,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
-    let slot = if let Some(queue) = queue { HEAVY_READERS.acquire(queue.to_owned()).await.ok() } else { None };
+    let slot = match heavy {
+        Some(Heavy::Read(client)) => HEAVY_READS.acquire(client).await.ok(),
+        Some(Heavy::Write(client)) => HEAVY_WRITES.acquire(client).await.ok(),
+        None => None,
+    };
     let job = spawn_blocking(move || {
         // Held until the work ends, even if the client has disconnected.
         let _slot = slot;
@@ -30,7 +39,7 @@ pub async fn read_on_blocking_thread<T: Send + 'static>(
 }
 
 /// Parses the API's `filter` parameters, one matcher each.
-pub async fn read_matchers(texts: Vec<String>) -> Result<Vec<Matcher>, String> {
+pub async fn read_matchers(texts: Vec<String>, client: &Client) -> Result<Vec<Matcher>, String> {
     if texts.is_empty() {
         return Ok(Vec::new());
     }
@@ -38,5 +47,25 @@ pub async fn read_matchers(texts: Vec<String>) -> Result<Vec<Matcher>, String> {
         let mut patterns = PatternBudget::default();
         texts.iter().map(|text| patterns.compile(text, || parse_matcher(text))).collect()
     };
-    read_on_blocking_thread(Some(READERS), read).await?
+    read_on_blocking_thread(Some(Heavy::Read(client.to_string())), read).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_backlog_of_one_reader_holds_up_no_other_reader() {
+        let mut backlog = Vec::new();
+        for _ in 0..12 {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let mut read = Box::pin(read_on_blocking_thread(Some(Heavy::Read("busy".to_owned())), move || released.recv()));
+            assert!(futures::poll!(&mut read).is_pending());
+            backlog.push((release, read));
+        }
+        let other = read_matchers(vec!["a=b".to_owned()], &Client::Node);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), other).await.unwrap().unwrap().len(), 1);
+    }
 }

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::response::Response;
 use model::time_text::rfc3339;
 use serde_json::{Value, json};
 
 use crate::alertmanager::{Attempt, Episode, HistoryQuery, read_matchers};
+use crate::fairness::Client;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
@@ -21,15 +22,20 @@ use crate::http::prometheus::envelope::{ResponseAnnotations, success, write_arra
 const LIMIT: usize = 1000;
 
 /// `GET /api/v1/alerts/history`
-pub async fn history(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
+pub async fn history(
+    State(app): State<Arc<App>>,
+    Extension(client): Extension<Client>,
+    read: Read,
+    params: Params,
+) -> Result<Response, Failure> {
     let filters = params.all("filter").filter(|text| !text.is_empty()).map(str::to_owned).collect();
     let query = HistoryQuery {
         start_ms: params.time("start")?.unwrap_or(0),
         end_ms: params.time("end")?.unwrap_or(i64::MAX),
-        matchers: read_matchers(filters).await.map_err(|error| Failure::parameter("filter", error))?,
+        matchers: read_matchers(filters, &client).await.map_err(|error| Failure::parameter("filter", error))?,
         limit: params.limit("limit")?.unwrap_or(LIMIT).min(LIMIT),
     };
-    let episodes = app.alertmanager.history(query).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
+    let episodes = app.alertmanager.history(query, &client).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
     let episodes = episodes.map_err(|error| Failure::parameter("filter", error))?;
     success(read, ResponseAnnotations::default(), episodes.len(), move |out| {
         out.write_all(b"{\"episodes\":")?;
