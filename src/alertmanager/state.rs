@@ -144,7 +144,7 @@ impl ManagerState {
     /// addresses.
     pub fn batch_of_rules(&mut self, mut alerts: Vec<PostedAlert>, now_ms: i64) -> (Batch, Vec<String>) {
         let mut refusals = Vec::new();
-        let (mut added, mut names) = (Vec::new(), BTreeMap::new());
+        let (mut extended, mut names) = (None, BTreeMap::new());
         for alert in &mut alerts {
             let Some(address) = alert.labels.find(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
             else {
@@ -153,7 +153,7 @@ impl ManagerState {
             // Once for each address, because a rule may have many alerts.
             let name = names
                 .entry(address.to_owned())
-                .or_insert_with(|| self.add_direct(address, &mut added, now_ms).map_err(|cause| refusals.push(cause)));
+                .or_insert_with(|| self.add_direct(address, &mut extended, now_ms).map_err(|cause| refusals.push(cause)));
             match name {
                 Ok(name) => {
                     alert.labels.put(NOTIFY_LABEL, name.clone());
@@ -162,8 +162,8 @@ impl ManagerState {
                 Err(()) => drop(alert.labels.remove(NOTIFY_LABEL)),
             }
         }
-        if !added.is_empty() {
-            refusals.extend(self.manager.add_direct(&added));
+        if let Some(extended) = extended {
+            self.manager.add_direct(extended);
             self.context.metrics.configured(self.manager.config());
         }
         if refusals.len() > REFUSALS_MAX {
@@ -173,21 +173,33 @@ impl ManagerState {
         (Batch::new(Sender::RULES, alerts), refusals)
     }
 
-    /// Returns the name of an address's receiver. A new address is appended to `added`.
-    fn add_direct(&mut self, address: &str, added: &mut Vec<String>, now_ms: i64) -> Result<String, String> {
+    /// Returns the name of an address's receiver. A new one is added to `extended`, a copy of the manager's configuration. Only addresses
+    /// that fit into it are stored, so that the next leader has the same receivers.
+    fn add_direct(&mut self, address: &str, extended: &mut Option<Config>, now_ms: i64) -> Result<String, String> {
         let name = direct_name(address);
         if !self.direct.contains_key(&name) {
-            if self.direct.len() >= DIRECT_MAX && !self.remove_unused_direct(now_ms) {
-                let advice = "name a receiver of the configuration instead";
-                return Err(format!("notify {name:.200}: rules name {DIRECT_MAX} addresses already; {advice}"));
+            let mut room = self.check_direct(address, extended.as_ref());
+            // Making room routes all alerts again, which an invalid address is not worth.
+            let is_full = room.is_err() && (self.direct.len() >= DIRECT_MAX || self.config.check_direct(address).is_ok());
+            if is_full && self.remove_unused_direct(now_ms) {
+                // The reload has included its receivers.
+                *extended = None;
+                room = self.check_direct(address, None);
             }
-            self.config.check_direct(address).map_err(|cause| format!("notify {name:.200}: {cause}"))?;
+            let added = room.and_then(|()| extended.get_or_insert_with(|| self.manager.config().clone()).add_direct(address));
+            added.map_err(|cause| format!("notify {name:.200}: {cause}"))?;
             self.direct.insert(name.clone(), address.to_owned());
             self.direct_changed = true;
-            added.push(address.to_owned());
         }
         self.direct_named_ms.insert(name.clone(), now_ms);
         Ok(name)
+    }
+
+    fn check_direct(&self, address: &str, extended: Option<&Config>) -> Result<(), String> {
+        if self.direct.len() >= DIRECT_MAX {
+            return Err(format!("rules name {DIRECT_MAX} addresses already; name a receiver of the configuration instead"));
+        }
+        extended.unwrap_or(self.manager.config()).check_direct(address)
     }
 
     /// Removes the addresses that no alert and no recent batch names. Returns whether there were any.
@@ -533,5 +545,27 @@ mod tests {
         assert!(state.manager.steps() - before < before / 50);
         let receivers = BTreeSet::from_iter(state.tick(31_000, 31_000).into_iter().map(|sent| sent.receiver));
         assert_eq!(receivers, (0..101).map(|number| direct_name(&format!("http://hooks.test/{number}"))).collect());
+    }
+
+    #[test]
+    fn a_malformed_webhook_is_refused_without_its_secret() {
+        for address in ["http://bad host/secret", "htps://hooks.test/secret", "https:///secret", "htps://hooks.test/secret/{{"] {
+            let refusals = post(&mut state(), vec![alert(address)], 1_000);
+            assert!(refusals.len() == 1 && !refusals[0].contains("secret"), "{refusals:?}");
+        }
+    }
+
+    #[test]
+    fn addresses_that_do_not_fit_displace_none_after_a_reload() {
+        let mut state = state();
+        let token = "x".repeat(900_000);
+        let text = format!("receivers: [{{name: a}}]\nroute: {{receiver: a}}\nglobal: {{http_config: {{bearer_token: {token}}}}}");
+        state.config = Config::parse("f", &text).unwrap();
+        state.reload(0);
+        assert!(post(&mut state, to_addresses(0..200), 1_000)[0].contains("copy of `global`"));
+        let names = |state: &ManagerState| BTreeSet::from_iter(state.manager.config().receivers.iter().map(|known| known.name.clone()));
+        let before = names(&state);
+        state.reload(2_000);
+        assert_eq!(names(&state), before);
     }
 }

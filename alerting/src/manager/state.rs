@@ -126,13 +126,11 @@ impl Manager {
         self.regroup(now_ms);
     }
 
-    /// Adds receivers for addresses, and returns the errors of [`Config::add_direct`]. Unlike a reload it routes no alert again: their
+    /// Takes a copy of [`Self::config`] that was changed only by [`Config::add_direct`]. Unlike a reload it routes no alert again: the new
     /// routes come last in the tree, so all others keep their indexes.
-    pub fn add_direct(&mut self, addresses: &[String]) -> Vec<String> {
-        let config = Arc::make_mut(&mut self.current.setup.config);
-        let errors = addresses.iter().filter_map(|address| config.add_direct(address).err()).collect();
-        self.current.tree = Arc::new(RoutingTree::new(config));
-        errors
+    pub fn add_direct(&mut self, extended: Config) {
+        self.current.tree = Arc::new(RoutingTree::new(&extended));
+        self.current.setup.config = Arc::new(extended);
     }
 
     pub fn config(&self) -> &Config {

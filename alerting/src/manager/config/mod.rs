@@ -138,6 +138,10 @@ impl Config {
         if address.len() > ADDRESS_BYTES_MAX {
             return Err(format!("the address is longer than {ADDRESS_BYTES_MAX} bytes; name a receiver of the configuration instead"));
         }
+        if address.contains("://") {
+            // The receiver does not check a URL that looks like a template.
+            Url::new(address)?;
+        }
         let mut budget = self.budget.clone();
         budget.route(self.route.passed_on_bytes())?;
         let (list, field) = if address.contains("://") { ("webhook_configs", "url") } else { ("email_configs", "to") };
@@ -233,10 +237,12 @@ pub fn host_or_name(receiver: &str) -> &str {
 /// The name of a receiver that was created from an address. Anyone who knows a webhook URL can post to it, so only the host is shown. The
 /// rest is hashed, so that two webhooks on one host get different names.
 pub fn direct_name(address: &str) -> String {
-    match Url::new(address) {
-        Ok(url) => format!("{}/…{}", url.origin(), &model::hex::encode(&sha256(address.as_bytes()))[..8]),
-        Err(_) => address.to_owned(),
-    }
+    let origin = match Url::new(address) {
+        Ok(url) => url.origin(),
+        Err(_) if address.contains("://") => "invalid-url".to_owned(),
+        Err(_) => return address.to_owned(),
+    };
+    format!("{origin}/…{}", &model::hex::encode(&sha256(address.as_bytes()))[..8])
 }
 
 fn visit_templates(value: &Value, check: &mut impl FnMut(&str)) {
