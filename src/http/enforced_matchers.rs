@@ -20,8 +20,6 @@ use crate::query::admission::QueryDeadline;
 use crate::query::failure::QueryFailure;
 use crate::query::patterns::PatternBudget;
 
-const PARAMETERS: [&str; 3] = ["extra_label", "extra_filters", "extra_filters[]"];
-
 /// More digits than a float has.
 const DIGITS_MAX: usize = 100;
 
@@ -37,7 +35,7 @@ const MATCHER_BYTES: usize = 128;
 pub fn enforced(app: &App, params: &Params) -> Result<Vec<Matcher>, Failure> {
     let mut matchers = Vec::new();
     let mut patterns = PatternBudget::default();
-    for (name, text) in params.url_first().filter(|(name, _)| PARAMETERS.contains(name)) {
+    for (name, text) in params.filters().map_err(|cause| Failure::bad_data(cause.to_owned()))? {
         if name == "extra_label" {
             let (name, value) = extra_label(text).map_err(|problem| Failure::parameter("extra_label", problem))?;
             matchers.push(Matcher::equal(name, value));
@@ -73,7 +71,7 @@ fn bytes_of(matchers: &[Matcher]) -> usize {
 
 /// Whether the request has filters.
 pub fn is_restricted(params: &Params) -> bool {
-    params.iter().any(|(name, _)| PARAMETERS.contains(&name))
+    !params.filters().is_ok_and(|mut filters| filters.next().is_none())
 }
 
 /// Fails if the URL has enforced matchers. Decodes one parameter name at a time, because the request's memory is not counted yet.

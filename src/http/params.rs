@@ -21,6 +21,9 @@ const FIELDS_MAX: usize = 10_000;
 /// Limit on a field that is not PromQL. Errors quote it, at up to ten times its size.
 const FIELD_BYTES_MAX: usize = 512 << 10;
 
+/// The parameters with which a proxy restricts a request to one tenant.
+const FILTERS: [&str; 3] = ["extra_label", "extra_filters", "extra_filters[]"];
+
 /// The merged parameters, form fields first. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Params {
@@ -29,6 +32,8 @@ pub struct Params {
     form_fields: usize,
     /// The first field that failed to parse. Go skips such a field and lets the handler decide.
     broken: Option<String>,
+    /// The same among [`FILTERS`], which no handler may skip.
+    broken_filter: Option<String>,
 }
 
 impl Params {
@@ -58,20 +63,23 @@ impl Params {
 
     /// Parses the fields of `a=1&b=%20`. Invalid UTF-8 is replaced, and then matches nothing.
     fn read(form: &[u8], query: &[u8]) -> Params {
-        let (mut pairs, mut form_fields, mut broken) = (Vec::new(), 0, None);
+        let (mut pairs, mut form_fields, mut broken, mut broken_filter) = (Vec::new(), 0, None, None);
         for encoded in [form, query] {
             form_fields = pairs.len();
             for field in encoded.split(|&byte| byte == b'&').filter(|field| !field.is_empty()) {
                 let equals = field.iter().position(|&byte| byte == b'=').unwrap_or(field.len());
                 match (decode_component(&field[..equals]), decode_component(field.get(equals + 1..).unwrap_or(b""))) {
                     (Ok(name), Ok(value)) => pairs.push((name, value)),
+                    (Ok(name), Err(escape)) if FILTERS.contains(&name.as_str()) => {
+                        broken_filter.get_or_insert_with(|| format!("invalid URL escape {escape:?} in {name}; write % as %25"));
+                    }
                     (Err(escape), _) | (_, Err(escape)) => {
                         broken.get_or_insert_with(|| format!("invalid URL escape {escape:?}"));
                     }
                 }
             }
         }
-        Params { pairs: Arc::new(pairs), form_fields, broken }
+        Params { pairs: Arc::new(pairs), form_fields, broken, broken_filter }
     }
 
     /// All names with their values.
@@ -79,14 +87,16 @@ impl Params {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Like [`Self::iter`], but those of the URL come first.
-    pub fn url_first(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.iter().skip(self.form_fields).chain(self.iter().take(self.form_fields))
+    /// `extra_label` and `extra_filters[]` with their values, those of the URL first. Fails if one could not be parsed, because without it
+    /// the request would reach all tenants.
+    pub fn filters(&self) -> Result<impl Iterator<Item = (&str, &str)>, &str> {
+        let url_first = self.iter().skip(self.form_fields).chain(self.iter().take(self.form_fields));
+        self.broken_filter.as_deref().map_or(Ok(url_first.filter(|(name, _)| FILTERS.contains(name))), Err)
     }
 
     /// Fails if a field could not be parsed. For calls that must see every parameter.
     pub fn all_readable(&self) -> Result<(), Failure> {
-        match &self.broken {
+        match self.broken.as_ref().or(self.broken_filter.as_ref()) {
             Some(cause) => Err(Failure::bad_data(format!("error parsing form values: {cause}"))),
             None => Ok(()),
         }
@@ -231,7 +241,8 @@ mod tests {
         let params = Params::of_request(&request.into_parts().0, b"match%5B%5D=%7Bjob%3D%22a+b%22%7D&limit=7").expect("valid");
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["{job=\"a b\"}", "up"]);
         assert_eq!(params.limit("limit").expect("number"), Some(7));
-        assert_eq!(params.url_first().map(|(_, value)| value).collect::<Vec<_>>(), ["up", "5", "{job=\"a b\"}", "7"]);
+        let filtered = Params::read(b"extra_label=form&other=%", b"query=up&extra_filters[]=url");
+        assert_eq!(filtered.filters().unwrap().map(|(_, value)| value).collect::<Vec<_>>(), ["url", "form"]);
     }
 
     #[test]

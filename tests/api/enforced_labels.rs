@@ -188,3 +188,21 @@ async fn a_filter_in_a_form_is_not_tried_on_another_tenants_values() -> TestResu
     }
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_filter_that_cannot_be_decoded_is_not_skipped() -> TestResult {
+    let cluster = one_node().await?;
+    let client = cluster.client(1);
+    let form = [("content-type", "application/x-www-form-urlencoded")];
+    for filter in ["extra_label=tenant=50%", "extra_filters[]=%7Btenant=%2250%x%22%7D"] {
+        for path in ["/api/v1/query", "/api/v1/export", "/api/v1/labels"] {
+            expect_status(&client.post(path, &form, "query=m&match[]=m&other=%").await?, 200);
+            expect_status(&client.post(&format!("{path}?{filter}"), &form, "query=m&match[]=m").await?, 400);
+            expect_status(&client.post(path, &form, format!("query=m&match[]=m&{filter}")).await?, 400);
+        }
+    }
+    for (path, body) in [("/api/v1/import/prometheus", "m 1\n"), ("/metrics/job/j", "m 1\n"), ("/write", "m v=1\n")] {
+        expect_status(&client.post(&format!("{path}?extra_label=tenant=50%"), &[], body).await?, 400);
+    }
+    cluster.finish()
+}
