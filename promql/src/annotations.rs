@@ -1,6 +1,6 @@
 //! Annotations: the warnings and infos that accompany a query's result.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::fmt;
 
 use model::number::{general, general_with_precision};
@@ -369,21 +369,26 @@ impl Annotations {
     /// Adds an annotation, or merges it with one of the same text. The later position in the query is kept, as left-to-right evaluation
     /// would, so the result does not depend on where parts are evaluated.
     pub fn add(&mut self, annotation: Annotation) {
-        match self.by_text.entry(annotation.kind.to_string()) {
-            std::collections::hash_map::Entry::Vacant(entry) => {
-                if self.list.len() >= ANNOTATIONS_MAX || self.text_bytes + entry.key().len() > ANNOTATION_BYTES_MAX {
+        // A series repeats its few annotations at every step, and formatting them takes far longer than the step.
+        const RECENT: usize = 4;
+        let recent = (0..self.list.len()).rev().take(RECENT).find(|at| self.list[*at].kind == annotation.kind);
+        let at = match recent {
+            Some(at) => at,
+            None => match self.by_text.entry(annotation.kind.to_string()) {
+                Entry::Occupied(entry) => *entry.get(),
+                Entry::Vacant(entry) => {
+                    if self.list.len() < ANNOTATIONS_MAX && self.text_bytes + entry.key().len() <= ANNOTATION_BYTES_MAX {
+                        self.text_bytes += entry.key().len();
+                        entry.insert(self.list.len());
+                        self.list.push(annotation);
+                    }
                     return;
                 }
-                self.text_bytes += entry.key().len();
-                entry.insert(self.list.len());
-                self.list.push(annotation);
-            }
-            std::collections::hash_map::Entry::Occupied(entry) => {
-                let known = &mut self.list[*entry.get()];
-                known.kind.merge(&annotation.kind);
-                known.position = known.position.max(annotation.position);
-            }
-        }
+            },
+        };
+        let known = &mut self.list[at];
+        known.kind.merge(&annotation.kind);
+        known.position = known.position.max(annotation.position);
     }
 
     /// Adds a kind at a position.

@@ -30,6 +30,8 @@ const REPORT_BYTES_MIN: usize = 64 << 10;
 thread_local! {
     /// [`heap::held_by_thread`] when this thread last reported to its query, or began to work for it.
     static REPORTED: Cell<isize> = const { Cell::new(0) };
+    /// The samples that this thread has passed to [`Budget::check_work`] since that last checked.
+    static UNCHECKED: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The limits of one query and how much of them is used.
@@ -98,6 +100,7 @@ impl Budget {
     /// The engine's limits, without a deadline. What this thread allocates from now on counts against them.
     pub fn new(engine: &EngineOptions) -> Budget {
         REPORTED.set(heap::held_by_thread());
+        UNCHECKED.set(0);
         Budget {
             samples_max: engine.samples_max,
             bytes_max: engine.memory_bytes_max,
@@ -187,14 +190,17 @@ impl Budget {
         }
     }
 
-    /// Checks the deadline before processing `samples` samples, if they are many.
+    /// Like [`Ticker::tick`], for work that adds up across operators and series.
     pub fn check_work(&self, samples: usize) -> Result<(), QueryError> {
-        if samples < SAMPLES_BETWEEN_CHECKS { Ok(()) } else { self.check() }
+        let mut ticker = Ticker { budget: self, samples: UNCHECKED.get() };
+        let result = ticker.tick(samples);
+        UNCHECKED.set(ticker.samples);
+        result
     }
 
     /// [`Self::check_work`] for all values of a series. One histogram can be as much work as thousands of floats.
     pub fn check_column(&self, column: &Column) -> Result<(), QueryError> {
-        if column.histograms.is_empty() { self.check_work(column.floats.len()) } else { self.check() }
+        if column.histograms.is_empty() { self.check_work(column.floats.len() + column.labels.len()) } else { self.check() }
     }
 
     /// Reserves the per-step memory of `threads` threads. Fails if there are so many steps that a single series would exceed the limit.
@@ -358,5 +364,11 @@ mod tests {
         assert_eq!(budget.check(), Ok(()));
         heap::give_away(-(100 << 20));
         assert_eq!(budget.check(), Err(QueryError::TooMuchMemory(EXECUTION)));
+    }
+
+    #[test]
+    fn small_pieces_of_work_add_up_to_a_check() {
+        let budget = Budget { cancel: Some(Arc::new(AtomicBool::new(true))), ..Budget::new(&EngineOptions::default()) };
+        assert_eq!((1..=20).find(|_| budget.check_work(SAMPLES_BETWEEN_CHECKS / 10).is_err()), Some(10));
     }
 }

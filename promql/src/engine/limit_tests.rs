@@ -125,7 +125,9 @@ fn quantiles_of_histograms() {
     let (columns, quantiles, grid) = (series("a_bucket", "le"), vec![0.9; STEPS], grid());
     ends_early(|budget| {
         let mut notes = Notes::new(&grid);
-        let histograms = Histograms::gather(&columns, PositionRange::default(), Naming::Known, &mut notes);
+        let histograms =
+            Histograms::gather(&columns, PositionRange::default(), Naming::Known, &Budget::new(&EngineOptions::default()), &mut notes)
+                .unwrap();
         histograms.answer(&HistogramFunction::Quantile(&quantiles), &grid, budget, &mut notes)
     });
 }
@@ -195,7 +197,7 @@ fn annotations_quote_the_beginning_of_long_labels() {
     let labels = Labels::from_pairs([("__name__", long.as_str()), ("le", long.as_str())]);
     Subject { labels: &labels, position: PositionRange::default(), budget: &budget(false) }.not_a_counter(&mut notes);
     let columns = [Column { labels, floats: vec![1.0; STEPS], ..Column::default() }];
-    Histograms::gather(&columns, PositionRange::default(), Naming::Known, &mut notes);
+    Histograms::gather(&columns, PositionRange::default(), Naming::Known, &Budget::new(&EngineOptions::default()), &mut notes).unwrap();
     assert_eq!(notes.annotations.warnings("", 0).iter().filter(|text| text.len() < 1000).count(), 2);
 }
 

@@ -140,6 +140,20 @@ fn a_window_of_histograms_checks_the_deadline_as_its_sum_grows() {
 }
 
 #[test]
+fn series_without_a_valid_bucket_label_check_the_deadline() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let mut source = MemorySource::new();
+    (0..5000).for_each(|number| source.push(&Labels::from_pairs([("__name__", "h"), ("le", &format!("x{number}"))]), 0, 1.0));
+    let checkpoint: fn(std::time::Instant) = |_| _ = CHECKS.fetch_add(1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    let checks = |query: &str| {
+        Engine::default().instant(&source, &parse(query, ParserOptions::default()).unwrap(), 0, &options).expect(query);
+        CHECKS.swap(0, Ordering::Relaxed)
+    };
+    assert!(checks("histogram_quantile(1, h)") >= checks("h") + 30);
+}
+
+#[test]
 fn many_operators_on_scalars_check_the_deadline_although_the_steps_are_few() {
     static CHECKS: AtomicUsize = AtomicUsize::new(0);
     let checkpoint: fn(std::time::Instant) = |_| CHECKS.store(CHECKS.load(Ordering::Relaxed) + 1, Ordering::Relaxed);

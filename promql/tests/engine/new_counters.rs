@@ -1,6 +1,7 @@
 //! `count_first_value`: a counter that appears on a known target gives the results of one that was initialised with zero.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use model::histogram::{FloatHistogram, Span};
 use model::labels::Labels;
@@ -78,4 +79,19 @@ fn a_new_histogram_counts_too() {
     for query in ["histogram_count(increase(latency[5m]))", "histogram_count(increase(latency[5m]) </ 2)"] {
         assert_eq!(ask(&source, query, 10, &counting()), [4.0], "{query}");
     }
+}
+
+#[test]
+fn comparing_a_counter_with_many_wide_targets_checks_the_deadline() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let checkpoint: fn(std::time::Instant) = |_| _ = CHECKS.fetch_add(1, Ordering::Relaxed);
+    let checks = |instance: &str| {
+        let wide = |name, instance| (0..200).fold(labels(name, instance), |labels, number| labels.with(format!("l{number}"), "v"));
+        let mut source = MemorySource::new();
+        (0..100).for_each(|zone| push(&mut source, &wide("up", "a").with("zone", zone.to_string()), 98..102, 1.0));
+        push(&mut source, &wide("errors_total", instance), 100..102, 3.0);
+        ask(&source, "increase(errors_total[5m])", 101, &QueryOptions { checkpoint: Some(checkpoint), ..counting() });
+        CHECKS.swap(0, Ordering::Relaxed)
+    };
+    assert!(checks("a") >= checks("without-targets") + 50);
 }

@@ -167,7 +167,7 @@ impl<'a> Evaluator<'a> {
         notes: &mut Notes,
     ) -> Result<Vector<'a>, QueryError> {
         let given = self.vector(&vector.node, grid, notes)?;
-        let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), notes);
+        let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), self.budget, notes)?;
         let answers = histograms.answer(question, grid, self.budget, notes)?;
         self.nameless(answers)
     }
@@ -181,7 +181,7 @@ impl<'a> Evaluator<'a> {
         notes: &mut Notes,
     ) -> Result<Vector<'a>, QueryError> {
         let given = self.vector(&vector.node, grid, notes)?;
-        let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), notes);
+        let histograms = Histograms::gather(&given.columns, vector.position, self.naming(), self.budget, notes)?;
         // The result of `gather` stays in memory while the quantiles are evaluated.
         let mut gathered = self.budget.charge();
         gathered.add_bytes(given.columns.iter().map(|column| series_bytes(&column.labels)).sum())?;

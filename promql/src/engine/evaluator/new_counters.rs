@@ -98,7 +98,10 @@ impl<'a> Evaluator<'a> {
 impl Scrapes<'_> {
     /// Inserts a zero before each sample at which the series appears.
     pub(super) fn add_zeros(&self, series: &mut SeriesBuffer, budget: &Budget) -> Result<(), QueryError> {
-        let Some(targets) = self.targets.get(&key(&series.labels)) else { return Ok(()) };
+        let targets = self.targets_of(&series.labels, budget)?;
+        if targets.is_empty() {
+            return Ok(());
+        }
         for position in (0..series.timestamps.len()).rev() {
             let time_ms = series.timestamps[position];
             let sample_before = position.checked_sub(1).map(|before| series.timestamps[before]);
@@ -107,20 +110,31 @@ impl Scrapes<'_> {
                 continue;
             }
             budget.check_work(targets.len() + series.timestamps.len())?;
-            if let Some(zero_ms) = targets.iter().filter_map(|target| target.scrape_before(&series.labels, time_ms)).max() {
+            if let Some(zero_ms) = targets.iter().filter_map(|target| target.scrape_before(time_ms)).max() {
                 insert_zero(series, position, zero_ms);
             }
         }
         Ok(())
     }
+
+    /// The targets whose labels the series has.
+    fn targets_of(&self, series: &Labels, budget: &Budget) -> Result<Vec<&Target>, QueryError> {
+        let mut own = Vec::new();
+        for target in self.targets.get(&key(series)).into_iter().flatten() {
+            budget.check_work(target.labels.len() * series.len())?;
+            if target.labels.iter().all(|label| series.get(&label.name) == &*label.value) {
+                own.push(target);
+            }
+        }
+        Ok(own)
+    }
 }
 
 impl Target {
     /// The successful scrape before the one that brought this sample; `None` when the sample is not from this target.
-    fn scrape_before(&self, series: &Labels, time_ms: i64) -> Option<i64> {
+    fn scrape_before(&self, time_ms: i64) -> Option<i64> {
         let before_ms = self.times_ms[self.times_ms.binary_search(&time_ms).ok()?.checked_sub(1)?];
-        let is_own = self.labels.iter().all(|label| series.get(&label.name) == &*label.value);
-        (is_own && before_ms >= time_ms - ABSENT_MS).then_some(before_ms)
+        (before_ms >= time_ms - ABSENT_MS).then_some(before_ms)
     }
 }
 

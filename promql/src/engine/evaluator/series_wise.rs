@@ -20,7 +20,7 @@ use super::super::{binary, column};
 use super::Evaluator;
 use super::reading::Each;
 use super::sink::{PartOptions, Sink};
-use crate::annotations::AnnotationKind;
+use crate::annotations::{AnnotationKind, excerpt};
 use crate::ast::Extension;
 use crate::function_signatures::Function;
 
@@ -290,14 +290,14 @@ impl Evaluator<'_> {
         if self.options.type_and_unit_labels {
             let type_label = column.labels.get(TYPE_LABEL);
             if !matches!(type_label, "counter" | "histogram") {
-                let (metric, type_label) = (name.to_string(), type_label.to_owned());
+                let (metric, type_label) = (excerpt(name), excerpt(type_label));
                 notes.push(AnnotationKind::PossibleNonCounterLabel { metric, type_label }, call.position);
             }
             return;
         }
         let known = notes.last_non_counter.as_ref().is_some_and(|(last, position)| last == name && *position == call.position);
         if !known && !["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix)) {
-            notes.push(AnnotationKind::PossibleNonCounter { metric: name.to_string() }, call.position);
+            notes.push(AnnotationKind::PossibleNonCounter { metric: excerpt(name) }, call.position);
             notes.last_non_counter = Some((Arc::clone(name), call.position));
         }
     }

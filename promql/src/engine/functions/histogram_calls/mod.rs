@@ -8,7 +8,7 @@ use model::labels::{BUCKET_LABEL, Labels};
 use model::sample::SampleValue;
 
 use super::super::budget::Budget;
-use super::super::column::{Column, is_absent};
+use super::super::column::{Column, is_absent, series_bytes};
 use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::notes::Notes;
@@ -46,9 +46,16 @@ struct ClassicSeries {
 
 impl<'a> Histograms<'a> {
     /// Groups `columns` into histograms. Float series without a bucket label are dropped with a warning.
-    pub fn gather(columns: &'a [Column], position: PositionRange, naming: Naming, notes: &mut Notes) -> Histograms<'a> {
+    pub fn gather(
+        columns: &'a [Column],
+        position: PositionRange,
+        naming: Naming,
+        budget: &Budget,
+        notes: &mut Notes,
+    ) -> Result<Histograms<'a>, QueryError> {
         let mut histograms = Histograms { columns, classic: Vec::new(), classic_by_labels: HashMap::new(), position, naming };
         for (at, column) in columns.iter().enumerate().filter(|(_, column)| column.has_floats()) {
+            budget.check_work(series_bytes(&column.labels))?;
             let bound = column.labels.get(BUCKET_LABEL);
             let Ok(upper) = bound.parse::<f64>() else {
                 let kind = AnnotationKind::BadBucketLabel { metric: histograms.metric(&column.labels), value: excerpt(bound) };
@@ -62,7 +69,7 @@ impl<'a> Histograms<'a> {
             });
             histograms.classic[series].buckets.push((upper, at));
         }
-        histograms
+        Ok(histograms)
     }
 
     fn metric(&self, labels: &Labels) -> String {
