@@ -293,7 +293,7 @@ impl Runner {
         source.progress = Arc::clone(&work.progress);
         let (engine, inline_engine) = (Arc::clone(&self.engine), Arc::clone(&self.inline_engine));
         let name = self.inline.hash((&query.text, times.lengths_ms()));
-        let may_be_inline = source.replicas.are_all_local() && stops_at_deadline(&query.expression);
+        let may_be_inline = source.replicas.are_all_local() && !query.count_first_value && stops_at_deadline(&query.expression);
         let (client, deadline, work) = (work.admitted.client(), work.deadline.at, Arc::clone(work));
         let attempt = move |until, is_inline| {
             let engine = if is_inline { &inline_engine } else { &engine };
@@ -387,17 +387,26 @@ impl Runner {
     }
 }
 
-/// Whether evaluation stops soon after its deadline. Deadlines are checked between series, but one series of a subquery can have millions
-/// of steps, and one match of `label_replace` or a sort by long labels can take seconds. `count_values` writes histograms as text.
+/// Whether the query may run on a thread that answers HTTP. A client chooses the data, so having been quick proves nothing. Only a few of
+/// the simplest operators qualify, which stop soon after their deadline whatever the series are.
 fn stops_at_deadline(expression: &Expr) -> bool {
-    let mut stops = true;
-    expression.walk(&mut |part| match part {
-        Expr::Subquery(_) => stops = false,
-        Expr::Aggregate(aggregate) => stops &= aggregate.op != AggregateOp::CountValues,
-        Expr::Call(call) => stops &= !matches!(call.function, Function::LabelReplace | Function::SortByLabel | Function::SortByLabelDesc),
-        _ => {}
+    use AggregateOp::{Avg, Count, Max, Min, Sum};
+    use Function::{AvgOverTime, CountOverTime, Increase, Irate, LastOverTime, MaxOverTime, MinOverTime, Rate, SumOverTime};
+    const FUNCTIONS: &[Function] =
+        &[Rate, Irate, Increase, AvgOverTime, CountOverTime, LastOverTime, MaxOverTime, MinOverTime, SumOverTime];
+    const PARTS_MAX: usize = 16;
+    let (mut stops, mut parts) = (true, 0);
+    expression.walk(&mut |part| {
+        parts += 1;
+        stops &= match part {
+            Expr::Number(_) | Expr::Paren(_) | Expr::Unary(_) | Expr::Vector(_) | Expr::Matrix(_) => true,
+            Expr::Binary(binary) => matches!(*binary.left, Expr::Number(_)) || matches!(*binary.right, Expr::Number(_)),
+            Expr::Aggregate(aggregate) => matches!(aggregate.op, Sum | Avg | Count | Min | Max),
+            Expr::Call(call) => FUNCTIONS.contains(&call.function),
+            Expr::String(_) | Expr::Subquery(_) => false,
+        };
     });
-    stops
+    stops && parts <= PARTS_MAX
 }
 
 fn timed_out() -> QueryFailure {
@@ -430,6 +439,25 @@ impl Drop for CountCanceled<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.metrics.query.canceled.add(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_simple_queries_may_run_inline() {
+        let options = ParserOptions { experimental_functions: true, ..ParserOptions::default() };
+        let may = |text: &str| stops_at_deadline(&promql::parse(text, options).expect(text));
+        for simple in ["up == 0", "100 * sum by (job) (rate(m[5m]))", "max(max_over_time(m[1m]))"] {
+            assert!(may(simple), "{simple}");
+        }
+        for other in
+            ["count(info(m))", "histogram_quantile(1, m)", "rate(m[5m:1s])", "m / n", "topk(1, m)", &format!("m{}", " % 3".repeat(20))]
+        {
+            assert!(!may(other), "{other}");
         }
     }
 }
