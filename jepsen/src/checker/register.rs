@@ -98,16 +98,18 @@ impl Model for VersionedRegister {
     }
 }
 
-/// First searches only orders in which versions increase and unobserved writes of unknown outcome never happened. Only if there is none are
-/// all other orders tried.
+/// First searches only orders in which versions increase and unobserved writes of unknown outcome never happened. A refusal observes a
+/// write without naming its value, so the next search adds the last such write before each. Only then are all other orders tried.
 fn judge(calls: &[Timed<Answered>]) -> Found {
     let seen: BTreeSet<u64> = calls.iter().filter_map(|timed| seen_value(&timed.call)).collect();
-    let likely: Vec<Timed<Answered>> =
-        calls.iter().filter(|timed| timed.end.is_some() || may_be_seen(&timed.call.call, &seen)).cloned().collect();
-    match search(&VersionedRegister, &likely) {
-        Found::Linearizable => Found::Linearizable,
-        Found::Violation | Found::GaveUp => search(&Register, calls),
-    }
+    let (likely, mut unseen): (Vec<_>, Vec<_>) =
+        calls.iter().cloned().partition(|timed| timed.end.is_some() || may_be_seen(&timed.call.call, &seen));
+    unseen.sort_by_key(|timed| timed.begin);
+    let refusals = calls.iter().filter(|timed| timed.call.outcome == Outcome::Fail).filter_map(|timed| timed.end);
+    let causes: BTreeSet<usize> = refusals.filter_map(|end| unseen.iter().rposition(|timed| timed.begin <= end)).collect();
+    let with_causes: Vec<_> = likely.iter().chain(causes.iter().map(|at| &unseen[*at])).cloned().collect();
+    let is_explained = [likely, with_causes].iter().any(|some| matches!(search(&VersionedRegister, some), Found::Linearizable));
+    if is_explained { Found::Linearizable } else { search(&Register, calls) }
 }
 
 /// The value that must have been there before a call.
@@ -302,5 +304,14 @@ mod tests {
     fn versions_that_go_back_or_name_two_values_are_red() {
         assert_eq!(check(&[put(0, 1, 5), put(10, 2, 4)]).versions.count, 1);
         assert_eq!(check(&[put(0, 1, 5), get(10, Some((1, 6))), put(20, 2, 6)]).versions.count, 1);
+    }
+
+    #[test]
+    fn a_refusal_by_an_unseen_write_is_explained_after_many_unknown_writes() {
+        let unknown = |at_ns| operation(at_ns, Outcome::Info, None, RegisterCall::Put { value: at_ns });
+        let mut history: Vec<_> = (10..50).map(unknown).collect();
+        history.extend([get(100, Some((10, 1))), operation(110, Outcome::Ok, Some(2), RegisterCall::Delete), get(120, None)]);
+        history.extend([unknown(130), operation(140, Outcome::Fail, None, RegisterCall::Create { value: 1 })]);
+        assert_eq!(check(&history).verdict(), Verdict::Valid);
     }
 }
