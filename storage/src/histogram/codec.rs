@@ -93,7 +93,13 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Histogram> {
     if again == bytes { Ok(histogram) } else { Err(cursor.corrupt("not in canonical form")) }
 }
 
-fn take(cursor: &mut Cursor<'_>) -> Result<Histogram> {
+/// The sum of an encoded histogram, in constant time. What follows it is not checked.
+pub(crate) fn sum_of(bytes: &[u8]) -> Result<f64> {
+    take_header(&mut Cursor::new(bytes, FORMAT)).map(|(.., sum)| sum)
+}
+
+/// The flags, the schema, the zero threshold and the sum.
+fn take_header(cursor: &mut Cursor<'_>) -> Result<(u8, i32, f64, f64)> {
     let flags = cursor.byte()?;
     if flags & !FLAGS_USED != 0 {
         return Err(cursor.corrupt("unknown flags"));
@@ -104,7 +110,11 @@ fn take(cursor: &mut Cursor<'_>) -> Result<Histogram> {
         THRESHOLD_USUAL => f64::from_bits(USUAL_THRESHOLD_BITS),
         _ => take_float(cursor)?,
     };
-    let sum = take_float(cursor)?;
+    Ok((flags, schema, zero_threshold, take_float(cursor)?))
+}
+
+fn take(cursor: &mut Cursor<'_>) -> Result<Histogram> {
+    let (flags, schema, zero_threshold, sum) = take_header(cursor)?;
     let positive_spans = take_spans(cursor)?;
     let negative_spans = take_spans(cursor)?;
     let custom_values = cursor.count(cursor.rest().len() / 8)?;

@@ -16,6 +16,7 @@ pub(crate) mod samples;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use codec::sum_of;
 pub(crate) use encoded_samples::{EncodedSamples, LazyOutline, Reread, first_time_ms, in_batches, partition_point};
 use model::histogram::Histogram;
 use xxhash_rust::xxh3::xxh3_64;

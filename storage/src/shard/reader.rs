@@ -14,6 +14,7 @@ use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
+use crate::histogram::chunk::Outline;
 use crate::histogram::{self, Encoded, EncodedSamples, LazyOutline};
 use crate::index::day_of;
 use crate::labels::SeriesId;
@@ -149,7 +150,7 @@ impl Reader {
         self
     }
 
-    /// With [`Self::histograms_as`]: a sealed histogram is not decoded if `value_of` returns a float for it. Unchanging histograms are tiny
+    /// With [`Self::histograms_as`]: a histogram is not decoded if `value_of` returns a float for it. Unchanging histograms are tiny
     /// on disk, but can take seconds to decode.
     pub(super) fn outlines_as(mut self, value_of: Box<OutlineValue>) -> Self {
         self.found.of_outline = Some(value_of);
@@ -313,7 +314,7 @@ impl Reader {
         values.extend_from_slice(&self.head.values);
         if !self.head.histograms.is_empty() {
             let from = values.len() - self.head.values.len();
-            self.take_from_head(&mut values[from..])?;
+            self.take_from_head(series, &mut values[from..])?;
         }
         if !sealed_rise || !rises(&timestamps[sealed.saturating_sub(1)..]) {
             merge(timestamps, values);
@@ -334,11 +335,12 @@ impl Reader {
     }
 
     /// Decodes the head's histograms; `values` are those that came from the head.
-    fn take_from_head(&mut self, values: &mut [f64]) -> Result<()> {
-        for value in values {
-            if let Some(place) = histogram::place_of_mark(*value) {
-                *value = self.found.add(Histogram::decode(&self.head.histograms[place])?)?;
-            }
+    fn take_from_head(&mut self, series: SeriesId, values: &mut [f64]) -> Result<()> {
+        for (time_ms, value) in self.head.timestamps.iter().zip(values) {
+            let Some(encoded) = histogram::place_of_mark(*value).map(|place| &self.head.histograms[place]) else { continue };
+            let mut outline = || Ok(Outline { sum: histogram::sum_of(encoded)?, bytes_min: encoded.len() });
+            let known = self.found.of_outline.as_ref().map_or(Ok(None), |value_of| value_of(series, *time_ms, &mut outline))?;
+            *value = known.map_or_else(|| self.found.add(Histogram::decode(encoded)?), Ok)?;
         }
         Ok(())
     }

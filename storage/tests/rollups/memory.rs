@@ -312,6 +312,28 @@ fn samples_of_an_ha_pair_read_little_of_a_dense_series() {
     }
 }
 
+/// Decoded, the histogram takes 512 KiB.
+#[test]
+fn ha_samples_and_stale_markers_decode_no_histogram_of_the_head() {
+    let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
+    world.write([(0, first_ms, 1.0)].into_iter());
+    let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; 1 << 16], negative: Vec::new() };
+    let wide = Histogram { sum: 0.0, counts, positive_spans: vec![Span { offset: 0, length: 1 << 16 }], ..Histogram::stale() };
+    let mut stored = BatchBuilder::new(ConflictPolicy::Reject);
+    stored.push_histogram(0, first_ms + 100_000, &wide.encoded());
+    world.apply(stored);
+    let mut of_replica = BatchBuilder::new(ConflictPolicy::Reject);
+    of_replica.set_ha_replica(1, 15_000);
+    for mut builder in [of_replica, BatchBuilder::new(ConflictPolicy::OnlyNewest)] {
+        builder.push(0, first_ms + 99_000, 2.0);
+        let peak = peak_of(|| world.apply(builder));
+        assert!(peak < 400 << 10, "{peak} bytes");
+    }
+    let mut times = Vec::new();
+    world.shard.reader().read(0, first_ms, i64::MAX, &mut times, &mut Vec::new()).unwrap();
+    assert_eq!(times, [first_ms, first_ms + 100_000]);
+}
+
 /// The schema changes with every sample, so each is a chunk of its own, and the series has hundreds of records.
 fn read_many_tiny_chunks(options: EngineOptions) {
     const SAMPLES: i64 = 100_000;
