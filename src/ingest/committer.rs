@@ -130,10 +130,10 @@ impl Committer {
     }
 
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let (is_large, weight, ShardBatch { shard, samples, payload, .. }) = (batch.is_large(), batch.weight(), batch);
+        let (is_large, weight, ShardBatch { shard, samples, histograms, payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let is_late = || self.node.replica_for_estimates(shard).is_some_and(|replica| replica.reader().has_late_samples(&payload));
-        let must_queue = is_large || (queue.is_busy_with(commit.client) && is_late());
+        let must_queue = is_large || (queue.should_check(commit.client, histograms) && is_late());
         let turn = self.turn(shard, &queue, weight, must_queue, commit).await?;
         // On retry, new series are rejected and reported, and existing ones are stored.
         if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {

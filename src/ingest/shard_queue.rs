@@ -22,6 +22,8 @@ const LARGE_BATCHES_MAX: usize = 2;
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
 /// While a client has this many small batches in the log, its further ones queue if they have late samples, whatever their weight.
 const CLIENT_UNCHECKED_BATCHES_MAX: usize = 2;
+/// So does any batch with more histograms: each late one can take a millisecond, and a sender can have many addresses.
+const UNCHECKED_HISTOGRAMS_MAX: u64 = 32;
 
 /// One per shard.
 pub struct ShardQueue {
@@ -77,8 +79,9 @@ impl ShardQueue {
     }
 
     /// Whether the client's next batch should be checked for late samples, and count as large if it has some.
-    pub fn is_busy_with(&self, client: &Client) -> bool {
-        *client != Client::Node && self.unqueued.lock().get(client).is_some_and(|(count, _)| *count >= CLIENT_UNCHECKED_BATCHES_MAX)
+    pub fn should_check(&self, client: &Client, histograms: u64) -> bool {
+        let is_busy = || self.unqueued.lock().get(client).is_some_and(|(count, _)| *count >= CLIENT_UNCHECKED_BATCHES_MAX);
+        histograms > UNCHECKED_HISTOGRAMS_MAX || (*client != Client::Node && is_busy())
     }
 
     /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
@@ -170,13 +173,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_clients_batches_are_checked_only_while_it_has_several_under_way() {
+    async fn a_clients_batches_are_checked_only_with_several_under_way_or_many_histograms() {
         let (queue, client) = (ShardQueue::new(TIMEOUT), Client::numbered(1));
+        assert!(queue.should_check(&client, 1000) && queue.should_check(&Client::Node, 1000));
         let first = queue.turn(&client, 1, SMALL).await;
-        assert!(!queue.is_busy_with(&client));
+        assert!(!queue.should_check(&client, 0));
         let _second = queue.turn(&client, 0, SMALL).await;
-        assert!(queue.is_busy_with(&client) && !queue.is_busy_with(&Client::numbered(2)));
+        assert!(queue.should_check(&client, 0) && !queue.should_check(&Client::numbered(2), 0));
         drop(first);
-        assert!(!queue.is_busy_with(&client));
+        assert!(!queue.should_check(&client, 0));
     }
 }
