@@ -76,9 +76,8 @@ impl Wire for FloatHistogram {
     }
 }
 
-/// Spans and a count for each of their buckets. All indices are limited so that they cannot overflow.
+/// Spans and a count for each of their buckets. Indices have the range that ingestion accepts.
 fn take_side(from: &mut Reader) -> Result<(Vec<Span>, Vec<f64>), Malformed> {
-    const INDEX_MAX: i64 = 1 << 30;
     let spans: Vec<Span> = from.list()?;
     let (mut index, mut buckets) = (0i64, 0usize);
     for (position, span) in spans.iter().enumerate() {
@@ -87,9 +86,25 @@ fn take_side(from: &mut Reader) -> Result<(Vec<Span>, Vec<f64>), Malformed> {
         }
         index += i64::from(span.offset) + i64::from(span.length);
         buckets = buckets.saturating_add(span.length as usize);
-        if index.abs() > INDEX_MAX {
+        if i32::try_from(index).is_err() {
             return Err(Malformed("a bucket too far away"));
         }
     }
     Ok((spans, take_floats(buckets, from)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_bucket_index_that_can_be_stored_can_be_sent() {
+        let arrives = |offset: i32| {
+            let mut out = Writer::default();
+            out.list(&[Span { offset, length: 1 }]);
+            put_floats(&[1.0], &mut out);
+            take_side(&mut Reader::new(&out.bytes)).is_ok()
+        };
+        assert_eq!([i32::MIN, i32::MAX - 1, i32::MAX].map(arrives), [true, true, false]);
+    }
 }
