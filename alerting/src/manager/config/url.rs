@@ -20,7 +20,9 @@ pub struct Url(String);
 
 impl Url {
     pub fn new(text: &str) -> Result<Self, String> {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        // Anything else before `://` may be a secret, and must not be quoted.
+        let (scheme, rest) =
+            text.split_once("://").filter(|(scheme, _)| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric())).unwrap_or(("", text));
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
             return Err(format!("unsupported scheme {scheme:?} for URL; write http:// or https://"));
         }
@@ -189,6 +191,7 @@ mod tests {
         assert_eq!(url.origin(), "https://example.com:8443");
         assert_eq!(Url::new("telnet://x").unwrap_err(), "unsupported scheme \"telnet\" for URL; write http:// or https://");
         assert_eq!(Url::new("http:///x").unwrap_err(), "missing host for URL");
+        assert!(!Url::new("example.com/KEY?back=https://x").unwrap_err().contains("KEY"));
         assert!(Url::new("/home").is_err() && Url::new("").is_err());
     }
 
