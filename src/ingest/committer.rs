@@ -13,6 +13,7 @@ use storage::labels::ShardId;
 
 use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
+use crate::ingest::dry_run::{DryRuns, Part};
 use crate::ingest::router::{Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
@@ -43,14 +44,22 @@ pub struct Committer {
     router: Arc<Router>,
     limits: Arc<SeriesLimits>,
     metrics: Arc<SelfMetrics>,
+    dry_runs: DryRuns,
     /// `ingest.timeout`
     timeout: Duration,
     queues: Mutex<HashMap<ShardId, Arc<ShardQueue>>>,
 }
 
 impl Committer {
-    pub fn new(node: Arc<Node>, router: Arc<Router>, limits: Arc<SeriesLimits>, metrics: Arc<SelfMetrics>, timeout: Duration) -> Committer {
-        Committer { node, router, limits, metrics, timeout, queues: Mutex::default() }
+    pub fn new(
+        node: Arc<Node>,
+        router: Arc<Router>,
+        limits: Arc<SeriesLimits>,
+        metrics: Arc<SelfMetrics>,
+        dry_runs: DryRuns,
+        timeout: Duration,
+    ) -> Committer {
+        Committer { node, router, limits, metrics, dry_runs, timeout, queues: Mutex::default() }
     }
 
     /// Whether there is memory for new series (`ingest.series_bytes_max`).
@@ -129,22 +138,28 @@ impl Committer {
         Ok((total, last))
     }
 
+    /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let (is_large, weight, ShardBatch { shard, samples, histograms, payload, .. }) = (batch.is_large(), batch.weight(), batch);
+        let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        let is_late = || self.node.replica_for_estimates(shard).is_some_and(|replica| replica.reader().has_late_samples(&payload));
-        let must_queue = is_large || (queue.should_check(commit.client, histograms) && is_late());
-        let turn = self.turn(shard, &queue, weight, must_queue, commit).await?;
-        // On retry, new series are rejected and reported, and existing ones are stored.
-        if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
-            return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
-        }
-        self.metrics.ingest.batch_bytes.add(payload.len() as u64);
-        let written = self.node.write(shard, payload, turn.deadline).await.map_err(unavailable)?;
-        queue.committed(turn);
-        match is_accounted(&written.outcome, samples) {
-            true => Ok(written),
-            false => Err(unaccounted(shard, &written.outcome)),
+        let mut outcome = PartOutcome::default();
+        loop {
+            let replica = self.node.replica_for_estimates(shard);
+            let Part { payload: part, is_slow, rest } = self.dry_runs.first_part(replica, payload, commit.client).await?;
+            let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
+            // On retry, new series are rejected and reported, and existing ones are stored.
+            if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+                return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
+            }
+            self.metrics.ingest.batch_bytes.add(part.len() as u64);
+            let written = self.node.write(shard, part, turn.deadline).await.map_err(unavailable)?;
+            queue.committed(turn);
+            merge(&mut outcome, written.outcome);
+            match rest {
+                Some(rest) => payload = rest,
+                None if is_accounted(&outcome, samples) => return Ok(Written { outcome, entry: written.entry }),
+                None => return Err(unaccounted(shard, &outcome)),
+            }
         }
     }
 

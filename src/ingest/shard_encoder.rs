@@ -21,7 +21,7 @@ const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
 /// The same for histograms, in bytes.
 const BATCH_HISTOGRAM_BYTES_MAX: usize = 1 << 20;
 
-/// The same for their number. A late one takes up to a millisecond to apply, however small it is: a stored chunk is decoded for it.
+/// The same for their number.
 const BATCH_HISTOGRAMS_MAX: u64 = 1024;
 /// How many samples a histogram counts as in [`ShardBatch::weight`].
 const HISTOGRAM_WEIGHT: u64 = 16;

@@ -17,13 +17,9 @@ use crate::system::mutex::Mutex;
 
 /// How many large batches are committed to a shard at once. More would only queue in its log, where a small write cannot overtake them.
 const LARGE_BATCHES_MAX: usize = 2;
-/// While a client's small batches in a shard's log have this weight, its further ones queue like large ones. Size alone does not tell
-/// the time to apply them: a late sample may have to decode a chunk. A float weighs 1 and a histogram more; see `ShardBatch::weight`.
+/// While a client's small batches in a shard's log have this weight, its further ones queue like large ones.
+/// See `ShardBatch::weight`.
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
-/// While a client has this many small batches in the log, its further ones queue if they have late samples, whatever their weight.
-const CLIENT_UNCHECKED_BATCHES_MAX: usize = 2;
-/// So does any batch with more histograms: each late one can take a millisecond, and a sender can have many addresses.
-const UNCHECKED_HISTOGRAMS_MAX: u64 = 32;
 
 /// One per shard.
 pub struct ShardQueue {
@@ -76,12 +72,6 @@ impl ShardQueue {
         }
         (*count, *under_way) = (*count + 1, *under_way + weight);
         Some(Unqueued { queue: self, client: client.clone(), weight })
-    }
-
-    /// Whether the client's next batch should be checked for late samples, and count as large if it has some.
-    pub fn should_check(&self, client: &Client, histograms: u64) -> bool {
-        let is_busy = || self.unqueued.lock().get(client).is_some_and(|(count, _)| *count >= CLIENT_UNCHECKED_BATCHES_MAX);
-        histograms > UNCHECKED_HISTOGRAMS_MAX || (*client != Client::Node && is_busy())
     }
 
     /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
@@ -170,17 +160,5 @@ mod tests {
         let large = join_all((0..64).map(|_| write(&queue, &[LARGE], 100 * TIMEOUT)));
         let (large, small) = tokio::join!(large, write(&queue, &[SMALL], TIMEOUT / 2));
         assert_eq!((large, small, start.elapsed().as_secs()), (vec![false; 64], true, TIMEOUT.as_secs()));
-    }
-
-    #[tokio::test]
-    async fn a_clients_batches_are_checked_only_with_several_under_way_or_many_histograms() {
-        let (queue, client) = (ShardQueue::new(TIMEOUT), Client::numbered(1));
-        assert!(queue.should_check(&client, 1000) && queue.should_check(&Client::Node, 1000));
-        let first = queue.turn(&client, 1, SMALL).await;
-        assert!(!queue.should_check(&client, 0));
-        let _second = queue.turn(&client, 0, SMALL).await;
-        assert!(queue.should_check(&client, 0) && !queue.should_check(&Client::numbered(2), 0));
-        drop(first);
-        assert!(!queue.should_check(&client, 0));
     }
 }

@@ -22,6 +22,7 @@ use crate::config::IngestSettings;
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation, WriteMemory};
 use crate::ingest::committer::{Commit, Committer};
+use crate::ingest::dry_run::DryRuns;
 use crate::ingest::origin::Origins;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::Router;
@@ -193,6 +194,7 @@ impl Writer {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         // A decoder checks the budget only between entries, so it may hold one uncounted entry, at worst as large as a body.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
+        let dry_runs = DryRuns::new(parser_runtime.clone(), cores);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
@@ -200,7 +202,7 @@ impl Writer {
             large_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             medium_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
-            committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), settings.timeout),
+            committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), dry_runs, settings.timeout),
             parser_runtime,
             pause: InlinePause::default(),
             linear_pause: InlinePause::after(LINEAR_TIME_MAX),

@@ -30,6 +30,7 @@ mod runs;
 mod builder;
 mod reader;
 mod join;
+mod split;
 
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,9 @@ mod tests;
 pub use builder::{BatchBuilder, NewSeries};
 pub use join::{Parts, join, parts};
 pub use reader::BatchReader;
+pub(crate) use reader::peek;
 pub use records::{Command, Deletion, ExemplarTarget, HaReplicas, SeriesRemoval};
+pub use split::split_at;
 
 use std::sync::Arc;
 

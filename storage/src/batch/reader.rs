@@ -176,12 +176,30 @@ impl<'a> BatchReader<'a> {
         take_histograms(self.new_histograms, new_values, &mut columns.histograms)?;
         take_histograms(self.known_histograms, known_values, &mut columns.histograms)
     }
+}
 
-    /// The samples of known series, without their histograms.
-    pub(crate) fn known_samples(&self) -> Result<Columns> {
-        let mut columns = Columns::default();
-        decode_columns(self.known, &mut columns).map(|()| columns)
+/// The result of [`peek`].
+pub struct Peeked {
+    /// Only the targets and timestamps of the samples of known series.
+    pub known: Columns,
+    /// Whether some of them may be compared with their neighbours: the batch is of an HA pair, or has [`ConflictPolicy::OnlyNewest`].
+    pub is_filtered: bool,
+}
+
+/// Much cheaper than a [`BatchReader`]. Only for a batch that this process has encoded: the checksum is not checked.
+pub fn peek(batch: &[u8]) -> Result<Peeked> {
+    let (mut cursor, mut known) = (Cursor::new(batch, Columns::FORMAT), Columns::default());
+    cursor.take(CHECKSUM_BYTES + size_of_val(&VERSION))?;
+    let mut is_filtered = cursor.byte()? == ConflictPolicy::OnlyNewest.to_byte();
+    while !cursor.is_empty() {
+        let (tag, length) = (cursor.varint()?, cursor.count(usize::MAX)?);
+        let mut body = Cursor::new(cursor.take(length)?, Columns::FORMAT);
+        is_filtered |= tag == SECTION_HA_REPLICAS;
+        if tag == SECTION_KNOWN_SAMPLES {
+            decode_targets_and_times(body.count(SAMPLES_MAX)?, &mut body, &mut known)?;
+        }
     }
+    Ok(Peeked { is_filtered: is_filtered && !known.is_empty(), known })
 }
 
 fn read_definitions<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>> {
@@ -224,10 +242,14 @@ fn decode_columns(columns: ColumnsBody<'_>, into: &mut Columns) -> Result<()> {
         return Ok(());
     }
     let mut cursor = Cursor::new(columns.body, Columns::FORMAT);
-    let length = cursor.count(usize::MAX)?;
-    runs::decode(cursor.take(length)?, columns.count, TARGET_STEP, &mut into.targets)?;
-    let length = cursor.count(usize::MAX)?;
-    runs::decode(cursor.take(length)?, columns.count, TIMESTAMP_STEP, &mut into.timestamps)?;
+    decode_targets_and_times(columns.count, &mut cursor, into)?;
     numbers::decode(&mut cursor, columns.count, &mut into.values)?;
     if cursor.is_empty() { Ok(()) } else { Err(cursor.corrupt("columns have bytes left over")) }
+}
+
+fn decode_targets_and_times(count: usize, cursor: &mut Cursor<'_>, into: &mut Columns) -> Result<()> {
+    let length = cursor.count(usize::MAX)?;
+    runs::decode(cursor.take(length)?, count, TARGET_STEP, &mut into.targets)?;
+    let length = cursor.count(usize::MAX)?;
+    runs::decode(cursor.take(length)?, count, TIMESTAMP_STEP, &mut into.timestamps)
 }

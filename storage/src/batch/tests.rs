@@ -302,3 +302,38 @@ fn a_restarted_builder_writes_what_a_new_one_does() {
     });
     assert_eq!(again, new);
 }
+
+proptest! {
+    #[test]
+    fn the_parts_of_a_split_batch_add_up_to_it(samples in samples(), position in 0usize..200) {
+        let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
+        let new = builder.define(&definition(1));
+        builder.push_defined_exemplar(new, &Exemplar { timestamp_ms: 1, value: 2.0, labels: vec![("a".into(), "b".into())] });
+        for (at, sample) in samples.iter().enumerate() {
+            let encoded = model::histogram::Histogram { sum: at as f64, ..model::histogram::Histogram::stale() }.encoded();
+            builder.set_ha_replica(sample.target / 4 % 3, 15_000);
+            match at % 7 {
+                0 => builder.push_defined(new, sample.timestamp_ms, sample.value),
+                1 => builder.push_defined_histogram(new, sample.timestamp_ms, &encoded),
+                2 => builder.push_histogram(sample.target, sample.timestamp_ms, &encoded),
+                _ => builder.push(sample.target, sample.timestamp_ms, sample.value),
+            }
+        }
+        // A placeholder holds the hash of its histogram, and decoding checks it.
+        let rows = |batch: &BatchReader| {
+            let mut all = Columns::default();
+            batch.decode_into(&mut all).unwrap();
+            let replicas = batch.ha_replicas().map_or(vec![0; all.len()], |replicas| replicas.by_sample(all.len()));
+            let row = |at: usize| (at < batch.new_samples(), all.targets[at], all.timestamps[at], all.values[at].to_bits(), replicas[at]);
+            Vec::from_iter((0..all.len()).map(row))
+        };
+        let whole = builder.encode();
+        prop_assert_eq!(peek(&whole).unwrap().known.timestamps, builder.known.timestamps);
+        let [first, second] = split_at(&whole, position).unwrap();
+        let [whole, first, second] = [&whole, &first, &second].map(|batch| BatchReader::parse(batch).unwrap());
+        prop_assert_eq!([rows(&first), rows(&second)].concat(), rows(&whole));
+        prop_assert_eq!(first.len(), position.clamp(whole.new_samples(), whole.len()));
+        prop_assert_eq!((first.definitions(), first.exemplars()), (whole.definitions(), whole.exemplars()));
+        prop_assert_eq!([first.policy(), second.policy()], [whole.policy(); 2]);
+    }
+}

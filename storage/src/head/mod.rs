@@ -246,7 +246,7 @@ impl Head {
     /// The samples from `from` on that need a lookup on disk. `is_known` is set for them, and for those newer than their series, which
     /// cannot be on disk even if earlier samples of the batch make them late. So one call serves the rest of the batch, unless a frozen
     /// generation is released meanwhile.
-    fn late_samples(
+    pub fn late_samples(
         &self,
         columns: &Columns,
         from: usize,

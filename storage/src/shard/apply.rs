@@ -15,7 +15,7 @@ use crate::histogram;
 use crate::labels::{HashKey, SeriesId};
 use crate::shard::applied::journal::Skipped;
 use crate::shard::applied::{AppliedState, RollUpOrder};
-use crate::shard::filters::Filter;
+use crate::shard::lookups::filters::Filter;
 use crate::shard::state::ShardState;
 
 /// A series' labels are truncated to this length in messages.

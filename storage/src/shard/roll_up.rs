@@ -23,7 +23,7 @@ use crate::rocks::Caching;
 use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
 use crate::shard::compact::{MergedTables, Next, SeriesSamples};
-use crate::shard::filters::HA_REACH_MS;
+use crate::shard::lookups::filters::HA_REACH_MS;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};

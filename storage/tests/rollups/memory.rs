@@ -228,7 +228,7 @@ fn a_dense_series_is_found_by_time_in_memory_and_on_disk() {
         let is_late = |time_ms: i64| {
             let mut batch = BatchBuilder::new(ConflictPolicy::Reject);
             batch.push(1, time_ms, 0.0);
-            world.shard.reader().has_late_samples(&batch.encode())
+            world.shard.reader().needs_lookups(&batch.encode())
         };
         assert_eq!([start_ms - DAY_MS, start_ms + 5, start_ms + 3_500_000].map(is_late), [false, true, false]);
         let repeated = [0, 8192, 16_383, 16_384, 16_385, 150_000, 299_999];
@@ -375,4 +375,27 @@ fn a_series_of_many_tiny_chunks_is_read_in_part_and_within_the_limit() {
     read_many_tiny_chunks(EngineOptions { spill_bytes: 2 << 20, recent_bytes_max: 0, ..options() });
     // The table stays in memory.
     read_many_tiny_chunks(EngineOptions { spill_bytes: 16 << 20, recent_bytes_max: 1 << 30, ..options() });
+}
+
+#[test]
+fn a_dry_run_stores_nothing_and_ends_before_the_step_that_took_too_long() {
+    let times = || (0..100).map(|minute| FIRST_DAY * DAY_MS + minute * STEP_MS);
+    let mut world = World::new();
+    world.write(times().map(|time_ms| (1, time_ms, 1.0)));
+    world.seal();
+    for (policy, replica) in [(ConflictPolicy::Reject, 0), (ConflictPolicy::Reject, 7), (ConflictPolicy::OnlyNewest, 0)] {
+        let mut builder = BatchBuilder::new(policy);
+        builder.set_ha_replica(replica, 1000);
+        times().for_each(|time_ms| builder.push(1, time_ms + 5000, 2.0));
+        // A series that this replica does not have yet.
+        builder.push(1 << 30, FIRST_DAY * DAY_MS, 2.0);
+        let (batch, reader) = (builder.encode(), world.shard.reader());
+        assert!(reader.needs_lookups(&batch));
+        let with_time_for = |steps: usize| {
+            let mut calls = 0..=steps;
+            reader.dry_run(&batch, || calls.next().is_none()).unwrap()
+        };
+        assert_eq!([0, 1, 5, 7, 8].map(with_time_for), [Some(1), Some(1), Some(16), Some(64), None]);
+    }
+    assert_eq!(world.shard.stats().head_samples, 0);
 }

@@ -57,6 +57,13 @@ impl HaTracker {
         senders
     }
 
+    /// A tracker that knows only these series.
+    pub fn copy_of(&self, series: &[SeriesId]) -> Self {
+        let mut copy = Self { period: self.period, series: HashMap::with_capacity(series.len()) };
+        copy.series.extend(series.iter().filter_map(|id| self.series.get_key_value(id)));
+        copy
+    }
+
     /// Bytes of memory, with the copy that the shard's image keeps.
     pub fn memory_bytes(&self) -> usize {
         2 * self.series.allocation_size()

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::batch::{BatchReader, Columns, ConflictPolicy};
+use crate::batch::{Columns, ConflictPolicy};
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram::{self, Encoded, size_class};
@@ -19,16 +19,6 @@ use crate::shard::state::ShardState;
 use crate::state_db::keys::{TimeBucket, bucket_of};
 use crate::state_db::window::NextSeries;
 use crate::waiting::block_in_place;
-
-impl Reader {
-    /// Whether applying this encoded batch now would compare samples with sealed ones. What that costs depends on what is stored, and can
-    /// be a second for a small batch. False for a malformed one.
-    pub fn has_late_samples(&self, batch: &[u8]) -> bool {
-        let columns = BatchReader::parse(batch).and_then(|batch| batch.known_samples());
-        let has_table = |time_ms| self.tables().between(time_ms, time_ms).next().is_some();
-        columns.is_ok_and(|columns| self.state.head.needs_lookup(&columns, has_table))
-    }
-}
 
 impl ShardState {
     /// Counts the float samples in hours for which their series already has an aggregate. An aggregate cannot tell whether it includes a

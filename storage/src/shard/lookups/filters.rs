@@ -22,7 +22,7 @@ use crate::shard::reader::Reader;
 use crate::shard::state::ShardState;
 
 /// How far from a sample of an HA pair its neighbours are looked for, in milliseconds.
-pub(super) const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
+pub const HA_REACH_MS: i64 = 2 * INTERVAL_MS_MAX as i64;
 /// Two hours of a series can have millions of samples, and most searches end at the first sample. So the first read is short, and each
 /// further one is twice as long.
 const READ_SPAN_MS_MIN: i64 = 1 << 17;
@@ -62,13 +62,15 @@ enum Wanted {
 }
 
 /// Filters the samples of one batch.
-pub(super) struct Filter<'a> {
+pub struct Filter<'a> {
     state: &'a ShardState,
     columns: &'a Columns,
     reader: Reader,
     /// Buffers for reads.
     timestamps: Vec<i64>,
     values: Vec<f64>,
+    /// See [`Self::beside_apply`].
+    is_beside_apply: bool,
 }
 
 impl<'a> Filter<'a> {
@@ -77,7 +79,12 @@ impl<'a> Filter<'a> {
         // The sum of a stale histogram is the stale marker of floats.
         let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
         let reader = reader.outlines_as(Box::new(|_, _, outline| Ok(Some(outline()?.sum))));
-        Self { state, columns, reader, timestamps, values }
+        Self { state, columns, reader, timestamps, values, is_beside_apply: false }
+    }
+
+    /// For a dry run: samples may be stored between two reads, so the result can be wrong.
+    pub fn beside_apply(self) -> Self {
+        Self { is_beside_apply: true, ..self }
     }
 
     /// For each sample, whether it is newer than all stored ones of its series.
@@ -136,7 +143,10 @@ impl<'a> Filter<'a> {
                 if kept[at] {
                     let previous = neighbours.values.range(..=time_ms).next_back();
                     let is_apart = previous.is_none_or(|previous_ms| time_ms.saturating_sub(*previous_ms) > same_ms);
-                    assert!(is_apart, "invariant: series {series} keeps two samples of one scrape: {previous:?} and {time_ms}");
+                    assert!(
+                        is_apart || self.is_beside_apply,
+                        "invariant: series {series} keeps two samples of one scrape: {previous:?} and {time_ms}"
+                    );
                     neighbours.of_kind(is_marker[at]).insert(time_ms);
                     if !is_marker[at] {
                         senders.elect(replica);

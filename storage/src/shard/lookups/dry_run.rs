@@ -1,0 +1,77 @@
+//! Does the lookups of a batch without applying it, so that a batch that would hold up its shard can be split before it is proposed.
+//!
+//! It runs beside `apply`, on a replica that may be behind. So it is an estimate, and decides nothing about what is stored.
+
+use crate::batch::{self, BatchReader, Columns, ConflictPolicy, HaReplicas};
+use crate::fault::Result;
+use crate::head::SealedValues;
+use crate::histogram;
+use crate::shard::lookups::filters::Filter;
+use crate::shard::reader::Reader;
+
+/// Steps double from one sample up to this many. Each step seeks in the tables again.
+const STEP_SAMPLES_MAX: usize = 256;
+
+impl Reader {
+    /// Whether applying this encoded batch now may need lookups. It reads no samples. False for a malformed batch.
+    pub fn needs_lookups(&self, batch: &[u8]) -> bool {
+        let Ok(peeked) = batch::peek(batch) else { return false };
+        let tables = self.tables();
+        let first_ms = || peeked.known.timestamps.iter().copied().min().unwrap_or(i64::MAX);
+        peeked.is_filtered
+            || self.state.head.needs_lookup(&peeked.known, |time_ms| tables.between(time_ms, time_ms).next().is_some())
+            || (!tables.rolled.0.is_empty() && tables.rolled.days_between(first_ms(), i64::MAX).next().is_some())
+    }
+
+    /// Does the lookups for the known series of an encoded batch, in steps. It blocks.
+    ///
+    /// `is_over` is called before the first step, and after each. Once it is true after a step, returns the position for
+    /// [`batch::split_at`]: before that step, but after at least one sample. `None` if the batch need not or cannot be split.
+    ///
+    /// Errors: a malformed batch, or those of [`Self::read`].
+    pub fn dry_run(&self, batch: &[u8], mut is_over: impl FnMut() -> bool) -> Result<Option<usize>> {
+        let (batch, mut all) = (BatchReader::parse(batch)?, Columns::default());
+        batch.decode_into(&mut all)?;
+        let first = batch.new_samples();
+        let mut pairs = batch.ha_replicas().map(|replicas| {
+            (replicas.interval_ms, replicas.by_sample(all.len()), self.state.series.applied().ha_tracker.copy_of(&all.targets[first..]))
+        });
+        let placeholders = |values: &[f64]| values.iter().filter(|value| histogram::is_placeholder(value.to_bits())).count();
+        let mut histograms = all.histograms[placeholders(&all.values[..first])..].iter().cloned();
+        let mut start = first;
+        is_over();
+        while start < all.len() {
+            let end = all.len().min(start + (start - first).clamp(1, STEP_SAMPLES_MAX));
+            let mut step = Columns {
+                targets: all.targets[start..end].to_vec(),
+                timestamps: all.timestamps[start..end].to_vec(),
+                values: all.values[start..end].to_vec(),
+                histograms: histograms.by_ref().take(placeholders(&all.values[start..end])).collect(),
+            };
+            let filter = || Filter::new(&self.state, &step).beside_apply();
+            let kept = match &mut pairs {
+                Some((interval_ms, replicas, tracker)) => {
+                    let runs = replicas[start..end].iter().copied().enumerate().collect();
+                    Some(filter().deduplicate(&HaReplicas { interval_ms: *interval_ms, runs }, tracker)?)
+                }
+                None => (batch.policy() == ConflictPolicy::OnlyNewest).then(|| filter().only_newest()).transpose()?,
+            };
+            if let Some(kept) = kept {
+                step.retain(&kept);
+            }
+            self.look_up_late(&step, batch.policy())?;
+            if is_over() {
+                return Ok(Some(start.max(first + 1)).filter(|position| *position < all.len()));
+            }
+            start = end;
+        }
+        Ok(None)
+    }
+
+    fn look_up_late(&self, columns: &Columns, policy: ConflictPolicy) -> Result<()> {
+        let Some(first_ms) = columns.timestamps.iter().copied().min() else { return Ok(()) };
+        let late = self.state.head.late_samples(columns, 0, self.state.series.count(), &self.tables().tombstones, &mut Vec::new());
+        self.state.look_up(&late, columns, policy, &mut SealedValues::default())?;
+        self.state.count_downsampled(columns, first_ms).map(drop)
+    }
+}
