@@ -42,6 +42,7 @@ use crate::http::transport::running_body::{RunningBody, StreamExecutor};
 use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
+use crate::http::transport::worker_time::WorkerTime;
 use crate::system::mutex::Mutex;
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -76,6 +77,7 @@ struct Accepted {
     watcher: Watcher,
     stop: CancellationToken,
     turns: Arc<FairSemaphore<IpAddr>>,
+    worker_time: Arc<WorkerTime>,
 }
 
 /// Listens with a long backlog: if it overflows, a health check is delayed by a second.
@@ -92,6 +94,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let graceful = GracefulShutdown::new();
     let connections = Connections::new(web.settings.connections);
     let (turns, handshakes) = (FairSemaphore::new(TURNS, usize::MAX), streams::handshake_turns());
+    let worker_time = Arc::new(WorkerTime::new(tokio::runtime::Handle::current().metrics().num_workers()));
     loop {
         let accepted = tokio::select! {
             accepted = accept(&listener, &connections) => accepted,
@@ -99,7 +102,8 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
         };
         match accepted {
             Ok((stream, peer, slot)) => {
-                let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns: Arc::clone(&turns) };
+                let (turns, worker_time) = (Arc::clone(&turns), Arc::clone(&worker_time));
+                let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns, worker_time };
                 start(stream, accepted, slot, Arc::clone(&web), Arc::clone(&handshakes));
             }
             Err(error) => {
@@ -149,7 +153,7 @@ async fn serve_connection<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Accepted { peer, watcher, stop, turns } = accepted;
+    let Accepted { peer, watcher, stop, turns, worker_time } = accepted;
     let settings = &web.settings;
     let activity = Arc::clone(&slot.activity);
     let timeouts = Timeouts { head: settings.header_timeout, idle: settings.idle_timeout, write: settings.write_timeout };
@@ -170,8 +174,9 @@ where
             activity.head(target_bytes, request.headers().contains_key(header::TRANSFER_ENCODING));
         }
         let (web, activity, rest) = (Arc::clone(&answering), Arc::clone(&activity), long_targets.take());
-        let counted_for =
-            has_streams.then(|| (Arc::clone(&own_responses), PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies)));
+        let address = PeerAddress(peer).client(request.headers(), &web.settings.trusted_proxies);
+        let counted_for = has_streams.then(|| (Arc::clone(&own_responses), address));
+        let (worker_time, queued_as) = (Arc::clone(&worker_time), (!is_health_check(&request)).then_some(address));
         let (parts, body) = request.into_parts();
         let (body, open_body) = match &counted_for {
             Some((_, address)) => bodies.lock().add(Body::new(body), *address),
@@ -182,12 +187,11 @@ where
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
         Box::pin(async move {
-            drop(turn);
             // An HTTP/1 request that needs a permit. Its connection is polled again in its next turn.
             while !has_streams && activity.is_turn_over() {
                 futures::pending!();
             }
-            let mut response = answer(&web, peer, activity, request, rest).await;
+            let mut response = worker_time.run(queued_as, turn, pin!(answer(&web, peer, activity, request, rest))).await;
             let counted = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
             counted.map(|counted| response.map(|body| RunningBody::new(body, (running, (counted, open_body)))))
         })
@@ -203,6 +207,13 @@ where
         polled
     });
     streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await
+}
+
+/// A load balancer's check may have the same address as a flood. Long headers take time, so a request with them does not count.
+fn is_health_check<B>(request: &hyper::Request<B>) -> bool {
+    const HEADER_BYTES_MAX: usize = 512;
+    matches!(request.uri().path_and_query().map(|target| target.as_str()), Some("/-/healthy" | "/-/ready"))
+        && request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>() <= HEADER_BYTES_MAX
 }
 
 async fn answer(web: &Web, peer: SocketAddr, activity: Arc<Activity>, request: Request, rest: Option<Rest>) -> Response {
@@ -297,7 +308,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_http1_client_that_does_not_read_holds_no_turn() {
         let (peer, turns, graceful) = (SocketAddr::from(([127, 0, 0, 1], 1)), FairSemaphore::new(1, usize::MAX), GracefulShutdown::new());
-        let accepted = Accepted { peer, watcher: graceful.watcher(), stop: CancellationToken::new(), turns: Arc::clone(&turns) };
+        let accepted = Accepted {
+            peer,
+            watcher: graceful.watcher(),
+            stop: CancellationToken::new(),
+            turns: Arc::clone(&turns),
+            worker_time: Arc::new(WorkerTime::new(1)),
+        };
         let ((incoming, mut client), (_unread, outgoing)) = (tokio::io::simplex(4096), tokio::io::simplex(1));
         let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
         let web = Arc::new(web(Router::new()));
@@ -362,7 +379,13 @@ mod tests {
         for window in [0_u8, 1] {
             let (peer, turns, graceful) =
                 (SocketAddr::from(([127, 0, 0, 1], 1)), FairSemaphore::new(1, usize::MAX), GracefulShutdown::new());
-            let accepted = Accepted { peer, watcher: graceful.watcher(), stop: CancellationToken::new(), turns };
+            let accepted = Accepted {
+                peer,
+                watcher: graceful.watcher(),
+                stop: CancellationToken::new(),
+                turns,
+                worker_time: Arc::new(WorkerTime::new(1)),
+            };
             let (mut client, server) = tokio::io::duplex(4096);
             let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
             let mut web = web(Router::new().route("/x", get(|| std::future::ready("answer"))));

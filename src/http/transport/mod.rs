@@ -15,5 +15,6 @@ pub mod timeouts;
 pub mod long_target;
 pub mod raw_target;
 pub mod streams;
+mod worker_time;
 pub mod connections;
 pub mod listener;
