@@ -277,15 +277,13 @@ impl Head {
         late
     }
 
-    /// Whether [`Self::append`] would look up a sample at a time for which `has_table` is true, deletions aside. Any thread may ask.
-    pub fn needs_lookup(&self, columns: &Columns, has_table: impl Fn(i64) -> bool) -> bool {
+    /// Whether a sample is not newer than its series, at a time for which `has_table` is true. It decodes nothing; any thread may ask.
+    pub fn has_late(&self, columns: &Columns, has_table: impl Fn(i64) -> bool) -> bool {
         let (stripes, mut timestamps) = (self.stripes.read(), columns.timestamps.iter());
         columns.targets.chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES).any(|run| {
             let stripe = stripes.get((run[0] / STRIPE_SERIES) as usize).map(RwLock::read);
-            let order = |series: u32, time| stripe.as_ref().map(|it| it.sample_order(series % STRIPE_SERIES, time, &|_, _, _| false));
-            run.iter()
-                .zip(timestamps.by_ref())
-                .any(|(&series, &time)| order(series, time) == Some(SampleOrder::MaybeOnDisk) && has_table(time))
+            let is_late = |series: u32, time| stripe.as_ref().is_some_and(|stripe| time <= stripe.time_max(series % STRIPE_SERIES));
+            run.iter().zip(timestamps.by_ref()).any(|(&series, &time)| is_late(series, time) && has_table(time))
         })
     }
 

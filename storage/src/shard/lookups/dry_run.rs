@@ -19,7 +19,7 @@ impl Reader {
         let tables = self.tables();
         let first_ms = || peeked.known.timestamps.iter().copied().min().unwrap_or(i64::MAX);
         peeked.is_filtered
-            || self.state.head.needs_lookup(&peeked.known, |time_ms| tables.between(time_ms, time_ms).next().is_some())
+            || self.state.head.has_late(&peeked.known, |time_ms| tables.between(time_ms, time_ms).next().is_some())
             || (!tables.rolled.0.is_empty() && tables.rolled.days_between(first_ms(), i64::MAX).next().is_some())
     }
 

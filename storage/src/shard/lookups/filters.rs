@@ -181,7 +181,9 @@ impl<'a> Filter<'a> {
                 start_ms..=read_ms.start - 1
             } else if read_ms.end <= end_ms {
                 neighbours.span_ms = (2 * neighbours.span_ms).clamp(READ_SPAN_MS_MIN, READ_SPAN_MS_MAX);
-                let until_ms = read_ms.end.saturating_add(neighbours.span_ms).min(neighbours.horizon_ms.max(*range_ms.end()));
+                // A dry run sees only a part of the batch, so it does not know how far `apply` will read ahead.
+                let horizon_ms = if self.is_beside_apply { i64::MAX } else { neighbours.horizon_ms };
+                let until_ms = read_ms.end.saturating_add(neighbours.span_ms).min(horizon_ms.max(*range_ms.end()));
                 neighbours.read_ms.end = until_ms.saturating_add(1);
                 read_ms.end..=until_ms
             } else {
