@@ -149,36 +149,38 @@ fn check(answers: &[Value], start_s: i64) {
     assert_eq!(answers[7][0]["histograms"].as_array().map(Vec::len), Some(SCRAPES as usize), "range query");
 }
 
-/// Each late sample is compared with a chunk of its own, which takes about a millisecond to decode.
+/// Every other late sample repeats a stored one, whose chunk must be decoded. The others are new.
 #[tokio::test]
 async fn a_small_write_whose_lookups_take_long_is_stored_in_several_log_entries() -> TestResult {
-    const CHUNKS: i64 = 900;
+    const CHUNKS: i64 = 500;
     let (start_s, cluster) = (recent_second() - 1000, one_node().await?);
     let client = cluster.client(1);
-    let empty = |second: i64, after_ms: i64| Histogram {
+    let empty = |number: i64, after_ms: i64| Histogram {
         count: Some(Count::Float(0.0)),
-        timestamp: (start_s + second) * 1000 + after_ms,
+        // Changing hints make a chunk slow to decode.
+        reset_hint: (after_ms / 2 % 2 * 3) as u64,
+        timestamp: start_s * 1000 + number * 1500 + after_ms,
         ..Histogram::default()
     };
-    let wide = |second: i64| Histogram {
-        positive_spans: vec![BucketSpan { offset: 0, length: 512 }],
-        positive_counts: (0..512).map(|bucket| f64::from(bucket + 2).ln()).collect(),
-        ..empty(second, 0)
+    let wide = |number: i64| Histogram {
+        positive_spans: vec![BucketSpan { offset: 0, length: 128 }],
+        positive_counts: (0..128).map(|bucket| f64::from(bucket + 2).ln()).collect(),
+        ..empty(number, 0)
     };
     let write = async |histograms| -> anyhow::Result<u64> {
         let answer = client.remote_write(RemoteWriteVersion::V1, request_v1("h", 0, histograms)).await?;
         expect_status(&answer, 204);
         Ok(answer.header("x-tern-log").and_then(|entry| entry.rsplit('/').next()).unwrap_or_default().parse()?)
     };
-    let chunk = |second| std::iter::once(wide(second)).chain((1..180).map(move |at| empty(second, 2 * at)));
+    let chunk = |number| std::iter::once(wide(number)).chain((1..740).map(move |at| empty(number, 2 * at)));
     for first in (0..CHUNKS).step_by(100) {
         write((first..first + 100).flat_map(chunk).collect()).await?;
     }
     expect_status(&client.post("/debug/flush", &[], "").await?, 204);
     let before = write(vec![empty(CHUNKS, 0)]).await?;
-    let after = write((0..CHUNKS).map(|second| empty(second, 101)).collect()).await?;
+    let after = write((0..CHUNKS).flat_map(|number| [empty(number, 100), empty(number, 101)]).collect()).await?;
     assert!(after > before + 2, "entries {before} to {after}");
-    assert_eq!(client.number("count_over_time(h[1h])", (start_s + CHUNKS) as f64).await?, Some((CHUNKS * 181 + 1) as f64));
+    assert_eq!(client.number("count_over_time(h[1h])", (start_s + 2 * CHUNKS) as f64).await?, Some((CHUNKS * 741 + 1) as f64));
     cluster.finish()?;
     Ok(())
 }
