@@ -23,9 +23,10 @@ const QUICK_TIME_MAX: Duration = Duration::from_millis(2);
 /// For a disk that hangs. A backlog of dry runs can take longer than `ingest.timeout`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The next thing to commit of a batch.
+/// A whole batch, or the first part of a split one.
 pub struct Part {
     pub payload: Bytes,
+    /// Whether it must queue like a large batch.
     pub is_slow: bool,
     /// The remaining batch, if it was split.
     pub rest: Option<Bytes>,
