@@ -172,8 +172,8 @@ impl TargetLoop {
             let command = commands.borrow_and_update().clone();
             let Command::Scrape(assignment) = command else {
                 // A loop that has not scraped yet has no series to end.
-                let Some(target) = target.as_ref().filter(|_| last.is_some()) else { return };
-                if self.wait_for_end(target, &mut commands).await {
+                let Some((target, (last_ms, _))) = target.as_ref().zip(last) else { return };
+                if self.wait_for_end(target, last_ms, &mut commands).await {
                     return;
                 }
                 continue;
@@ -431,10 +431,10 @@ impl TargetLoop {
 
     /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
     /// the first missed scrape. Returns false if the target has come back.
-    async fn wait_for_end(&self, target: &Target, commands: &mut watch::Receiver<Command>) -> bool {
+    async fn wait_for_end(&self, target: &Target, last_ms: i64, commands: &mut watch::Receiver<Command>) -> bool {
         let interval_ms = interval_ms(target);
-        let first_ms = target.next_scrape_ms(clock::now_ms());
-        let mut end_ms = first_ms.saturating_add(interval_ms).saturating_add(interval_ms / 10);
+        let first_ms = next_scrape_time(target, Some(last_ms), clock::now_ms());
+        let mut end_ms = target.next_scrape_ms(clock::now_ms()).saturating_add(interval_ms).saturating_add(interval_ms / 10);
         loop {
             tokio::select! {
                 () = sleep_until(end_ms) => {}
