@@ -1,5 +1,6 @@
 //! Exemplars and metadata over all shards, for `/api/v1/query_exemplars` and `/api/v1/metadata`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::labels::{Label, Labels};
@@ -149,17 +150,21 @@ impl Runner {
         admitted: &Admitted,
     ) -> Result<(MetadataByMetric, Vec<String>), QueryFailure> {
         let found = MetadataByMetric::new(self.memory_bytes_max());
+        let mut lists = Vec::new();
         let add_shard = move |found: &mut MetadataByMetric, source: &ClusterSource, shard| {
             if let Some(replica) = source.replicas.local(shard) {
-                found.entries.extend(replica.metadata(metric.as_deref()));
-                return Ok(());
+                lists.push(replica.metadata(metric.as_deref()));
+            } else {
+                let entries = remote_metadata(source, metric.as_deref(), shard)?;
+                found.memory.grow(metadata_bytes(&entries))?;
+                lists.push(entries);
             }
-            let entries = remote_metadata(source, metric.as_deref(), shard)?;
-            found.memory.grow(metadata_bytes(&entries)).map(|()| found.entries.extend(entries))
+            if shard + 1 == source.replicas.shards() {
+                found.entries = merge_by_metric(&lists, || source.deadline.check("sorting metadata"))?;
+            }
+            Ok(())
         };
-        let (mut found, warnings) = self.of_all_shards(consistency, admitted, found, add_shard).await?;
-        found.entries.sort_by(|left, right| left.metric.cmp(&right.metric));
-        Ok((found, warnings))
+        self.of_all_shards(consistency, admitted, found, add_shard).await
     }
 
     /// Adds every shard to `result` on a blocking thread. Returns it with the warnings of the read barrier.
@@ -190,6 +195,20 @@ impl Runner {
         let result = job.await.map_err(|error| QueryFailure::Internal(format!("ask the shards: {error}")))??;
         Ok((result, warnings))
     }
+}
+
+/// Merges lists that are sorted by metric. They can have a million entries, so `check` is called for each metric.
+fn merge_by_metric<E>(lists: &[Vec<Arc<Metadata>>], check: impl Fn() -> Result<(), E>) -> Result<Vec<Arc<Metadata>>, E> {
+    let mut metrics = Vec::from_iter(lists.iter().map(|list| list.chunk_by(|left, right| left.metric == right.metric)));
+    let mut next_of = |list: usize| metrics[list].next().map(|entries| ((&entries[0].metric, list), entries));
+    let mut next = BTreeMap::from_iter((0..lists.len()).filter_map(&mut next_of));
+    let mut merged = Vec::with_capacity(lists.iter().map(Vec::len).sum());
+    while let Some(((_, list), entries)) = next.pop_first() {
+        check()?;
+        merged.extend_from_slice(entries);
+        next.extend(next_of(list));
+    }
+    Ok(merged)
 }
 
 /// The memory of a copy of a series. Texts count for every series that has them, as they do when they are sent to a peer.
@@ -288,5 +307,14 @@ mod tests {
         assert!(second.series().len() < 10 && matches!(error, SourceError::Unavailable(_)), "{error}");
         drop((first, second));
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn the_metadata_of_shards_is_merged_in_order_until_the_deadline() {
+        let entry = |text: &str| Arc::new(Metadata { metric: text[..1].into(), help: text.into(), ..Metadata::default() });
+        let list = |texts: &str| Vec::from_iter(texts.split_whitespace().map(entry));
+        let lists = ["b2 b1 d", "", "a b0 c e"].map(list);
+        assert_eq!(merge_by_metric(&lists, || Ok::<(), ()>(())), Ok(list("a b2 b1 b0 c d e")));
+        assert_eq!(merge_by_metric(&lists, || Err("timeout")), Err("timeout"));
     }
 }

@@ -16,8 +16,10 @@ use crate::exemplar::Metadata;
 const ENTRIES_MAX: usize = 8;
 /// Metrics of one shard.
 const METRICS_MAX: usize = 100_000;
-/// Texts of all entries of one shard.
+/// All entries of one shard.
 const BYTES_MAX: usize = 32 << 20;
+/// The memory of an entry beside its texts. A constant, so that replicas on different platforms refuse the same entries.
+const ENTRY_BYTES: usize = 160;
 
 /// Metadata entries by metric name.
 #[derive(Debug, Default)]
@@ -29,7 +31,7 @@ pub(crate) struct MetricMetadata {
 impl MetricMetadata {
     /// Whether the entry is there already, or fits within the limits.
     pub fn has_capacity_for(&self, metadata: &Metadata) -> bool {
-        let fits = self.bytes + text_bytes(metadata) <= BYTES_MAX;
+        let fits = self.bytes + entry_bytes(metadata) <= BYTES_MAX;
         match self.metrics.get(&metadata.metric) {
             Some(entries) => fits || entries.iter().any(|entry| **entry == *metadata),
             None => fits && self.metrics.len() < METRICS_MAX,
@@ -45,11 +47,11 @@ impl MetricMetadata {
         if entries.first().is_some_and(|entry| **entry == *metadata) {
             return false;
         }
-        self.bytes -= entries.iter().map(|entry| text_bytes(entry)).sum::<usize>();
+        self.bytes -= entries.iter().map(|entry| entry_bytes(entry)).sum::<usize>();
         entries.retain(|entry| **entry != *metadata);
         entries.insert(0, Arc::new(metadata.clone()));
         entries.truncate(ENTRIES_MAX);
-        self.bytes += entries.iter().map(|entry| text_bytes(entry)).sum::<usize>();
+        self.bytes += entries.iter().map(|entry| entry_bytes(entry)).sum::<usize>();
         true
     }
 
@@ -84,8 +86,8 @@ impl MetricMetadata {
     }
 }
 
-fn text_bytes(metadata: &Metadata) -> usize {
-    metadata.metric.len() + metadata.help.len() + metadata.unit.len()
+fn entry_bytes(metadata: &Metadata) -> usize {
+    ENTRY_BYTES + metadata.metric.len() + metadata.help.len() + metadata.unit.len()
 }
 
 #[cfg(test)]
@@ -129,5 +131,12 @@ mod tests {
         assert!(all.iter().rev().all(|entry| metadata.push(entry)));
         let parts = [None, Some("m255"), Some("m299")].map(|after| metadata.entries_after(after));
         assert_eq!(parts, [&all[..768], &all[768..], &[]]);
+    }
+
+    #[test]
+    fn short_texts_count_with_their_overhead() {
+        let mut metadata = MetricMetadata::default();
+        let kept = (0..500_000).filter(|number| metadata.push(&entry(&(number / 8).to_string(), number % 8))).count();
+        assert!(kept >= 2 * METRICS_MAX && kept * size_of::<Metadata>() < BYTES_MAX, "{kept}");
     }
 }
