@@ -3,13 +3,11 @@
 //! Late samples, stale markers and samples of HA pairs are compared with stored ones when they are applied. Depending on what is stored, a
 //! few kilobytes of them can take many seconds, and meanwhile the shard serves no other write and no query.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use storage::Shard;
-use storage::batch::{self, BatchReader, Columns};
+use storage::{Shard, batch};
 use tokio::runtime::Handle;
 
 use crate::fairness::{Client, FairSemaphore};
@@ -61,47 +59,11 @@ impl DryRuns {
             let took = timer.map_or(Duration::ZERO, |timer| timer.elapsed());
             permit.into_iter().for_each(|permit| permit.charge(took));
             // A damaged local replica must not fail the write.
-            match position.ok().flatten().filter(|_| may_split(&payload)).and_then(|position| batch::split_at(&payload, position).ok()) {
+            match position.ok().flatten().and_then(|position| batch::split_at(&payload, position).ok()) {
                 Some([first, rest]) => Part { payload: first.into(), is_slow: true, rest: Some(rest.into()) },
                 None => Part { payload, is_slow: took > QUICK_TIME_MAX, rest: None },
             }
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("measure a write: {error}")))
-    }
-}
-
-/// Samples of HA pairs are deduplicated in the order of time within each batch. If a series has them in another order, the parts could keep
-/// fewer than the whole.
-fn may_split(payload: &[u8]) -> bool {
-    let Ok(batch) = BatchReader::parse(payload) else { return false };
-    let (mut columns, mut last_ms) = (Columns::default(), HashMap::new());
-    if batch.ha_replicas().is_none() {
-        return true;
-    }
-    if batch.decode_into(&mut columns).is_err() {
-        return false;
-    }
-    let mut known = columns.targets.into_iter().zip(columns.timestamps).skip(batch.new_samples());
-    known.all(|(series, time_ms)| last_ms.insert(series, time_ms) <= Some(time_ms))
-}
-
-#[cfg(test)]
-mod tests {
-    use storage::batch::{BatchBuilder, ConflictPolicy};
-
-    use super::*;
-
-    #[test]
-    fn samples_of_an_ha_pair_are_split_only_in_the_order_of_time() {
-        let is_split = |replica: u32, seconds: [i64; 4]| {
-            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-            builder.set_ha_replica(replica, 15_000);
-            for series in 0..2 {
-                seconds.iter().for_each(|second| builder.push(series, second * 1000, 1.0));
-            }
-            may_split(&builder.encode())
-        };
-        assert!(is_split(1, [0, 5, 60, 65]) && is_split(0, [0, 60, 5, 65]));
-        assert!(!is_split(1, [0, 60, 5, 65]));
     }
 }

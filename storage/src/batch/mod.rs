@@ -40,6 +40,7 @@ pub use join::{Parts, join, parts};
 pub use reader::BatchReader;
 pub(crate) use reader::peek;
 pub use records::{Command, Deletion, ExemplarTarget, HaReplicas, SeriesRemoval};
+pub(crate) use split::sorted_samples;
 pub use split::split_at;
 
 use std::sync::Arc;

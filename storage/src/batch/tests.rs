@@ -331,7 +331,9 @@ proptest! {
         prop_assert_eq!(peek(&whole).unwrap().known.timestamps, builder.known.timestamps);
         let [first, second] = split_at(&whole, position).unwrap();
         let [whole, first, second] = [&whole, &first, &second].map(|batch| BatchReader::parse(batch).unwrap());
-        prop_assert_eq!([rows(&first), rows(&second)].concat(), rows(&whole));
+        let mut sorted = rows(&whole);
+        sorted[whole.new_samples()..].sort_by_key(|(_, series, time_ms, ..)| (*series, *time_ms));
+        prop_assert_eq!([rows(&first), rows(&second)].concat(), sorted);
         prop_assert_eq!(first.len(), position.clamp(whole.new_samples(), whole.len()));
         prop_assert_eq!((first.definitions(), first.exemplars()), (whole.definitions(), whole.exemplars()));
         prop_assert_eq!([first.policy(), second.policy()], [whole.policy(); 2]);

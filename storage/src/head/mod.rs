@@ -165,6 +165,13 @@ impl Head {
         stripe.map_or(i64::MIN, |stripe| stripe.read().time_max(series % STRIPE_SERIES))
     }
 
+    /// See [`Stripe::has_open_value`]. It decodes at most one block.
+    pub fn has_open_value(&self, series: SeriesId, timestamp_ms: i64) -> bool {
+        let stripes = self.stripes.read();
+        let stripe = stripes.get((series / STRIPE_SERIES) as usize);
+        stripe.is_some_and(|stripe| stripe.read().has_open_value(series % STRIPE_SERIES, timestamp_ms))
+    }
+
     /// Makes the next sample of a series mark it as active, whatever its day.
     pub fn mark_again(&mut self, series: SeriesId) {
         self.stripes.get_mut()[(series / STRIPE_SERIES) as usize].get_mut().mark_again(series % STRIPE_SERIES);

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::sample::STALE_MARKER_BITS;
+
 use super::HeadExtent;
 use super::arena::Chain;
 use super::generation::{Generation, HeadSamples};
@@ -110,6 +112,17 @@ impl Stripe {
     /// No sample of a series is newer than this.
     pub fn time_max(&self, place: u32) -> i64 {
         self.entries.get(place as usize).map_or(i64::MIN, |entry| entry.time_max)
+    }
+
+    /// True only if the open generation has a sample of a series at this time, and it is not a stale marker.
+    pub fn has_open_value(&self, place: u32, timestamp_ms: i64) -> bool {
+        match self.entries.get(place as usize).and_then(|entry| self.open.find(place, &entry.chain, timestamp_ms)) {
+            Some(bits) if histogram::is_placeholder(bits) => {
+                let encoded = self.open.histograms.get(&(place, timestamp_ms));
+                encoded.is_some_and(|encoded| histogram::sum_of(encoded).is_ok_and(|sum| sum.to_bits() != STALE_MARKER_BITS))
+            }
+            bits => bits.is_some_and(|bits| bits != STALE_MARKER_BITS),
+        }
     }
 
     /// Makes the next sample of a series mark it as active, whatever its day.

@@ -87,6 +87,11 @@ impl ShardSeries {
         self.applied.lock()
     }
 
+    /// `None` while an entry is applied.
+    pub fn try_applied(&self) -> Option<Held<MutexGuard<'_, AppliedState>>> {
+        self.applied.try_lock()
+    }
+
     /// How many series there ever were: the next one's number.
     pub fn count(&self) -> u32 {
         self.index().len()

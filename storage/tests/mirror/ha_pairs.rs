@@ -1,6 +1,6 @@
 //! HA pairs: one sample of each scrape is stored, whatever the series' interval and however the samples are packed.
 
-use tern_storage::batch::{BatchBuilder, ConflictPolicy};
+use tern_storage::batch::{BatchBuilder, ConflictPolicy, join, split_at};
 
 use crate::replicas::{Replica, canonical, payload};
 use crate::steps::BASE_MS;
@@ -115,4 +115,44 @@ fn the_senders_of_series_count_as_their_memory_until_they_are_forgotten() {
     assert!(is_counted(&paired), "after a restart");
     [2, 4].into_iter().for_each(|hours| write(&mut paired, "0", (1, hours * 3_600_000), 1.0));
     assert!(!is_counted(&paired));
+}
+
+/// A batch of (replica, milliseconds) for the first series of a shard.
+fn of_first_series(samples: &[(u32, i64)]) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    for &(replica, time) in samples {
+        builder.set_ha_replica(replica, CONFIGURED_MS);
+        builder.push(0, BASE_MS + time, 1.0);
+    }
+    builder.encode()
+}
+
+#[test]
+fn a_split_batch_stores_the_same_as_the_whole() {
+    let whole = of_first_series(&[(1, 5_000), (1, 65_000), (1, 10_000), (1, 70_000)]);
+    for position in 0..4 {
+        let mut node = Replica::new();
+        write(&mut node, "x", (1, -600_000), 1.0);
+        for part in split_at(&whole, position).unwrap() {
+            node.apply(&join(&[part.into()]));
+        }
+        assert_eq!(node.samples("x").len(), 5, "split at {position}");
+    }
+}
+
+#[test]
+fn a_pair_that_keeps_up_needs_no_lookups() {
+    for offset in [-2_000, 0, 3_000, 12_000] {
+        let mut node = Replica::new();
+        write(&mut node, "x", (1, 0), 1.0);
+        node.seal();
+        for sample in (1..9).flat_map(|scrape| [(1, scrape * 15_000), (2, scrape * 15_000 + offset)]) {
+            assert!(!node.shard().reader().needs_lookups(&of_first_series(&[sample])), "{sample:?}");
+            write(&mut node, "x", sample, 1.0);
+        }
+        assert_eq!(node.samples("x").len(), 9);
+        assert!(node.shard().reader().needs_lookups(&of_first_series(&[(2, 31_000)])), "an old scrape");
+        node.seal();
+        assert!(node.shard().reader().needs_lookups(&of_first_series(&[(3, 121_000)])), "a sealed scrape");
+    }
 }

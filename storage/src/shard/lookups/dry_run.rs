@@ -11,16 +11,38 @@ use crate::shard::reader::Reader;
 
 /// Steps double from one sample up to this many. Each step seeks in the tables again.
 const STEP_SAMPLES_MAX: usize = 256;
+/// Larger batches take too long for [`Reader::kept_without_reads`].
+const SMALL_BATCH_SAMPLES: usize = 2048;
+const SMALL_BATCH_BYTES: usize = 32 << 10;
 
 impl Reader {
-    /// Whether applying this encoded batch now may need lookups. It reads no samples. False for a malformed batch.
+    /// Whether applying this encoded batch now may need lookups. It reads no table. False for a malformed batch.
     pub fn needs_lookups(&self, batch: &[u8]) -> bool {
         let Ok(peeked) = batch::peek(batch) else { return false };
+        let is_small = peeked.known.len() <= SMALL_BATCH_SAMPLES && batch.len() <= SMALL_BATCH_BYTES;
+        let kept = if peeked.is_filtered { is_small.then(|| self.kept_without_reads(batch)).flatten() } else { Some(peeked.known) };
+        let Some(kept) = kept else { return true };
         let tables = self.tables();
-        let first_ms = || peeked.known.timestamps.iter().copied().min().unwrap_or(i64::MAX);
-        peeked.is_filtered
-            || self.state.head.has_late(&peeked.known, |time_ms| tables.between(time_ms, time_ms).next().is_some())
+        let first_ms = || kept.timestamps.iter().copied().min().unwrap_or(i64::MAX);
+        self.state.head.has_late(&kept, |time_ms| tables.between(time_ms, time_ms).next().is_some())
             || (!tables.rolled.0.is_empty() && tables.rolled.days_between(first_ms(), i64::MAX).next().is_some())
+    }
+
+    /// The samples that pass the batch's filter, if that can be told from the newest sample of each series, and without waiting for `apply`.
+    fn kept_without_reads(&self, batch: &[u8]) -> Option<Columns> {
+        let batch = BatchReader::parse(batch).ok().filter(|batch| batch.new_samples() == 0)?;
+        let (mut samples, mut skipped_read) = (Columns::default(), false);
+        batch.decode_into(&mut samples).ok()?;
+        let filter = Filter::new(&self.state, &samples).without_reads(&mut skipped_read);
+        let kept = match batch.ha_replicas() {
+            Some(replicas) => {
+                let mut tracker = self.state.series.try_applied()?.ha_tracker.copy_of(&samples.targets);
+                filter.deduplicate(replicas, &mut tracker)
+            }
+            None => filter.only_newest(),
+        };
+        samples.retain(&kept.ok().filter(|_| !skipped_read)?);
+        Some(samples)
     }
 
     /// Does the lookups for the known series of an encoded batch, in steps. It blocks.
@@ -30,12 +52,10 @@ impl Reader {
     ///
     /// Errors: a malformed batch, or those of [`Self::read`].
     pub fn dry_run(&self, batch: &[u8], mut is_over: impl FnMut() -> bool) -> Result<Option<usize>> {
-        let (batch, mut all) = (BatchReader::parse(batch)?, Columns::default());
-        batch.decode_into(&mut all)?;
-        let first = batch.new_samples();
-        let mut pairs = batch.ha_replicas().map(|replicas| {
-            (replicas.interval_ms, replicas.by_sample(all.len()), self.state.series.applied().ha_tracker.copy_of(&all.targets[first..]))
-        });
+        let batch = BatchReader::parse(batch)?;
+        let (first, (all, replicas)) = (batch.new_samples(), batch::sorted_samples(&batch)?);
+        let mut pairs =
+            batch.ha_replicas().map(|pairs| (pairs.interval_ms, self.state.series.applied().ha_tracker.copy_of(&all.targets[first..])));
         let placeholders = |values: &[f64]| values.iter().filter(|value| histogram::is_placeholder(value.to_bits())).count();
         let mut histograms = all.histograms[placeholders(&all.values[..first])..].iter().cloned();
         let mut start = first;
@@ -50,7 +70,7 @@ impl Reader {
             };
             let filter = || Filter::new(&self.state, &step).beside_apply();
             let kept = match &mut pairs {
-                Some((interval_ms, replicas, tracker)) => {
+                Some((interval_ms, tracker)) => {
                     let runs = replicas[start..end].iter().copied().enumerate().collect();
                     Some(filter().deduplicate(&HaReplicas { interval_ms: *interval_ms, runs }, tracker)?)
                 }

@@ -10,12 +10,11 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use model::histogram::Histogram;
 use model::sample::STALE_MARKER_BITS;
 
 use crate::batch::{Columns, HaReplicas};
 use crate::fault::Result;
-use crate::histogram::{self, Encoded};
+use crate::histogram;
 use crate::labels::SeriesId;
 use crate::shard::applied::ha_tracker::{HaTracker, INTERVAL_MS_MAX};
 use crate::shard::reader::Reader;
@@ -71,6 +70,8 @@ pub struct Filter<'a> {
     values: Vec<f64>,
     /// See [`Self::beside_apply`].
     is_beside_apply: bool,
+    /// See [`Self::without_reads`].
+    skipped_read: Option<&'a mut bool>,
 }
 
 impl<'a> Filter<'a> {
@@ -79,12 +80,17 @@ impl<'a> Filter<'a> {
         // The sum of a stale histogram is the stale marker of floats.
         let reader = Reader::new(Arc::clone(state), false).histograms_as(|histogram| histogram.sum);
         let reader = reader.outlines_as(Box::new(|_, _, outline| Ok(Some(outline()?.sum))));
-        Self { state, columns, reader, timestamps, values, is_beside_apply: false }
+        Self { state, columns, reader, timestamps, values, is_beside_apply: false, skipped_read: None }
     }
 
     /// For a dry run: samples may be stored between two reads, so the result can be wrong.
     pub fn beside_apply(self) -> Self {
         Self { is_beside_apply: true, ..self }
+    }
+
+    /// Sets `skipped` instead of reading stored samples. Then the result is wrong.
+    pub fn without_reads(self, skipped: &'a mut bool) -> Self {
+        Self { skipped_read: Some(skipped), ..self.beside_apply() }
     }
 
     /// For each sample, whether it is newer than all stored ones of its series.
@@ -170,11 +176,15 @@ impl<'a> Filter<'a> {
     /// Whether there is a wanted sample in a range around the current one.
     fn search(&mut self, neighbours: &mut Neighbours, wanted: Wanted, range_ms: RangeInclusive<i64>) -> Result<bool> {
         let newest_ms = self.state.head.time_max(neighbours.series);
+        // Usually the other server has just sent the same scrape.
+        if range_ms.contains(&newest_ms) && self.state.head.has_open_value(neighbours.series, newest_ms) {
+            return Ok(true);
+        }
         let (start_ms, end_ms) = (*range_ms.start(), newest_ms.min(*range_ms.end()).min(i64::MAX - 1));
         if neighbours.read_ms.is_empty() || neighbours.read_ms.end < start_ms {
             neighbours.read_ms = start_ms..start_ms;
         }
-        while start_ms <= end_ms && !neighbours.has(wanted, &range_ms) {
+        while start_ms <= end_ms && !neighbours.has(wanted, &range_ms) && self.skipped_read.as_deref() != Some(&true) {
             let read_ms = neighbours.read_ms.clone();
             let next_ms = if start_ms < read_ms.start {
                 neighbours.read_ms.start = start_ms;
@@ -204,6 +214,10 @@ impl<'a> Filter<'a> {
     fn read(&mut self, series: SeriesId, range_ms: RangeInclusive<i64>) -> Result<()> {
         self.timestamps.clear();
         if self.state.head.time_max(series) < *range_ms.start() {
+            return Ok(());
+        }
+        if let Some(skipped) = &mut self.skipped_read {
+            **skipped = true;
             return Ok(());
         }
         self.reader.read(series, *range_ms.start(), *range_ms.end(), &mut self.timestamps, &mut self.values)
@@ -238,7 +252,7 @@ fn takeover_ms(interval_ms: i64) -> i64 {
 fn stale_markers(columns: &Columns) -> Vec<bool> {
     let mut histograms = columns.histograms.iter();
     let is_stale = |value: &f64| match histogram::is_placeholder(value.to_bits()) {
-        true => histograms.next().and_then(|encoded| Histogram::decode(encoded).ok()).is_some_and(|histogram| histogram.is_stale()),
+        true => histograms.next().and_then(|encoded| histogram::sum_of(encoded).ok()).is_some_and(|sum| sum.to_bits() == STALE_MARKER_BITS),
         false => value.to_bits() == STALE_MARKER_BITS,
     };
     columns.values.iter().map(is_stale).collect()
