@@ -30,6 +30,11 @@ pub fn check(kv: &Kv, changes: &[KvChange]) -> Result<(), String> {
     check_within(kv, changes, SHARED_BYTES + if is_rule_state { RULE_STATES_BYTES } else { 0 })
 }
 
+/// Whether notifications, failover or the evaluation of rules may wait for this key.
+pub fn is_urgent(key: &str) -> bool {
+    RESERVED.iter().chain([&RULE_STATES]).any(|prefix| key.starts_with(prefix))
+}
+
 fn check_within(kv: &Kv, changes: &[KvChange], bytes_max: usize) -> Result<(), String> {
     let size = |key: &str, value: &[u8]| ENTRY_BYTES + key.len() + value.len();
     let growth = |change: &KvChange| match change {

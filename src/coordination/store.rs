@@ -3,23 +3,26 @@
 //! As in etcd, every key has a version, and a transaction applies all its changes if all its conditions hold.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::future::join_all;
 use raft::meta::kv::{Expect, Kv, KvChange, KvCondition, OPERATIONS_MAX, VALUE_BYTES_MAX};
 use raft::{MetaAnswer, MetaCommand, Node};
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::batcher::{Batcher, take_batch};
 use super::quota;
+use crate::fairness::{FairSemaphore, Permit};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Larger writes are split into several transactions.
 const TRANSACTION_BYTES: usize = 4 << 20;
 /// Added to the size of every operation, so that the size limit also enforces [`OPERATIONS_MAX`], with room for a few more conditions.
 const OPERATION_BYTES: usize = TRANSACTION_BYTES / (OPERATIONS_MAX - 8);
+/// Larger transactions wait for each other; see [`wait_if_large`].
+const SMALL_BYTES_MAX: usize = 32 << 10;
 
 /// Why a read or a transaction failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -81,8 +84,19 @@ pub async fn propose(
     changes: Vec<KvChange>,
     deadline: Instant,
 ) -> Result<MetaAnswer, StoreError> {
+    let too_busy = |_| StoreError::Unavailable("too many large changes are under way; try again".to_owned());
+    let _permit = timeout_at(deadline, wait_if_large(&changes)).await.map_err(too_busy)?;
     quota::check(&node.meta().kv, &changes).map_err(StoreError::Refused)?;
     node.meta_write(&MetaCommand::Write { conditions, changes }, deadline).await.map_err(|error| StoreError::Unavailable(error.to_string()))
+}
+
+/// In the log nothing overtakes a large transaction, and alerts use the same log. So those of pushes, documents and rule files wait here,
+/// in one queue for each power of two of their size.
+async fn wait_if_large(changes: &[KvChange]) -> Option<Permit<u32>> {
+    static LARGE: LazyLock<Arc<FairSemaphore<u32>>> = LazyLock::new(|| FairSemaphore::new(1, usize::MAX));
+    let can_wait = |change: &&KvChange| matches!(change, KvChange::Put { key, .. } if !quota::is_urgent(key));
+    let bytes = Some(changes.iter().filter(can_wait).map(bytes).sum::<usize>()).filter(|bytes| *bytes > SMALL_BYTES_MAX)?;
+    LARGE.acquire(bytes.ilog2()).await.ok()
 }
 
 /// Splits changes into transactions, keeping their order.
@@ -148,6 +162,8 @@ async fn write_together(node: &Node, writes: &[Write]) -> Result<u64, StoreError
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[test]
@@ -165,5 +181,17 @@ mod tests {
         let small = sizes((0..10_000).map(|_| put(0)).collect());
         assert!(small.len() == 3 && small.iter().sum::<usize>() == 10_000 && small[0] + 2 <= OPERATIONS_MAX, "{small:?}");
         assert_eq!(sizes(Vec::new()), [0; 0]);
+    }
+
+    #[test]
+    fn alerts_and_smaller_changes_do_not_wait_for_a_large_change() {
+        let begin = |key: &str, bytes| wait_if_large(&[set(key.to_owned(), Some(vec![0; bytes]))]).now_or_never();
+        let first = begin("a", 900_000);
+        assert!(first.is_some() && begin("b", 900_000).is_none());
+        let smaller = begin("b", 100_000);
+        assert!(smaller.is_some() && begin("c", 1000).is_some());
+        assert!(begin(quota::ALERTMANAGER, 900_000).is_some() && begin(quota::RULE_STATES, 900_000).is_some());
+        drop((first, smaller));
+        assert!(begin("b", 900_000).is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! `/api/v1/saved/{kind}/{name}`: saved queries and dashboards, shared by all users. They are stored in the meta group like [`kv`]
 //! documents, but need only the read role to read and the write role to change.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
@@ -10,6 +10,7 @@ use raft::meta::kv::{KvChange, VALUE_BYTES_MAX};
 use serde_json::json;
 use tokio::sync::Mutex;
 
+use crate::fairness::{Client, FairSemaphore};
 use crate::http::App;
 use crate::http::admin::kv;
 use crate::http::admission::Read;
@@ -26,6 +27,8 @@ const ALL_BYTES_MAX: usize = 32 << 20;
 const DOCUMENT_BYTES: usize = 1 << 10;
 const FOLDER: &str = "tern/saved/";
 
+/// The queue for [`WRITING`], which by itself would serve in the order of arrival.
+static WRITERS: LazyLock<Arc<FairSemaphore<Client>>> = LazyLock::new(|| FairSemaphore::new(1, usize::MAX));
 static WRITING: Mutex<()> = Mutex::const_new(());
 
 /// `GET /api/v1/saved/{kind}`: all of a kind, by name.
@@ -55,6 +58,7 @@ pub async fn read(State(app): State<Arc<App>>, read: Read, Path((kind, name)): P
 /// `PUT /api/v1/saved/{kind}/{name}`: the body, JSON, becomes the value. `If-Match` and `If-None-Match` as for `kv`.
 pub async fn write(
     State(app): State<Arc<App>>,
+    read: Read,
     Path((kind, name)): Path<(String, String)>,
     headers: HeaderMap,
     body: Received,
@@ -64,6 +68,7 @@ pub async fn write(
     let value = body
         .at_most(VALUE_BYTES_MAX)
         .map_err(|error| Failure::bad_data(format!("the value, of at most {VALUE_BYTES_MAX} bytes: {error}")))?;
+    let _turn = WRITERS.acquire(read.delivery.client).await;
     // One write at a time, or concurrent writes could together exceed the limit.
     let _checked_alone = WRITING.lock().await;
     kv::catch_up(&app).await?;
