@@ -205,6 +205,11 @@ impl<K: Hash + Eq> Permit<K> {
         self.semaphore.state.lock().giving_way.remove(&self.client);
     }
 
+    /// Whether some client holds one of the reserved permits.
+    pub fn is_reserve_used(&self) -> bool {
+        self.semaphore.state.lock().held > self.semaphore.permits
+    }
+
     /// Who holds it.
     pub fn client(&self) -> &K {
         &self.client

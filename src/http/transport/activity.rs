@@ -170,6 +170,11 @@ impl Activity {
 pub struct Running(Arc<Activity>);
 
 impl Running {
+    /// Whether its connection has no other request.
+    pub fn is_alone(&self) -> bool {
+        self.0.state.lock().running == 1
+    }
+
     /// Marks a frame of an HTTP/2 response as unsent until the connection drops it.
     pub fn until_sent(&self, frame: Bytes) -> Bytes {
         let mut state = self.0.state.lock();

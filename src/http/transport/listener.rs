@@ -58,6 +58,7 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 /// Room for the request line, which may contain a query, in addition to the headers.
 const LINE_BYTES_MAX: usize = 64 << 10;
+const TOO_BUSY: &str = "this node is busy, and too many requests of this address are waiting; try again";
 /// The first bytes of every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -183,6 +184,8 @@ where
             None => (Body::new(body), None),
         };
         let request = Request::from_parts(parts, body);
+        // Like an HTTP/1 connection, an HTTP/2 connection may always have one request waiting.
+        let waiting_bytes = (has_streams && !running.is_alone()).then(|| waiting_bytes(&request));
         // HTTP/2 only: an HTTP/1 request runs when its connection is polled, which could wait for the permit that the request holds.
         let turn = has_streams.then(|| current_turn.lock().clone());
         // Boxed, so that its memory is freed while the response waits for the client.
@@ -191,7 +194,9 @@ where
             while !has_streams && activity.is_turn_over() {
                 futures::pending!();
             }
-            let mut response = worker_time.run(queued_as, turn, pin!(answer(&web, peer, activity, request, rest))).await;
+            let reserve = || waiting_bytes.map(|bytes| streams::count_waiting(address, bytes, turn.flatten())).transpose();
+            let answered = worker_time.run(queued_as, reserve, pin!(answer(&web, peer, activity, request, rest))).await;
+            let mut response = answered.unwrap_or_else(|_| PlainFailure::new(StatusCode::SERVICE_UNAVAILABLE, TOO_BUSY).into_response());
             let counted = counted_for.map(|(own, address)| streams::count(own, address, response.headers_mut())).transpose();
             counted.map(|counted| response.map(|body| RunningBody::new(body, (running, (counted, open_body)))))
         })
@@ -207,6 +212,14 @@ where
         polled
     });
     streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await
+}
+
+/// The memory of an HTTP/2 request that has not begun.
+fn waiting_bytes(request: &Request) -> usize {
+    const STREAM_BYTES: usize = 24 << 10;
+    const HEADER_BYTES: usize = 128;
+    let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    STREAM_BYTES + target_bytes + header_bytes(request) + HEADER_BYTES * request.headers().len()
 }
 
 /// A load balancer's check may have the same address as a flood. Long headers take time, so a request with them does not count.
@@ -295,7 +308,7 @@ mod tests {
     use axum::body::HttpBody;
     use axum::routing::get;
     use futures::FutureExt;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
     use crate::config::{Layers, Manual, Settings};
@@ -362,7 +375,7 @@ mod tests {
     }
 
     /// Skips HTTP/2 frames up to the first one of this type and with these flags, and returns the low byte of its stream id.
-    async fn next_frame(client: &mut DuplexStream, kind: u8, flags: u8) -> u8 {
+    async fn next_frame(client: &mut (impl AsyncRead + Unpin), kind: u8, flags: u8) -> u8 {
         loop {
             let mut head = [0_u8; 9];
             client.read_exact(&mut head).await.expect("the connection is open");
@@ -425,12 +438,43 @@ mod tests {
         served.iter().position(|is_last| *is_last).unwrap()
     }
 
+    /// Empty settings, and `GET /NAME` on so many streams.
+    fn http2_requests(name: u8, count: u8) -> Vec<u8> {
+        let stream = |number: u8| [&[0, 0, 9, 1, 5, 0, 0, 0, 2 * number + 1][..], b"\x82\x86\x04\x02/", &[name], b"\x01\x01x"].concat();
+        [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0], &(0..count).flat_map(stream).collect::<Vec<_>>()].concat()
+    }
+
+    #[tokio::test]
+    async fn streams_that_wait_for_a_busy_thread_delay_no_other_connection_and_are_all_answered() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let mut clients = Vec::new();
+        for (host, requests) in (1..).zip(vec![http2_requests(b'x', 100); 32].into_iter().chain([http2_requests(b'y', 1)])) {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 1, host], 0).into()).unwrap();
+            let mut client = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+            client.write_all(&requests).await.unwrap();
+            clients.push(client);
+        }
+        let served = Arc::new(Mutex::new(Vec::new()));
+        let report = Arc::clone(&served);
+        let router = Router::new().fallback(move |uri: Uri| {
+            std::thread::sleep(Duration::from_millis(1));
+            report.lock().push(uri.path() == "/y");
+            std::future::ready("answer")
+        });
+        tokio::spawn(serve(listener, web(router), CancellationToken::new()));
+        for (client, count) in clients.iter_mut().zip([100; 32].into_iter().chain([1])) {
+            for _ in 0..count {
+                next_frame(client, 0, 1).await;
+            }
+        }
+        let before = served.lock().iter().position(|is_last| *is_last).unwrap();
+        assert!(before <= 500, "{before} streams were served first");
+    }
+
     #[tokio::test]
     async fn a_request_does_not_wait_for_the_streams_of_all_other_connections() {
-        // Empty settings, and GET /x on a hundred streams.
-        let stream = |number: u8| [&[0, 0, 9, 1, 5, 0, 0, 0, 2 * number + 1][..], b"\x82\x86\x04\x02/x\x01\x01x"].concat();
-        let streams = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0], &(0..100).flat_map(stream).collect::<Vec<_>>()].concat();
-        let before = served_before_the_last_connection(&streams).await;
+        let before = served_before_the_last_connection(&http2_requests(b'x', 100)).await;
         assert!(before <= 5000, "{before} streams were served first");
     }
 

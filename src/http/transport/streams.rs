@@ -26,6 +26,8 @@ use crate::system::mutex::Mutex;
 
 /// Enough for 4 096 responses.
 static BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
+/// For streams that wait for a busy thread: enough for about a thousand.
+static WAITING_BUDGET: LazyLock<Arc<ByteBudget>> = LazyLock::new(|| ByteBudget::new(32 << 20));
 /// Longer header values get their own reservation.
 const SHORT_BYTES_MAX: usize = 512;
 
@@ -90,6 +92,16 @@ pub async fn take_turns_if_busy<F: Future>(
 /// Permits for TLS handshakes: one per worker thread. More would not sign faster, and would delay other connections.
 pub fn handshake_turns() -> Arc<FairSemaphore<IpAddr>> {
     FairSemaphore::new(Handle::current().metrics().num_workers(), usize::MAX)
+}
+
+/// What a stream holds while it waits for a busy thread: its memory, or beyond its address's share the turn of its connection, which slows
+/// that address down. It fails instead if other addresses need the turns.
+pub fn count_waiting(address: IpAddr, bytes: usize, turn: Option<Arc<Permit<IpAddr>>>) -> Result<impl Send, OverBudget> {
+    let mut reservation = WAITING_BUDGET.reservation(Client::Remote { address, account: None });
+    match reservation.grow(bytes) {
+        Ok(()) => Ok(Either::Left(reservation)),
+        Err(full) => turn.filter(|turn| !turn.is_reserve_used()).map(Either::Right).ok_or(full),
+    }
 }
 
 /// Reserves memory for a response, from `connection_permits` if any is left; its body must hold the result. Fails if the address has used

@@ -39,26 +39,43 @@ impl WorkerTime {
         WorkerTime { new: FairSemaphore::new(workers, usize::MAX), begun: FairSemaphore::new(4 * workers, usize::MAX) }
     }
 
-    /// Runs `request`, and drops `until_begun` before its first poll. Without an address it never waits.
-    pub async fn run<F: Future>(&self, address: Option<IpAddr>, until_begun: impl Send, mut request: Pin<&mut F>) -> F::Output {
-        wait_if_busy(&self.new, address).await;
-        drop(until_begun);
+    /// Runs `request`. Without an address it never waits.
+    ///
+    /// `reserve` is called if the request must wait before it begins, and dropped otherwise. Its result is held during the wait. If it
+    /// fails, so does this.
+    pub async fn run<F: Future, R, E>(
+        &self,
+        address: Option<IpAddr>,
+        reserve: impl FnOnce() -> Result<R, E>,
+        mut request: Pin<&mut F>,
+    ) -> Result<F::Output, E> {
+        if let Some(address) = address.filter(|_| is_busy()) {
+            let _reserved = reserve()?;
+            wait(&self.new, address).await;
+        } else {
+            drop(reserve);
+        }
         loop {
             let start = Instant::now();
             let polled = futures::poll!(&mut request);
             let took = start.elapsed();
             PAID_AT.set((PAID_AT.get().max(start) + 2 * took.saturating_sub(FREE_TIME)).min(start + took + DEBT_MAX));
             if let Poll::Ready(output) = polled {
-                return output;
+                return Ok(output);
             }
             futures::pending!();
-            wait_if_busy(&self.begun, address).await;
+            if let Some(address) = address.filter(|_| is_busy()) {
+                wait(&self.begun, address).await;
+            }
         }
     }
 }
 
-async fn wait_if_busy(queue: &Arc<FairSemaphore<IpAddr>>, address: Option<IpAddr>) {
-    let Some(address) = address.filter(|_| PAID_AT.get() > Instant::now() + DEBT_OF_BUSY) else { return };
+fn is_busy() -> bool {
+    PAID_AT.get() > Instant::now() + DEBT_OF_BUSY
+}
+
+async fn wait(queue: &Arc<FairSemaphore<IpAddr>>, address: IpAddr) {
     let queue = Arc::clone(queue);
     let waiting = async move {
         let _permit = queue.acquire(address).await;
@@ -90,7 +107,7 @@ mod tests {
                     std::thread::sleep(Duration::from_millis(2));
                     ended.fetch_add(1, Ordering::Relaxed)
                 });
-                time.run(is_shared.then_some([10, 0, 0, host].into()), (), request).await
+                time.run(is_shared.then_some([10, 0, 0, host].into()), || Ok::<(), ()>(()), request).await.unwrap()
             })
         };
         let flood = Vec::from_iter((0..400).map(|_| start(1)));
