@@ -27,7 +27,7 @@ const DIGITS_MAX: usize = 100;
 const MATCHERS_MAX: usize = 100;
 /// Limits on the bytes of all filters together, and of their copies across all selectors of a request.
 const BYTES_MAX: usize = 64 << 10;
-const COPIED_BYTES_MAX: usize = 16 << 20;
+const COPIED_BYTES_MAX: usize = 4 << 20;
 /// Memory overhead of a matcher.
 const MATCHER_BYTES: usize = 128;
 

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use model::matcher::Matcher;
 use model::rollup::{DownsampledRange, RollupBucket};
 use promql::engine::{Engine, EngineOptions};
-use promql::source::{SelectHints, SourceError};
+use promql::source::SelectHints;
 use proto::query as wire;
 use proto::query::query_server::{Query, QueryServer};
 use raft::{Node, ReadError};
@@ -32,7 +32,7 @@ use crate::query::label_queries::{LabelQuery, labels_of_replica};
 use crate::query::peer_read::{FrameStream, Frames, PeerRead};
 use crate::query::pushdown::{ShardSource, send_evaluated};
 use crate::query::replicas::{fresh_replica, full_replica};
-use crate::query::shards::convert::{conditions_from_wire, labels_to_canonical, matchers_from_wire, subplan_from_wire};
+use crate::query::shards::convert::{labels_to_canonical, selectors_from_wire, subplan_from_wire};
 use crate::query::shards::histograms;
 use crate::query::shards::local::{LocalCursor, select_until};
 use crate::query::shards::ordered::OrderedCursor;
@@ -106,21 +106,14 @@ impl PeerService {
         };
         let replica = replica.ok_or_else(|| no_replica(selection.shard))?;
         let read = PeerRead::new(Arc::clone(&self.reads), selection.client, deadline);
-        let matchers = compile(&read, selection.matchers, matchers_from_wire).await?;
+        let matchers = wire::MatcherSet { matchers: selection.matchers };
         Ok((Selected { replica, matchers, start_ms: selection.start_ms, end_ms: selection.end_ms, deadline: read.deadline.clone() }, read))
     }
 }
 
-/// Converts a peer's matchers on a blocking thread: compiling their patterns would delay the threads that carry heartbeats.
-async fn compile<W, T>(read: &PeerRead, sent: Vec<W>, convert: fn(&[W]) -> Result<T, SourceError>) -> Result<T, Status>
-where
-    W: Send + 'static,
-    T: Send + 'static,
-{
-    if sent.is_empty() {
-        return convert(&sent).map_err(status);
-    }
-    read.run(move || convert(&sent).map_err(status)).await
+/// Call it only with a slot: patterns take megabytes, and any number of calls may be waiting.
+fn compile(matchers: wire::MatcherSet, deadline: &QueryDeadline) -> Result<Vec<Matcher>, Status> {
+    Ok(selectors_from_wire(&[matchers], deadline).map_err(status)?.concat())
 }
 
 /// An evaluation keeps its slot while its result is unread, because it keeps its memory. Its caller may be waiting for another evaluation
@@ -147,7 +140,8 @@ async fn evaluation_slot(slots: &Arc<FairSemaphore<u64>>, client: u64, deadline:
 /// A selection resolved on this node.
 struct Selected {
     replica: Arc<Shard>,
-    matchers: Vec<Matcher>,
+    /// See [`compile`].
+    matchers: wire::MatcherSet,
     start_ms: i64,
     end_ms: i64,
     deadline: QueryDeadline,
@@ -173,12 +167,12 @@ impl Query for PeerService {
         let mut request = request.into_inner();
         let subplan = subplan_from_wire(&request).ok_or_else(|| Status::unimplemented("pieces of queries of another version"))?;
         let (Selected { replica, start_ms, deadline, .. }, read) = self.open(request.selection.take()).await?;
-        let conditions = compile(&read, std::mem::take(&mut request.conditions), conditions_from_wire).await?;
         let slot = evaluation_slot(&self.evaluations, read.client, deadline.at).await?;
-        let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics: Arc::clone(&self.metrics) };
-        let engine = Arc::clone(&self.engine);
+        let (engine, metrics) = (Arc::clone(&self.engine), Arc::clone(&self.metrics));
         Ok(stream_blocking(read, move |sender| {
             let _slot = slot;
+            let conditions = selectors_from_wire(&request.conditions, &deadline).map_err(status)?.concat();
+            let source = ShardSource { replica, oldest_ms: start_ms, conditions, deadline, metrics };
             send_evaluated(&engine, &source, &subplan, sender)
         }))
     }
@@ -196,7 +190,7 @@ impl Query for PeerService {
         let limit = limit_of(request.limit);
         let job = read.run(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            let found = select_until(&matchers, &deadline, |matchers| {
+            let found = select_until(&compile(matchers, &deadline)?, &deadline, |matchers| {
                 if request.with_counts {
                     return replica.label_value_counts(&request.name, matchers, start_ms, end_ms).into_iter().unzip();
                 }
@@ -216,7 +210,7 @@ impl Query for PeerService {
         let (selected, read) = self.open(request.into_inner().selection).await?;
         let job = read.run(move || {
             let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-            select_until(&matchers, &deadline, |matchers| replica.count(matchers, start_ms, end_ms)).map_err(status)
+            select_until(&compile(matchers, &deadline)?, &deadline, |matchers| replica.count(matchers, start_ms, end_ms)).map_err(status)
         });
         Ok(Response::new(wire::CountAnswer { series: job.await? }))
     }
@@ -226,7 +220,7 @@ impl Query for PeerService {
         let (Selected { replica, start_ms, end_ms, deadline, .. }, read) = self.open(request.selection).await?;
         let selectors = request.selectors;
         let job = read.run(move || {
-            let selectors = selectors.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<Vec<_>, _>>();
+            let selectors = selectors_from_wire(&selectors, &deadline);
             let mut list = ExemplarList::new(MESSAGE_BYTES_MAX);
             list.add_replica(&replica, &selectors.map_err(status)?, (start_ms, end_ms), &deadline).map_err(status)?;
             large_answer(list.bytes(), || wire::ExemplarsAnswer { series: list.series().iter().map(series_to_wire).collect() })
@@ -292,6 +286,7 @@ fn sample_frames(
 ) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
     let hints = SelectHints { step_ms: request.step_ms, range_ms: request.range_ms, ..SelectHints::default() };
+    let matchers = compile(matchers, &deadline)?;
     let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&hints, usize::MAX), &deadline, metrics).map_err(status)?;
     Ok(Box::new(move || {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
@@ -330,8 +325,8 @@ fn frames_by_labels(
 ) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
     let selectors = match selectors {
-        [] => vec![matchers],
-        sets => sets.iter().map(|set| matchers_from_wire(&set.matchers)).collect::<Result<_, _>>().map_err(status)?,
+        [] => vec![compile(matchers, &deadline)?],
+        sets => selectors_from_wire(sets, &deadline).map_err(status)?,
     };
     let mut cursor = OrderedCursor::open(&replica, &selectors, (start_ms, end_ms), &deadline, metrics).map_err(status)?;
     Ok(Box::new(move || {
@@ -339,7 +334,6 @@ fn frames_by_labels(
         let mut frame = wire::SamplesFrame::default();
         let mut frame_bytes = 0;
         while let Some(StoredSeries { labels, timestamps, values, histograms }) = cursor.next().map_err(status)? {
-            deadline.check("reading whole series").map_err(status)?;
             let labels: Bytes = labels_to_canonical(&labels).into();
             let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
             let mut encoded = Vec::new();
@@ -385,7 +379,7 @@ fn encode_chunks(encoder: &mut Encoder, base_ms: i64, timestamps: &[i64], values
 
 fn series_frames(selected: Selected, limit: usize) -> Result<Frames<wire::SeriesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let ids = select_until(&matchers, &deadline, |matchers| replica.select(matchers, start_ms, end_ms))
+    let ids = select_until(&compile(matchers, &deadline)?, &deadline, |matchers| replica.select(matchers, start_ms, end_ms))
         .map_err(status)?
         .map_err(|error| Status::internal(error.to_string()))?;
     let mut ids = ids.into_iter().take(limit);
@@ -451,6 +445,7 @@ mod tests {
         let cancel = Cancel::default();
         let buckets = |step_ms: i64, range_ms: i64| {
             let (matchers, deadline) = (vec![Matcher::equal("__name__", "up")], cancel.deadline(Instant::now() + Duration::from_secs(600)));
+            let matchers = wire::MatcherSet { matchers: crate::query::shards::convert::matchers_to_wire(&matchers) };
             let selected = Selected { replica: Arc::clone(&replica), matchers, start_ms, end_ms, deadline };
             let request = wire::SamplesRequest { step_ms, range_ms, ..Default::default() };
             let mut frames = sample_frames(selected, &request, Arc::default()).unwrap();

@@ -1,5 +1,6 @@
 //! Converts matchers, labels and query parts to and from the messages between nodes.
 
+use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
 use model::labels::{Label, Labels};
@@ -9,8 +10,20 @@ use promql::source::SourceError;
 use promql::subplan::{QueryText, SUBPLAN_VERSION, Subplan};
 use proto::query as wire;
 
-pub fn matchers_from_wire(matchers: &[wire::Matcher]) -> Result<Vec<Matcher>, SourceError> {
-    matchers.iter().map(matcher_from_wire).collect()
+use crate::query::admission::QueryDeadline;
+
+/// Compiles the selectors of one call, which can take seconds. Equal matchers share their pattern: the caller has copied its enforced
+/// matchers into every selector, and has counted their memory only once.
+pub fn selectors_from_wire(sets: &[wire::MatcherSet], deadline: &QueryDeadline) -> Result<Vec<Vec<Matcher>>, SourceError> {
+    let mut known = HashMap::<&wire::Matcher, Matcher>::new();
+    let mut compile = |sent| match known.entry(sent) {
+        Entry::Occupied(entry) => Ok(entry.get().clone()),
+        Entry::Vacant(entry) => {
+            deadline.check("compiling regular expressions")?;
+            Ok(entry.insert(matcher_from_wire(sent)?).clone())
+        }
+    };
+    sets.iter().map(|set| set.matchers.iter().map(&mut compile).collect()).collect()
 }
 
 pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<wire::Matcher> {
@@ -28,11 +41,6 @@ pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<wire::Matcher> {
             .into(),
         })
         .collect()
-}
-
-/// The enforced matchers, which are added to every selector of a query.
-pub fn conditions_from_wire(sets: &[wire::MatcherSet]) -> Result<Vec<Matcher>, SourceError> {
-    sets.iter().flat_map(|set| &set.matchers).map(matcher_from_wire).collect()
 }
 
 fn matcher_from_wire(matcher: &wire::Matcher) -> Result<Matcher, SourceError> {
@@ -120,7 +128,23 @@ pub fn labels_from_canonical(canonical: &[u8]) -> Labels {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
+
+    fn later() -> QueryDeadline {
+        QueryDeadline::at(Instant::now() + Duration::from_secs(600))
+    }
+
+    #[test]
+    fn a_pattern_that_is_in_every_selector_is_compiled_once_and_only_until_the_deadline() {
+        let filter = Matcher::new(MatchOp::Regex, "tenant", "a.*b").expect("valid");
+        let sets = ["x", "y"].map(|name| wire::MatcherSet { matchers: matchers_to_wire(&[filter.clone(), Matcher::equal(name, "1")]) });
+        let selectors = selectors_from_wire(&sets, &later()).expect("valid");
+        assert!(std::ptr::eq(selectors[0][0].regex().unwrap(), selectors[1][0].regex().unwrap()));
+        assert_ne!(selectors[0][1], selectors[1][1]);
+        assert!(matches!(selectors_from_wire(&sets, &QueryDeadline::at(Instant::now())), Err(SourceError::Timeout(_))));
+    }
 
     #[test]
     fn matchers_keep_their_meaning_over_the_wire() {
@@ -129,7 +153,8 @@ mod tests {
                 .into_iter()
                 .map(|(op, name, value)| Matcher::new(op, name, value).expect("valid"))
                 .collect();
-        assert_eq!(matchers_from_wire(&matchers_to_wire(&matchers)).expect("valid"), matchers);
+        let sent = wire::MatcherSet { matchers: matchers_to_wire(&matchers) };
+        assert_eq!(selectors_from_wire(&[sent], &later()).expect("valid"), [matchers]);
     }
 
     #[test]
@@ -154,7 +179,7 @@ mod tests {
         let plain = subplan_to_wire(&subplan, wire::Selection::default(), &[]);
         assert_eq!((plain.version, subplan_from_wire(&plain).is_some()), (SUBPLAN_VERSION, true));
         let conditional = subplan_to_wire(&subplan, wire::Selection::default(), &conditions);
-        assert_eq!(conditions_from_wire(&conditional.conditions).expect("valid"), conditions);
+        assert_eq!(selectors_from_wire(&conditional.conditions, &later()).expect("valid"), [conditions]);
         assert!(subplan_from_wire(&wire::EvaluateRequest { version: SUBPLAN_VERSION + 1, ..conditional }).is_none());
     }
 
