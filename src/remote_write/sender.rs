@@ -260,8 +260,8 @@ impl Sender {
                 let range = (span_ms, span_ms.saturating_add(SPAN_MS - 1));
                 let mut cursor = loop {
                     ensure!(!sender.is_closed(), "the sender has stopped");
-                    // It only bounds the selection of the series.
-                    let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(3600));
+                    // Reading waits for the store, which may be down for any time.
+                    let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(u32::MAX.into()));
                     match OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics)) {
                         // After a failure, all earlier spans would be sent again.
                         Err(SourceError::Unavailable(reason)) => tracing::warn!(reason, "remote write: waiting to read older samples"),

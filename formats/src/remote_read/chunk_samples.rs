@@ -69,7 +69,7 @@ pub fn chunks_of(series: &StoredSeries) -> impl Iterator<Item = ChunkSamples<'_>
         }
         let length = match float == timestamps.len() {
             true => histograms.len() - histogram,
-            false => histograms[histogram..].partition_point(|(time, _)| *time < float_ms),
+            false => histograms[histogram..].partition_point(|(time, _)| *time <= float_ms),
         };
         let length = histogram_chunk::run_length(&histograms[histogram..histogram + length]);
         let before = histogram.checked_sub(1).map(|before| &histograms[before]);
@@ -78,4 +78,16 @@ pub fn chunks_of(series: &StoredSeries) -> impl Iterator<Item = ChunkSamples<'_>
         histogram += length;
         Some(ChunkSamples::Histograms { before, samples })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chunks_end_even_if_a_float_and_a_histogram_have_the_same_time() {
+        let histograms = vec![(5, Histogram::stale())];
+        let series = StoredSeries { timestamps: vec![5], values: vec![1.0], histograms, ..StoredSeries::default() };
+        assert_eq!(Vec::from_iter(chunks_of(&series).take(9).map(|chunk| chunk.ends())), [Some((5, 5)); 2]);
+    }
 }

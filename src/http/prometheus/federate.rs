@@ -73,8 +73,9 @@ fn newest(
     let (mut samples, mut bytes) = (Vec::new(), 0);
     for series in selected {
         let series = series?;
+        let mut copied_bytes = copied_bytes(&series);
         for sample in Newest::of(&series, &settings.external_labels) {
-            bytes += sample.bytes();
+            bytes += sample.bytes() + std::mem::take(&mut copied_bytes);
             samples.push(sample);
             if samples.len() > settings.federate_series_max {
                 let most = settings.federate_series_max;
@@ -88,6 +89,12 @@ fn newest(
         }
     }
     Ok(samples)
+}
+
+/// The memory of the texts that only this series has. A local series shares its texts with the index; one from another node does not.
+fn copied_bytes(series: &StoredSeries) -> usize {
+    let texts = series.labels.iter().flat_map(|label| [&label.name, &label.value]);
+    texts.filter(|text| Arc::strong_count(text) == 1).map(|text| size_of::<Arc<str>>() + text.len()).sum()
 }
 
 fn write(out: &mut AnswerWriter, samples: &[Newest], format: Format) -> Result<(), QueryFailure> {
@@ -129,6 +136,7 @@ mod tests {
     fn the_memory_of_the_samples_is_reported_as_it_grows() {
         let settings = BulkReadSettings::read(&Layers::defaults(Manual::read())).expect("the defaults");
         let labels = Labels::from_pairs([("__name__", "up")]);
+        let _index = labels.as_slice().to_vec();
         let series = StoredSeries { labels, timestamps: vec![1], values: vec![1.0], histograms: Vec::new() };
         let mut held = Vec::new();
         let hold = |bytes: usize| {
@@ -186,5 +194,15 @@ mod tests {
         text::write_family(&mut longest, &family, TextFormat::Prometheus, Escaping::AllowUtf8).expect("no errors");
         protobuf::write_family(&mut longest, &family, Escaping::AllowUtf8, || std::io::Result::Ok(())).expect("no errors");
         assert!((1000..1100).contains(&longest.0), "{}", longest.0);
+    }
+
+    #[test]
+    fn labels_from_another_node_count_with_their_texts() {
+        let settings = BulkReadSettings::read(&Layers::defaults(Manual::read())).expect("the defaults");
+        let received = |_| {
+            let labels = Labels::from_pairs([("__name__", "up"), ("long", "x".repeat(16_000).as_str())]);
+            Ok(StoredSeries { labels, timestamps: vec![1], values: vec![1.0], histograms: Vec::new() })
+        };
+        assert_eq!([60, 70].map(|count| newest((0..count).map(received), &settings, 1 << 20, |_| Ok(())).is_ok()), [true, false]);
     }
 }

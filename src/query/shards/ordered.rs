@@ -34,6 +34,8 @@ const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
 /// Labels are collected in batches of this many series, because the index is locked meanwhile.
 const LABELS_AT_ONCE: usize = 2048;
+/// Completes "query timed out while …".
+const READING: &str = "reading whole series (bulk_read.timeout)";
 
 /// A series of the current batch.
 #[derive(Clone)]
@@ -46,6 +48,7 @@ enum Ready {
 /// Reads the series of one local replica.
 pub struct OrderedCursor {
     reader: Reader,
+    deadline: QueryDeadline,
     start_ms: i64,
     end_ms: i64,
     /// The series that have not been read, sorted by labels, as positions in `selected`.
@@ -110,6 +113,7 @@ impl OrderedCursor {
         });
         Ok(OrderedCursor {
             reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
+            deadline: deadline.clone(),
             start_ms,
             end_ms,
             waiting: waiting.into(),
@@ -122,9 +126,10 @@ impl OrderedCursor {
         })
     }
 
-    /// The next series that has samples in the range, or the next piece of the last one.
+    /// The next series that has samples in the range, or the next piece of the last one. Fails at the deadline that it was opened with.
     pub fn next(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         loop {
+            self.deadline.check(READING)?;
             let series = match self.ready.pop_front() {
                 Some(Ready::Read(series)) => series,
                 Some(Ready::Piece(labels, id, (first_ms, last_ms))) => match self.read(&labels, id, (first_ms, last_ms)) {
@@ -159,9 +164,10 @@ impl OrderedCursor {
                 self.take = next_take(done, bytes);
                 return Ok(());
             }
-            throttle::step();
+            self.deadline.check(READING)?;
             let position = self.waiting[at] as usize;
             let (labels, id) = (self.selected.labels_at(position), self.selected.ids[position]);
+            bytes += size_of_val(labels.as_slice());
             batch[at] = match self.read(&labels, id, range) {
                 Err(StorageError::SeriesTooLarge(_)) => Ready::Piece(labels, id, range),
                 read => Ready::Read(read.map_err(read_failed)?),
@@ -184,7 +190,7 @@ impl OrderedCursor {
         // A rollup bucket on the border of two pieces belongs to the later one.
         let buckets = self.reader.buckets();
         let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
-        put_last_samples_before(&buckets[..ended], timestamps, values);
+        put_last_samples_before(&buckets[..ended], &mut series);
         Ok(series)
     }
 }
@@ -196,12 +202,13 @@ impl Drop for OrderedCursor {
     }
 }
 
-/// Where raw samples have expired, prepends the last sample of each rollup bucket.
-fn put_last_samples_before(buckets: &[RollupBucket], timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
+/// Where raw samples have expired, prepends the last sample of each rollup bucket, unless a histogram has been written at its time.
+fn put_last_samples_before(buckets: &[RollupBucket], StoredSeries { timestamps, values, histograms, .. }: &mut StoredSeries) {
     if buckets.is_empty() {
         return;
     }
     let mut samples: Vec<(i64, f64)> = buckets.iter().map(|bucket| (bucket.last_ms, bucket.last)).collect();
+    samples.retain(|(time_ms, _)| histograms.binary_search_by_key(time_ms, |histogram| histogram.0).is_err());
     samples.extend(timestamps.drain(..).zip(values.drain(..)));
     samples.sort_by_key(|sample| sample.0);
     samples.dedup_by_key(|sample| sample.0);
@@ -337,5 +344,36 @@ mod tests {
         assert_eq!(next_take(16, 16 << 20), 4);
         assert_eq!(next_take(4, 400 << 20), 1, "never none");
         assert_eq!(next_take(4096, 1), AHEAD_SERIES_MAX);
+    }
+
+    #[test]
+    fn no_time_has_both_a_float_of_a_rollup_and_a_histogram() {
+        let mut series = StoredSeries { histograms: vec![(20, Histogram::stale())], ..StoredSeries::default() };
+        put_last_samples_before(&[10, 20, 30].map(|time_ms| RollupBucket::of(&[time_ms], &[1.0]).unwrap()), &mut series);
+        assert_eq!(series.timestamps, [10, 30]);
+    }
+
+    #[test]
+    fn labels_count_for_the_read_ahead_and_reading_ends_with_its_client() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, time_ms) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS);
+        let (mut samples, names) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::from_iter((0..250).map(|number| format!("l{number}"))));
+        for metric in (0..1500).map(|number| format!("m{number}")) {
+            let mut pairs = names.iter().map(|name| (name.as_str(), "x")).chain([("__name__", metric.as_str())]).collect();
+            let mut labels = Vec::new();
+            storage::labels::canonicalize(&mut pairs, &mut labels).unwrap();
+            samples.push_new(&labels, time_ms, 1.0);
+        }
+        shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let cancel = crate::query::admission::Cancel::default();
+        let deadline = cancel.deadline(Instant::now() + Duration::from_secs(600));
+        let mut cursor = OrderedCursor::open(&shard, &[Vec::new()], (time_ms, time_ms), &deadline, Arc::default()).unwrap();
+        for _ in 0..1400 {
+            let label_bytes = size_of_val(cursor.next().unwrap().unwrap().labels.as_slice());
+            assert!(cursor.ready.len() * label_bytes <= AHEAD_BYTES, "{} series", cursor.ready.len());
+        }
+        drop(cancel);
+        assert!(matches!(cursor.next(), Err(SourceError::Canceled(_))));
     }
 }
