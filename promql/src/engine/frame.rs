@@ -24,6 +24,8 @@ const FRAME_BYTES: usize = 256 * 1024;
 /// Limit on the histograms of a column. A part sends any number of them, and while they are under way they count for no query. A histogram is
 /// written anew for each step, so 11 000 steps of 360 buckets reach it.
 const COLUMN_BYTES_MAX: usize = 32 << 20;
+/// The same for a group, as it is encoded. A sum has a second histogram at each step, for its rounding errors.
+const GROUP_BYTES_MAX: usize = 2 * COLUMN_BYTES_MAX;
 
 /// A frame that was read.
 #[derive(Debug)]
@@ -103,6 +105,10 @@ impl<'s> FrameWriter<'s> {
         self.begin();
         labels.put(&mut self.out);
         state.put(&mut self.out);
+        if self.out.bytes.len() > GROUP_BYTES_MAX {
+            let limit = GROUP_BYTES_MAX >> 20;
+            return Err(QueryError::execution(format!("one group from another node would take more than {limit} MiB; use fewer steps")));
+        }
         self.flush_from(FRAME_BYTES)
     }
 
