@@ -28,6 +28,8 @@ use crate::system::mutex::Mutex;
 
 /// How long scrapes are batched.
 const BATCH_WINDOW: Duration = Duration::from_millis(400);
+/// The same after a failed scrape. Not zero, because thousands of targets can be down at once.
+const FAILURE_WINDOW: Duration = Duration::from_millis(10);
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -88,8 +90,8 @@ type Kept = (Lease, Option<oneshot::Sender<()>>);
 struct Batch {
     scrapes: Vec<PendingScrape>,
     weight: usize,
-    /// Cancels this batch's timer when the batch is taken. Otherwise the timer would flush the next batch early.
-    _timer: Option<DropGuard>,
+    /// The duration of its timer, and a guard that cancels it when the batch is taken. Otherwise it would flush the next batch early.
+    timer: Option<(Duration, DropGuard)>,
 }
 
 impl PendingScrape {
@@ -132,9 +134,9 @@ impl Outbox {
         self.enqueue(pending, BATCH_WINDOW);
     }
 
-    /// Like [`Self::send`], without the delay. For a failed scrape, whose stale markers the next scrape waits for.
-    pub fn send_now(self: &Arc<Self>, pending: PendingScrape) {
-        self.enqueue(pending, Duration::ZERO);
+    /// Like [`Self::send`], with a shorter delay. For a failed scrape, whose stale markers the next scrape waits for.
+    pub fn send_soon(self: &Arc<Self>, pending: PendingScrape) {
+        self.enqueue(pending, FAILURE_WINDOW);
     }
 
     /// Buffers a scrape until the cluster has confirmed the clock of its timestamp. Returns false if it is lost, which is recorded.
@@ -178,12 +180,12 @@ impl Outbox {
         let mut batch = self.batch.lock();
         batch.weight += own_weight;
         batch.scrapes.push(pending);
-        if batch.weight >= WRITE_WEIGHT || pause.is_zero() {
+        if batch.weight >= WRITE_WEIGHT {
             let scrapes = std::mem::take(&mut *batch).scrapes;
             self.tasks.spawn(async move { outbox.deliver_together(scrapes).await });
-        } else if batch.scrapes.len() == 1 {
+        } else if batch.timer.as_ref().is_none_or(|(running, _)| pause < *running) {
             let taken = CancellationToken::new();
-            batch._timer = Some(taken.clone().drop_guard());
+            batch.timer = Some((pause, taken.clone().drop_guard()));
             self.tasks.spawn(async move {
                 if tokio::time::timeout(pause, taken.cancelled()).await.is_err() {
                     outbox.flush().await;

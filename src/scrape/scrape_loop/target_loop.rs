@@ -305,7 +305,7 @@ impl TargetLoop {
         let mut pending = parsed.pending;
         if may_report_failure {
             pending.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
-            return if has_failed { outbox.send_now(pending) } else { outbox.send(pending) };
+            return if has_failed { outbox.send_soon(pending) } else { outbox.send(pending) };
         }
         let markers = std::mem::take(&mut pending.markers);
         if has_failed {
