@@ -117,7 +117,8 @@ impl Router {
     }
 
     /// Looks up ids for all shards without a local replica, in parallel. Series of shards that do not respond are sent with labels.
-    pub async fn look_up_elsewhere(&self, routed: &mut Routed) {
+    /// Returns whether all have responded.
+    pub async fn look_up_elsewhere(&self, routed: &mut Routed) -> bool {
         let parts = std::mem::take(&mut routed.open_lookups);
         let answers = join_all(parts.iter().map(|part| tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(part.shard, &part.hashes))));
         let answers = answers.await;
@@ -132,6 +133,7 @@ impl Router {
             }
             routed.open_lookups.push(part);
         }
+        routed.open_lookups.is_empty()
     }
 
     /// Applies the selector limits and time bounds, and returns batches of the remaining samples, ordered by shard.

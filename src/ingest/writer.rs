@@ -23,7 +23,7 @@ use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::{ByteBudget, Reservation, WriteMemory};
 use crate::ingest::committer::{Commit, Committer};
 use crate::ingest::dry_run::DryRuns;
-use crate::ingest::origin::Origins;
+use crate::ingest::origin::{Origins, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::Router;
 use crate::ingest::series_limit::SeriesLimits;
@@ -152,6 +152,9 @@ fn decompress_prefix(decompressor: &mut StreamDecompressor, packed: &[u8], plain
     Ok(taken)
 }
 
+/// A client's small and large requests wait for slots separately. So do the node's own scrapes, rules and pushed groups.
+type SlotQueue = (Client, SizeClass, Option<Protocol>);
+
 /// The write gateway; one per node.
 pub struct Writer {
     node: Arc<Node>,
@@ -162,8 +165,8 @@ pub struct Writer {
     metrics: Arc<SelfMetrics>,
     columns: Mutex<Vec<SampleColumns>>,
     budget: Arc<ByteBudget>,
-    /// The write slots. A client's small and large requests queue separately.
-    slots: Arc<FairSemaphore<(Client, SizeClass)>>,
+    /// The write slots.
+    slots: Arc<FairSemaphore<SlotQueue>>,
     /// Limits concurrent parse jobs of large requests.
     large_parsers: Arc<FairSemaphore<Client>>,
     /// The same for medium requests.
@@ -247,7 +250,7 @@ impl Writer {
         }
         let deadline = Instant::now() + self.timeout;
         self.confirm_time(Unconfirmed::now()).await?;
-        let slot = self.slot(origins.client(), body.size_class(), deadline).await?;
+        let slot = self.slot(&origins, body.size_class(), deadline).await?;
         let origins = Arc::new(origins);
         let result = self.write_admitted(slot, &origins, body, rules, parse).await;
         match (&result, origins.all()) {
@@ -274,8 +277,9 @@ impl Writer {
         Err(WriteFailure::Unavailable(reason))
     }
 
-    async fn slot(&self, client: &Client, size_class: SizeClass, deadline: Instant) -> Result<Permit<(Client, SizeClass)>, WriteFailure> {
-        match tokio::time::timeout_at(deadline.into(), self.slots.acquire((client.clone(), size_class))).await {
+    async fn slot(&self, origins: &Origins, size_class: SizeClass, deadline: Instant) -> Result<Permit<SlotQueue>, WriteFailure> {
+        let own_work = origins.all().first().filter(|origin| origin.client == Client::Node).map(|origin| origin.protocol);
+        match tokio::time::timeout_at(deadline.into(), self.slots.acquire((origins.client().clone(), size_class, own_work))).await {
             Ok(Ok(slot)) => Ok(slot),
             _ => Err(too_many_writes()),
         }
@@ -283,7 +287,7 @@ impl Writer {
 
     async fn write_admitted<P>(
         self: &Arc<Self>,
-        slot: Permit<(Client, SizeClass)>,
+        slot: Permit<SlotQueue>,
         origins: &Arc<Origins>,
         body: RawBody,
         rules: WriteRules,
@@ -316,7 +320,11 @@ impl Writer {
         let (mut routed, memory) = self.run(parser, client, job).await??;
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
-        self.router.look_up_elsewhere(&mut routed).await;
+        // Only a lookup refuses new series, and other nodes are about as full as this one.
+        if !self.router.look_up_elsewhere(&mut routed).await && !had_series_memory && *client != Client::Node {
+            let problem = "ingest.series_bytes_max is reached, and no replica has told in time which series are new; try again";
+            return Err(WriteFailure::Unavailable(problem.to_owned()));
+        }
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
         let encode = move || (writer.router.encode(&mut routed, conflicts, &memory), routed, memory);
