@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Floods every operation of one node, with each role, in six ways, while another client expects to be served: `make flood`.
+"""Floods every operation of one node, with each role, in seven ways, while another client expects to be served: `make flood`.
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
@@ -194,6 +194,12 @@ class Attack:
         ways = [b"", begun[:-2], begun, begun + b"1\r\n \r\n" * 5000, make.head(operation.method, operation.path, {"authorization": f"Basic {guess}"})]
         await self.send(ways[number % len(ways)])
 
+    async def failing(self, operation, number):
+        """Requests that end before they would wait for a slot. A hundred at once."""
+        target = make.target(operation, make.malformed())
+        await self.send(make.http2_without_window(operation.method, target, self.headers, 99))
+        await asyncio.sleep(0.3)
+
     async def filling(self, operation, number):
         if operation.method not in ("POST", "PUT"):
             await self.send(make.request(operation, make.large_answers(), {**self.headers, "connection": "close"}), 0.3)
@@ -280,7 +286,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tern", help="the binary")
     parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
-    parser.add_argument("--ways", nargs="+", default=["rights", "expensive", "unread", "growing", "holding", "filling"])
+    parser.add_argument("--ways", nargs="+", default=["rights", "expensive", "unread", "growing", "holding", "failing", "filling"])
     parser.add_argument("--roles", nargs="+", default=ROLES)
     parser.add_argument("--same-address", action="store_true", help="the other client has the attacker's address, as behind a proxy")
     arguments = parser.parse_args()

@@ -96,6 +96,11 @@ def expensive(number):
     return values(queries[number % len(queries)], f'{{instance=~"{pattern}"}}', pattern)
 
 
+def malformed():
+    """A few milliseconds of parsing, and then an error."""
+    return values("-".join(["(" + "a-" * 100 + "a)"] * 17) + "(", "{", "(")
+
+
 def growing(number):
     queries = [
         nested_label_replace(9),
