@@ -165,11 +165,11 @@ impl Head {
         stripe.map_or(i64::MIN, |stripe| stripe.read().time_max(series % STRIPE_SERIES))
     }
 
-    /// See [`Stripe::has_open_value`]. It decodes at most one block.
-    pub fn has_open_value(&self, series: SeriesId, timestamp_ms: i64) -> bool {
-        let stripes = self.stripes.read();
-        let stripe = stripes.get((series / STRIPE_SERIES) as usize);
-        stripe.is_some_and(|stripe| stripe.read().has_open_value(series % STRIPE_SERIES, timestamp_ms))
+    /// See [`Stripe::has_open_value`]. With `sparse_since_ms`, [`Stripe::is_sparse_since`] must hold too.
+    pub fn has_open_value(&self, series: SeriesId, timestamp_ms: i64, sparse_since_ms: Option<i64>) -> bool {
+        let (stripes, place) = (self.stripes.read(), series % STRIPE_SERIES);
+        let Some(stripe) = stripes.get((series / STRIPE_SERIES) as usize).map(RwLock::read) else { return false };
+        sparse_since_ms.is_none_or(|start_ms| stripe.is_sparse_since(place, start_ms)) && stripe.has_open_value(place, timestamp_ms)
     }
 
     /// Makes the next sample of a series mark it as active, whatever its day.

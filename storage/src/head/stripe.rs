@@ -125,6 +125,14 @@ impl Stripe {
         }
     }
 
+    /// True only if a series has few samples from this time on, anywhere. Sealed ones are older than the open generation's first.
+    pub fn is_sparse_since(&self, place: u32, start_ms: i64) -> bool {
+        const SAMPLES_MAX: u32 = 512;
+        let chain = self.entries.get(place as usize).map(|entry| &entry.chain).filter(|chain| (1..=SAMPLES_MAX).contains(&chain.count));
+        chain.is_some_and(|chain| self.open.arena.first_time(chain) <= start_ms)
+            && self.open.out_of_order.range(place, start_ms, i64::MAX).next().is_none()
+    }
+
     /// Makes the next sample of a series mark it as active, whatever its day.
     pub fn mark_again(&mut self, place: u32) {
         self.maybe_inactive.insert(place);

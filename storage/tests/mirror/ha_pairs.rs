@@ -147,12 +147,26 @@ fn a_pair_that_keeps_up_needs_no_lookups() {
         write(&mut node, "x", (1, 0), 1.0);
         node.seal();
         for sample in (1..9).flat_map(|scrape| [(1, scrape * 15_000), (2, scrape * 15_000 + offset)]) {
-            assert!(!node.shard().reader().needs_lookups(&of_first_series(&[sample])), "{sample:?}");
+            assert!(sample.1 < 40_000 || !node.shard().reader().needs_lookups(&of_first_series(&[sample])), "{sample:?}");
             write(&mut node, "x", sample, 1.0);
         }
         assert_eq!(node.samples("x").len(), 9);
         assert!(node.shard().reader().needs_lookups(&of_first_series(&[(2, 31_000)])), "an old scrape");
         node.seal();
         assert!(node.shard().reader().needs_lookups(&of_first_series(&[(3, 121_000)])), "a sealed scrape");
+    }
+}
+
+#[test]
+fn a_sample_beside_dense_ones_needs_lookups_even_if_the_newest_decides_it() {
+    for (is_sealed, is_late) in [(false, false), (true, false), (false, true)] {
+        let mut node = Replica::new();
+        [0, 15_000, 30_000].into_iter().chain(is_late.then_some(45_000)).for_each(|time| write(&mut node, "x", (1, time), 1.0));
+        node.apply(&join(&[of_first_series(&Vec::from_iter((40_000..45_000).map(|time| (0, time)))).into()]));
+        if is_sealed {
+            node.seal();
+        }
+        write(&mut node, "x", (0, 45_000), 1.0);
+        assert!(node.shard().reader().needs_lookups(&of_first_series(&[(2, 46_000)])), "sealed: {is_sealed}, late: {is_late}");
     }
 }

@@ -176,8 +176,12 @@ impl<'a> Filter<'a> {
     /// Whether there is a wanted sample in a range around the current one.
     fn search(&mut self, neighbours: &mut Neighbours, wanted: Wanted, range_ms: RangeInclusive<i64>) -> Result<bool> {
         let newest_ms = self.state.head.time_max(neighbours.series);
-        // Usually the other server has just sent the same scrape.
-        if range_ms.contains(&newest_ms) && self.state.head.has_open_value(neighbours.series, newest_ms) {
+        // Usually the other server has just sent the same scrape. By the time of `apply` that sample may be sealed or not the newest, so an
+        // estimate relies on it only if the reads that it saves are short.
+        let before_ms = range_ms.start().saturating_sub_unsigned(range_ms.end().abs_diff(*range_ms.start()) / 2);
+        if range_ms.contains(&newest_ms)
+            && self.state.head.has_open_value(neighbours.series, newest_ms, self.is_beside_apply.then_some(before_ms))
+        {
             return Ok(true);
         }
         let (start_ms, end_ms) = (*range_ms.start(), newest_ms.min(*range_ms.end()).min(i64::MAX - 1));
