@@ -8,7 +8,7 @@ use formats::compression;
 use raft::Node;
 use raft::meta::kv::{Expect, Kv, KvChange, KvCondition};
 use storage::batch::ConflictPolicy;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,7 +19,7 @@ use super::keys;
 use crate::clock;
 use crate::config::{PushSettings, Settings};
 use crate::coordination::store::{self, StoreError};
-use crate::fairness::{Client, FairSemaphore};
+use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::Reservation;
 use crate::ingest::origin::{Origin, Origins};
 use crate::ingest::size_class::SizeClass;
@@ -30,6 +30,8 @@ use crate::system::inline_pause::InlinePause;
 
 /// Concurrent pushes. Each is an entry in the meta group's log, which alerts also depend on.
 const CONCURRENCY: usize = 16;
+/// How many of them may change large groups. Their commits wait for each other, and meanwhile they hold locks that others need.
+const LARGE_CONCURRENCY: usize = 3;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
 const LOCKS: usize = 256;
@@ -68,6 +70,7 @@ pub struct Gateway {
     writer: Arc<Writer>,
     decompressed_bytes_max: usize,
     places: Arc<FairSemaphore<Client>>,
+    large_changes: Arc<FairSemaphore<Client>>,
     /// An optimization only: they avoid commits that would conflict.
     locks: Vec<Mutex<()>>,
     /// Held from the last check of the quota to the commit, by a push that grows its group by more than [`keys::SMALL_GROWTH_BYTES`].
@@ -93,6 +96,7 @@ impl Gateway {
             timeout: settings.ingest.timeout,
             decompressed_bytes_max: settings.ingest.decompressed_bytes,
             places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
+            large_changes: FairSemaphore::new(LARGE_CONCURRENCY, usize::MAX),
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             growth: Mutex::new(()),
         })
@@ -152,8 +156,7 @@ impl Gateway {
         let origins = if is_recorded { Origins::from(&request.origin) } else { Origins::default() };
         let key = keys::key_of(&request.grouping, &self.node.meta().hash_key);
         let pushed = Arc::new(pushed);
-        let lock = &self.locks[xxh3_64(key.as_bytes()) as usize % LOCKS];
-        let locked = timeout_at(deadline, lock.lock()).await.map_err(|_| too_busy())?;
+        let locked = timeout_at(deadline, self.lock_group(&key, pushed.bytes, &request.origin.client)).await.map_err(|_| too_busy())?;
         let (prepared, version, at_ms, _memory) = loop {
             let kv = self.current(deadline).await?;
             let stored = kv.get(&key).map(|entry| Head::of(&entry.value));
@@ -203,6 +206,16 @@ impl Gateway {
             tokio::time::sleep(Duration::from_millis(ahead_ms as u64)).await;
         }
         prepared.failure.map_or(Ok((report, prepared.earlier_push_time)), Err)
+    }
+
+    /// Waits until a group may be changed. The result is held until the change is committed.
+    async fn lock_group(&self, key: &str, pushed_bytes: usize, client: &Client) -> (Option<Permit<Client>>, MutexGuard<'_, ()>) {
+        let stored_bytes = self.node.meta().kv.get(key).map_or(0, |entry| Head::of(&entry.value).bytes as usize);
+        let turn = match SizeClass::of(Some(stored_bytes.max(pushed_bytes))) {
+            SizeClass::Large => self.large_changes.acquire(client.clone()).await.ok(),
+            SizeClass::Small => None,
+        };
+        (turn, self.locks[xxh3_64(key.as_bytes()) as usize % LOCKS].lock().await)
     }
 
     /// Commits a group that has grown to `head`. It is a conflict if other pushes have taken the room since it was prepared.
