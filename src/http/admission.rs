@@ -46,6 +46,8 @@ const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 const ATTEMPT_BYTES_MAX: usize = 32 << 10;
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
+/// The same for a client without a slot, if the query must ask other nodes: it has to wait for an attempt there too.
+const REMOTE_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
 /// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
 /// wait.
@@ -201,7 +203,9 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     // It succeeds only if its slot is free again in time: a response that is still being written would keep it while its client stalls.
     let released = attempt.watch_release();
     let first = Box::pin(futures::future::join(call.clone().run(app, attempt), released));
-    if let Ok((response, ())) = tokio::time::timeout(ATTEMPT_TIME, first).await {
+    let asks_peers = (0..app.node.shard_map().shard_count()).any(|shard| app.node.replica(shard).is_none());
+    let time_max = if asks_peers && !admission.is_held_by(&delivery.client) { REMOTE_ATTEMPT_TIME } else { ATTEMPT_TIME };
+    if let Ok((response, ())) = tokio::time::timeout(time_max, first).await {
         return response;
     }
     Box::pin(call.run(app, turn.await?)).await

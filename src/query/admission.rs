@@ -73,6 +73,11 @@ impl Admission {
         self.name
     }
 
+    /// Whether the client holds a slot.
+    pub fn is_held_by(&self, client: &Client) -> bool {
+        self.slots.is_held_by(client)
+    }
+
     /// Waits for a slot, up to the read's timeout. Fails at once if the client's share of the queue is full.
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();

@@ -47,7 +47,7 @@ const FRAMES_WAITING: usize = 4;
 /// A failover takes one to two seconds, so waiting longer for a quorum does not help.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// See [`evaluation_slot`].
-const FIRST_SLOT_WAIT: Duration = Duration::from_millis(500);
+const FIRST_SLOT_WAIT: Duration = Duration::from_millis(30);
 /// Limit on a request, which holds a few matchers or hashes.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 /// Lookups belong to writes, which must not wait for queries.
