@@ -195,7 +195,10 @@ def http2_without_window(method, target, headers, streams):
     """Requests on one HTTP/2 connection whose flow control lets no answer through (RFC 9113, 6.9.2)."""
     frame = lambda kind, flags, stream, payload: struct.pack(">I", len(payload))[1:] + bytes([kind, flags]) + struct.pack(">I", stream) + payload
     text = lambda text: (bytes([len(text)]) if len(text) < 127 else b"\x7f" + varint(len(text) - 127)) + text.encode()
-    fields = {":method": method, ":scheme": "http", ":path": target, ":authority": "localhost", **headers}
+    # A path that fits into HPACK's table is sent once, and then by its index.
+    path = b"\x44" + text(target)
+    paths = [path] + [b"\xbe" if len(target) < 4000 else path] * (streams - 1)
+    fields = {":method": method, ":scheme": "http", ":authority": "localhost", **headers}
     block = b"".join(b"\0" + text(name) + text(value) for name, value in fields.items() if value)
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, struct.pack(">HI", 4, 0))
-    return preface + b"".join(frame(1, 5, 2 * k + 1, block) for k in range(streams))
+    return preface + b"".join(frame(1, 5, 2 * k + 1, path + block) for k, path in enumerate(paths))
