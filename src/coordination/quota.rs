@@ -30,7 +30,7 @@ pub fn check(kv: &Kv, changes: &[KvChange]) -> Result<(), String> {
     check_within(kv, changes, SHARED_BYTES + if is_rule_state { RULE_STATES_BYTES } else { 0 })
 }
 
-/// Whether notifications, failover or the evaluation of rules may wait for this key.
+/// Whether notifications, failover or the evaluation of rules depend on writes to this key.
 pub fn is_urgent(key: &str) -> bool {
     RESERVED.iter().chain([&RULE_STATES]).any(|prefix| key.starts_with(prefix))
 }

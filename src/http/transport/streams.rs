@@ -94,8 +94,8 @@ pub fn handshake_turns() -> Arc<FairSemaphore<IpAddr>> {
     FairSemaphore::new(Handle::current().metrics().num_workers(), usize::MAX)
 }
 
-/// What a stream holds while it waits for a busy thread: its memory, or beyond its address's share the turn of its connection, which slows
-/// that address down. It fails instead if other addresses need the turns.
+/// Reserves memory for a stream that waits for a busy thread. If its address has used up its share, the stream keeps `turn` instead, as
+/// backpressure; it fails if other addresses need the turns. Hold the result while the stream waits.
 pub fn count_waiting(address: IpAddr, bytes: usize, turn: Option<Arc<Permit<IpAddr>>>) -> Result<impl Send, OverBudget> {
     let mut reservation = WAITING_BUDGET.reservation(Client::Remote { address, account: None });
     match reservation.grow(bytes) {

@@ -88,7 +88,7 @@ impl<'a> Filter<'a> {
         Self { is_beside_apply: true, ..self }
     }
 
-    /// Sets `skipped` instead of reading stored samples. Then the result is wrong.
+    /// Sets `skipped` instead of reading stored samples. If it is set, discard the result.
     pub fn without_reads(self, skipped: &'a mut bool) -> Self {
         Self { skipped_read: Some(skipped), ..self.beside_apply() }
     }
