@@ -1,6 +1,7 @@
 //! The client that a request is accounted to.
 
 use std::fmt;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,6 +13,13 @@ pub enum Client {
     /// A sender of HTTP requests. `address` comes from a trusted proxy's `X-Forwarded-For`, else from the connection. `account` is `user
     /// NAME` or `token NAME`, and `None` without `auth.file`.
     Remote { address: IpAddr, account: Option<Arc<str>> },
+}
+
+impl Client {
+    /// Equal on every node, so that another node can queue work by client too.
+    pub fn id(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(self)
+    }
 }
 
 impl fmt::Display for Client {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::join_all;
 use raft::{Node, Written};
 use storage::PartOutcome;
@@ -13,7 +14,7 @@ use storage::labels::ShardId;
 
 use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
-use crate::ingest::dry_run::{DryRuns, Part};
+use crate::ingest::dry_run::{DryRuns, Part, first_part_elsewhere};
 use crate::ingest::router::{Routed, Router};
 use crate::ingest::series_limit::SeriesLimits;
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
@@ -144,8 +145,7 @@ impl Committer {
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let mut outcome = PartOutcome::default();
         loop {
-            let replica = self.node.replica_for_estimates(shard);
-            let Part { payload: part, is_slow, rest } = self.dry_runs.first_part(replica, payload, commit.client).await?;
+            let Part { payload: part, is_slow, rest } = self.first_part(shard, payload, commit.client.id()).await?;
             let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
             // On retry, new series are rejected and reported, and existing ones are stored.
             if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
@@ -160,6 +160,17 @@ impl Committer {
                 None if is_accounted(&outcome, samples) => return Ok(Written { outcome, entry: written.entry }),
                 None => return Err(unaccounted(shard, &outcome)),
             }
+        }
+    }
+
+    /// The dry run of a batch, on this node if it has a replica.
+    async fn first_part(&self, shard: ShardId, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
+        if let Some(replica) = self.node.replica_for_estimates(shard) {
+            return self.dry_runs.first_part(replica, payload, client).await;
+        }
+        tokio::select! {
+            part = Box::pin(first_part_elsewhere(self.router.peers(), shard, payload, client)) => part,
+            error = Box::pin(self.node.quorum_lost(shard)) => Err(unavailable(error)),
         }
     }
 

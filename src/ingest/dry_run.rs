@@ -1,4 +1,4 @@
-//! Measures the lookups of a batch on the local replica, and splits a batch whose lookups take long.
+//! Measures the lookups of a batch on a replica of its shard, and splits a batch whose lookups take long.
 //!
 //! Late samples, stale markers and samples of HA pairs are compared with stored ones when they are applied. Depending on what is stored, a
 //! few kilobytes of them can take many seconds, and meanwhile the shard serves no other write and no query.
@@ -7,11 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use proto::query as wire;
+use storage::labels::ShardId;
 use storage::{Shard, batch};
 use tokio::runtime::Handle;
+use tonic::Code;
 
-use crate::fairness::{Client, FairSemaphore};
+use crate::fairness::FairSemaphore;
 use crate::ingest::write_report::WriteFailure;
+use crate::peers::Peers;
 use crate::system::cpu_time::CpuTimer;
 
 /// The CPU time for the lookups of one part, unless a single sample needs more.
@@ -20,6 +24,8 @@ const PART_TIME_MAX: Duration = Duration::from_millis(40);
 const QUICK_TIME_MAX: Duration = Duration::from_millis(2);
 /// For a disk that hangs. A backlog of dry runs can take longer than `ingest.timeout`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The pause after no other node could do a dry run.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A whole batch, or the first part of a split one.
 pub struct Part {
@@ -30,29 +36,62 @@ pub struct Part {
     pub rest: Option<Bytes>,
 }
 
-/// One per node.
+impl From<Part> for wire::DryRunAnswer {
+    fn from(Part { payload, is_slow, rest }: Part) -> wire::DryRunAnswer {
+        wire::DryRunAnswer { is_slow, parts: rest.map_or_else(Vec::new, |rest| vec![payload, rest]) }
+    }
+}
+
+/// [`DryRuns::first_part`] on another node, for a shard without a local replica. It retries until one answers: otherwise a client could
+/// skip the dry run by keeping the replicas busy.
+pub async fn first_part_elsewhere(peers: &Peers, shard: ShardId, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
+    let asking = async {
+        loop {
+            let answer = peers.ask(shard, |mut peer| {
+                let request = wire::DryRunRequest { shard, batch: payload.clone(), client };
+                async move { peer.dry_run(request).await }
+            });
+            match answer.await {
+                Ok(answer) => return answer.into_inner(),
+                Err(error) if error.code() == Code::Unimplemented => return wire::DryRunAnswer::default(),
+                Err(error) => tracing::debug!(shard, %error, "dry run on another node"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    let stuck = |_| WriteFailure::Unavailable(format!("no replica of shard {shard} has answered in time; try again"));
+    let wire::DryRunAnswer { is_slow, parts } = tokio::time::timeout(WAIT_MAX, asking).await.map_err(stuck)?;
+    Ok(match <[Bytes; 2]>::try_from(parts) {
+        Ok([first, rest]) => Part { payload: first, is_slow, rest: Some(rest) },
+        Err(_) => Part { payload, is_slow, rest: None },
+    })
+}
+
+/// One per node, for its own writes and those of other nodes. Cheap to clone.
+#[derive(Clone)]
 pub struct DryRuns {
     runtime: Handle,
-    threads: Arc<FairSemaphore<Client>>,
+    /// By `Client::id`.
+    threads: Arc<FairSemaphore<u64>>,
 }
 
 impl DryRuns {
-    /// Uses about this many blocking threads of the runtime.
-    pub fn new(runtime: Handle, threads: usize) -> DryRuns {
-        DryRuns { runtime, threads: FairSemaphore::new(threads, usize::MAX) }
+    /// Uses about one blocking thread of the runtime for each core.
+    pub fn new(runtime: Handle) -> DryRuns {
+        DryRuns { runtime, threads: FairSemaphore::new(std::thread::available_parallelism().map_or(2, usize::from), usize::MAX) }
     }
 
-    /// Returns the whole batch at once if it needs no lookups, or if this node has no replica of its shard.
-    pub async fn first_part(&self, replica: Option<Arc<Shard>>, payload: Bytes, client: &Client) -> Result<Part, WriteFailure> {
-        let Some(replica) = replica.filter(|replica| replica.reader().needs_lookups(&payload)) else {
+    /// Returns the whole batch at once if it needs no lookups.
+    pub async fn first_part(&self, replica: Arc<Shard>, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
+        if !replica.reader().needs_lookups(&payload) {
             return Ok(Part { payload, is_slow: false, rest: None });
-        };
+        }
         let stuck = |_| WriteFailure::Unavailable("this node could not read its replica in time; try again".into());
         tokio::time::timeout(WAIT_MAX, self.run(replica, payload, client)).await.map_err(stuck)?
     }
 
-    async fn run(&self, replica: Arc<Shard>, payload: Bytes, client: &Client) -> Result<Part, WriteFailure> {
-        let permit = self.threads.acquire(client.clone()).await;
+    async fn run(&self, replica: Arc<Shard>, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
+        let permit = self.threads.acquire(client).await;
         let job = self.runtime.spawn_blocking(move || {
             let mut timer = None;
             let position = replica.reader().dry_run(&payload, || timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX));

@@ -14,7 +14,7 @@ pub mod write_report;
 mod topology;
 pub mod router;
 mod shard_queue;
-mod dry_run;
+pub mod dry_run;
 mod committer;
 pub mod size_class;
 pub mod writer;

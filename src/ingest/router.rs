@@ -73,6 +73,10 @@ impl Router {
         Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, secret: rand::random() }
     }
 
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
     /// Finds the shard of each series, and its id if the cache or a local replica has it. `body` is what the columns point into,
     /// `part_starts` the first series of each sender, and `may_be_ha_pair` whether a sender may be one of an HA pair. The request's memory is
     /// counted in `memory`.

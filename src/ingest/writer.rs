@@ -191,13 +191,13 @@ impl Writer {
         limits: Arc<SeriesLimits>,
         settings: &IngestSettings,
         refusals: Arc<RefusalLog>,
+        dry_runs: DryRuns,
         parser_runtime: Handle,
     ) -> Writer {
         let (router, metrics) = (Arc::new(router), Arc::clone(refusals.metrics()));
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         // A decoder checks the budget only between entries, so it may hold one uncounted entry, at worst as large as a body.
         let bodies_max = (settings.bytes_in_flight_max / settings.decompressed_bytes.max(1)).max(2);
-        let dry_runs = DryRuns::new(parser_runtime.clone(), cores);
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),

@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 
 use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
+use crate::ingest::dry_run::DryRuns;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::{LargeCalls, large_answer};
 use crate::peers::{MESSAGE_BYTES_MAX, answer_peer, check_label_bytes};
@@ -48,7 +49,7 @@ const FRAMES_WAITING: usize = 4;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// See [`evaluation_slot`].
 const FIRST_SLOT_WAIT: Duration = Duration::from_millis(30);
-/// Limit on a request, which holds a few matchers or hashes.
+/// Limit on a request, which holds matchers, hashes or a batch.
 const QUESTION_BYTES_MAX: usize = 64 << 20;
 /// Lookups belong to writes, which must not wait for queries.
 static LOOKUPS: Semaphore = Semaphore::const_new(4);
@@ -64,10 +65,11 @@ pub struct PeerService {
     reads: Arc<FairSemaphore<u64>>,
     metrics: Arc<SelfMetrics>,
     series_limits: Arc<SeriesLimits>,
+    dry_runs: DryRuns,
 }
 
 impl PeerService {
-    pub fn new(settings: &QuerySettings, series_limits: Arc<SeriesLimits>, metrics: Arc<SelfMetrics>) -> PeerService {
+    pub fn new(settings: &QuerySettings, series_limits: Arc<SeriesLimits>, dry_runs: DryRuns, metrics: Arc<SelfMetrics>) -> PeerService {
         let limits = EngineOptions {
             samples_max: settings.samples_max,
             memory_bytes_max: settings.memory_bytes,
@@ -75,7 +77,7 @@ impl PeerService {
             ..EngineOptions::default()
         };
         let (engine, slots) = (Arc::new(Engine::new(limits)), || FairSemaphore::new(settings.concurrency, usize::MAX));
-        PeerService { node: Arc::new(OnceCell::new()), engine, evaluations: slots(), reads: slots(), metrics, series_limits }
+        PeerService { node: Arc::new(OnceCell::new()), engine, evaluations: slots(), reads: slots(), metrics, series_limits, dry_runs }
     }
 
     /// Called once, when the node has started.
@@ -254,6 +256,13 @@ impl Query for PeerService {
             wire::LookupAnswer { ids: ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into() }
         };
         answer_peer(&LOOKUPS, look_up).await
+    }
+
+    async fn dry_run(&self, request: Request<wire::DryRunRequest>) -> Result<Response<wire::DryRunAnswer>, Status> {
+        let wire::DryRunRequest { shard, batch, client } = request.into_inner();
+        let replica = self.node()?.replica_for_estimates(shard).ok_or_else(|| no_replica(shard))?;
+        let part = self.dry_runs.first_part(replica, batch, client).await.map_err(|failure| Status::unavailable(failure.to_string()))?;
+        Ok(Response::new(part.into()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tern_jepsen::client::{Client, RemoteWriteVersion};
+use tern_jepsen::cluster::Cluster;
 use tern_jepsen::remote_write_messages::{
     BucketSpan, Count, Histogram, RequestV2, TimeSeries, TimeSeriesV2, WriteRequest, compressed, labels,
 };
@@ -149,11 +150,11 @@ fn check(answers: &[Value], start_s: i64) {
     assert_eq!(answers[7][0]["histograms"].as_array().map(Vec::len), Some(SCRAPES as usize), "range query");
 }
 
-/// Every other late sample repeats a stored one, whose chunk must be decoded. The others are new.
+/// Every other late sample repeats a stored one, whose chunk must be decoded. The others are new. One of the nodes has no replica.
 #[tokio::test]
 async fn a_small_write_whose_lookups_take_long_is_stored_in_several_log_entries() -> TestResult {
     const CHUNKS: i64 = 500;
-    let (start_s, cluster) = (recent_second() - 1000, one_node().await?);
+    let (start_s, cluster) = (recent_second() - 1000, Cluster::start_with(TERN, 2, &["--cluster-replication-factor", "1"]).await?);
     let client = cluster.client(1);
     let empty = |number: i64, after_ms: i64| Histogram {
         count: Some(Count::Float(0.0)),
@@ -167,20 +168,25 @@ async fn a_small_write_whose_lookups_take_long_is_stored_in_several_log_entries(
         positive_counts: (0..128).map(|bucket| f64::from(bucket + 2).ln()).collect(),
         ..empty(number, 0)
     };
-    let write = async |histograms| -> anyhow::Result<u64> {
+    let write = async |client: &Client, histograms| -> anyhow::Result<u64> {
         let answer = client.remote_write(RemoteWriteVersion::V1, request_v1("h", 0, histograms)).await?;
         expect_status(&answer, 204);
         Ok(answer.header("x-tern-log").and_then(|entry| entry.rsplit('/').next()).unwrap_or_default().parse()?)
     };
     let chunk = |number| std::iter::once(wide(number)).chain((1..740).map(move |at| empty(number, 2 * at)));
     for first in (0..CHUNKS).step_by(100) {
-        write((first..first + 100).flat_map(chunk).collect()).await?;
+        write(&client, (first..first + 100).flat_map(chunk).collect()).await?;
     }
-    expect_status(&client.post("/debug/flush", &[], "").await?, 204);
-    let before = write(vec![empty(CHUNKS, 0)]).await?;
-    let after = write((0..CHUNKS).flat_map(|number| [empty(number, 100), empty(number, 101)]).collect()).await?;
-    assert!(after > before + 2, "entries {before} to {after}");
-    assert_eq!(client.number("count_over_time(h[1h])", (start_s + 2 * CHUNKS) as f64).await?, Some((CHUNKS * 741 + 1) as f64));
+    for (_, client) in cluster.clients() {
+        expect_status(&client.post("/debug/flush", &[], "").await?, 204);
+    }
+    for (node, client) in cluster.clients() {
+        let at = 100 * node as i64;
+        let before = write(&client, vec![empty(CHUNKS, at)]).await?;
+        let after = write(&client, (0..CHUNKS).flat_map(|number| [empty(number, at), empty(number, at + 1)]).collect()).await?;
+        assert!(after > before + 2, "node {node}: entries {before} to {after}");
+    }
+    assert_eq!(client.number("count_over_time(h[1h])", (start_s + 2 * CHUNKS) as f64).await?, Some((CHUNKS * 742 + 2) as f64));
     cluster.finish()?;
     Ok(())
 }
