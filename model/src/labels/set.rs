@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// Enough that a set which is reused for each scraped sample is not reallocated.
+const SPARE_LABELS_MAX: usize = 64;
+
 /// The labels of a target, a scraped sample, a rule or an alert, or annotations: sorted by name, each name once. In JSON it is an object.
 ///
 /// Unlike [`super::Labels`] it owns its strings and can hold empty values: they are stored and shown, and `honor_labels` asks for them.
@@ -71,6 +74,14 @@ impl LabelSet {
     /// Keeps the labels that the test accepts.
     pub fn retain(&mut self, mut keeps: impl FnMut(&str, &str) -> bool) {
         self.0.retain(|(name, value)| keeps(name, value));
+        self.release_spare();
+    }
+
+    /// [`Self::bytes`] does not count spare capacity, so there must not be much of it.
+    fn release_spare(&mut self) {
+        if self.0.capacity() > 2 * self.0.len() + SPARE_LABELS_MAX {
+            self.0.shrink_to_fit();
+        }
     }
 
     /// Names and values, by name.
@@ -139,6 +150,7 @@ impl<N: Into<String>, V: Into<String>> Extend<(N, V)> for LabelSet {
         self.0.reverse();
         self.0.sort_by(|left, right| left.0.cmp(&right.0));
         self.0.dedup_by(|later, first| later.0 == first.0);
+        self.release_spare();
     }
 }
 
@@ -179,5 +191,13 @@ mod tests {
         assert_eq!(labels.iter().collect::<Vec<_>>(), [("a", "0"), ("b", "2"), ("c", "")]);
         labels.set("b", "");
         assert!(!labels.contains("b") && labels.contains("c") && labels.get("c").is_empty());
+    }
+
+    #[test]
+    fn removed_and_repeated_labels_keep_no_memory() {
+        let repeated = LabelSet::from_iter((0..1000).map(|_| ("a", "1")));
+        let mut emptied = LabelSet::from_iter((0..1000).map(|number| (number.to_string(), "")));
+        emptied.retain(|_, value| !value.is_empty());
+        assert!(repeated.0.capacity().max(emptied.0.capacity()) <= SPARE_LABELS_MAX);
     }
 }

@@ -11,6 +11,7 @@ use crate::target_group::{ADDRESS, TargetGroup};
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
 use super::limits::DiscoveryBudget;
 
+const PREFIX: &str = "__meta_docker_";
 /// The longest chain of containers that is followed, in which each shares the network of the next one. A chain may be a circle.
 const SHARING_CONTAINERS_MAX: usize = 16;
 
@@ -31,7 +32,7 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 /// All containers as one group.
 pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     let containers = parse_list(containers, "the list of containers")?;
-    let networks = network_labels(networks, "__meta_docker_")?;
+    let networks = network_labels(networks, PREFIX)?;
     // Once for each container, because many may share the networks of one.
     let networking: Vec<Networking<'_>> = {
         let by_id: HashMap<String, usize> = containers.iter().map(|container| text(container, "/Id")).zip(0..).collect();
@@ -40,8 +41,9 @@ pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: 
     let networks_max = if config.match_first_network { 1 } else { usize::MAX };
     let mut targets = Vec::new();
     for (index, container) in containers.iter().enumerate().filter(|(_, container)| !list(container, "/Names").is_empty()) {
+        let container = Container::read(container);
         for network in networks_of(index, &networking).iter().take(networks_max) {
-            for_each_target(container, network, &networks, config, |target| budget.push(&mut targets, target))?;
+            for_each_target(&container, network, &networks, config, |target| budget.push(&mut targets, target))?;
         }
     }
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })
@@ -76,9 +78,27 @@ fn networks_of<'n>(mut container: usize, all: &'n [Networking<'n>]) -> &'n [&'n 
     &[]
 }
 
+/// What the targets of a container share. It is read once, because what becomes no label is not charged.
+struct Container<'v> {
+    labels: LabelSet,
+    tcp_ports: Vec<&'v Value>,
+}
+
+impl<'v> Container<'v> {
+    fn read(container: &'v Value) -> Self {
+        let mut meta = MetaLabels::new(PREFIX);
+        let fields =
+            [("container_id", "/Id"), ("container_name", "/Names/0"), ("container_image", "/Image"), ("container_image_id", "/ImageID")];
+        meta.set_all(container, &fields);
+        meta.set("container_network_mode", text(container, "/HostConfig/NetworkMode"));
+        meta.set_map("container_label_", container, "/Labels");
+        Container { labels: meta.labels, tcp_ports: list(container, "/Ports").iter().filter(|port| text(port, "/Type") == "tcp").collect() }
+    }
+}
+
 /// One target for each TCP port, or one with the port of the configuration.
 fn for_each_target(
-    container: &Value,
+    container: &Container<'_>,
     network: &Value,
     networks: &HashMap<String, LabelSet>,
     config: &DockerSd,
@@ -86,21 +106,13 @@ fn for_each_target(
 ) -> Result<(), DiscoveryError> {
     let ipv4 = text(network, "/IPAddress");
     let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };
-    let mode = text(container, "/HostConfig/NetworkMode");
+    let network_labels = networks.get(&text(network, "/NetworkID"));
     let common = || {
-        let mut meta = MetaLabels::new("__meta_docker_");
-        let fields =
-            [("container_id", "/Id"), ("container_name", "/Names/0"), ("container_image", "/Image"), ("container_image_id", "/ImageID")];
-        meta.set_all(container, &fields);
-        meta.set("container_network_mode", mode.clone());
+        let mut meta = MetaLabels { prefix: PREFIX, labels: container.labels.clone() };
         meta.set("network_ip", ip.clone());
-        meta.set_map("container_label_", container, "/Labels");
-        if let Some(labels) = networks.get(&text(network, "/NetworkID")) {
-            meta.add(labels);
-        }
+        network_labels.into_iter().for_each(|labels| meta.add(labels));
         meta
     };
-    let mut ports = list(container, "/Ports").iter().filter(|port| text(port, "/Type") == "tcp").peekable();
     let with_port = |port: &Value| {
         let mut meta = common();
         let private = text(port, "/PrivatePort");
@@ -111,11 +123,11 @@ fn for_each_target(
         meta.labels.set(ADDRESS, address(&ip, private));
         meta.labels
     };
-    if ports.peek().is_some() {
-        return ports.map(with_port).try_for_each(each);
+    if !container.tcp_ports.is_empty() {
+        return container.tcp_ports.iter().copied().map(with_port).try_for_each(each);
     }
     let mut meta = common();
-    let is_host = mode == "host";
+    let is_host = container.labels.get("__meta_docker_container_network_mode") == "host";
     meta.labels.set(ADDRESS, if is_host { config.host_networking_host.clone() } else { address(&ip, config.port) });
     each(meta.labels)
 }

@@ -7,7 +7,7 @@ use roxmltree::{Document, Node};
 
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::json::{DiscoveryError, MetaLabels, address};
+use super::json::{DiscoveryError, MetaLabels, STRING_BYTES_MAX, address};
 use super::limits::DiscoveryBudget;
 
 /// One page of instances.
@@ -19,7 +19,11 @@ pub struct Page {
 }
 
 fn document(body: &str) -> Result<Document<'_>, DiscoveryError> {
-    Document::parse(body).map_err(|error| DiscoveryError(format!("the answer of EC2 is no valid XML: {error}")))
+    let document = Document::parse(body).map_err(|error| DiscoveryError(format!("the answer of EC2 is no valid XML: {error}")))?;
+    if document.descendants().filter_map(|node| node.text()).any(|text| text.len() > STRING_BYTES_MAX) {
+        return Err(DiscoveryError(format!("a text in the answer of EC2 has more than {STRING_BYTES_MAX} bytes; check the endpoint")));
+    }
+    Ok(document)
 }
 
 /// The child element at a path of names.
@@ -134,10 +138,10 @@ const INTERFACES_MAX: usize = 256;
 fn ipv6_addresses(instance: Node<'_, '_>) -> (Vec<String>, Vec<String>) {
     let (mut all, mut primary) = (Vec::new(), Vec::new());
     for interface in items(instance, "networkInterfaceSet").filter(|interface| child(*interface, "subnetId").is_some()) {
+        let place = text(interface, "attachment/deviceIndex").parse().unwrap_or(0).min(INTERFACES_MAX);
         for entry in items(interface, "ipv6AddressesSet") {
             let address = text(entry, "ipv6Address");
             if text(entry, "isPrimaryIpv6") == "true" {
-                let place = text(interface, "attachment/deviceIndex").parse().unwrap_or(0).min(INTERFACES_MAX);
                 if primary.len() <= place {
                     primary.resize(place + 1, String::new());
                 }

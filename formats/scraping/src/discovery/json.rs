@@ -3,6 +3,10 @@
 use model::labels::LabelSet;
 use serde_json::Value;
 
+/// The limit for one string of a response. Strings are copied into errors and URLs, where escapes multiply them. Kubernetes allows a quarter
+/// of this for all annotations of an object.
+pub(super) const STRING_BYTES_MAX: usize = 1 << 20;
+
 /// Why a discovery response cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -48,10 +52,10 @@ pub fn raw_field<'t>(text: &'t [u8], name: &str) -> Option<&'t [u8]> {
     raw_parts(text, b'{', b'}')?.find_map(|part| part.strip_prefix(name.as_bytes())?.trim_ascii().strip_prefix(b":"))
 }
 
-/// The string at a path of names in the text of an object; empty if there is none.
+/// The string at a path of names in the text of an object; empty if there is none, or if it is too long.
 pub fn raw_text(text: &[u8], path: &[&str]) -> String {
     let field = path.iter().try_fold(text, |text, name| raw_field(text, name));
-    field.and_then(|field| serde_json::from_slice(field).ok()).unwrap_or_default()
+    field.filter(|field| field.len() <= STRING_BYTES_MAX).and_then(|field| serde_json::from_slice(field).ok()).unwrap_or_default()
 }
 
 /// A string, number or boolean at a JSON pointer; empty if there is none.

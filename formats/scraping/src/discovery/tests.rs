@@ -302,9 +302,9 @@ fn a_namespace_whose_slices_keep_copying_a_large_service_is_given_up() {
         let endpoints = r#""ports": [{"port": 80}], "endpoints": [{"addresses": ["192.0.2.1"]}]"#;
         format!(r#"{{"metadata": {{"namespace": "{namespace}", "name": "{name}", "labels": {labels}}}, {endpoints}}}"#)
     };
-    // Groups that count as small, and groups that do not.
-    for bytes in [100_000, 500_000] {
-        let service = format!(r#"{{"metadata": {{"namespace": "a", "name": "large", "annotations": {{"x": "{}"}}}}}}"#, "x".repeat(bytes));
+    // Groups that count as small, groups that do not, and a field that becomes no label.
+    for (field, bytes) in [("annotations", 100_000), ("annotations", 500_000), ("other", 400_000)] {
+        let service = format!(r#"{{"metadata": {{"namespace": "a", "name": "large", "{field}": {{"x": "{}"}}}}}}"#, "x".repeat(bytes));
         let mut slices: Vec<String> = (0..600).map(|number| slice("a", &number.to_string(), "large")).collect();
         slices.extend([slice("a", "last", "none"), slice("b", "other", "none")]);
         let mut cluster = Cluster::new(ample());
@@ -432,4 +432,25 @@ fn instances_nodes_and_attributes_count_against_the_budget() {
         assert_eq!(budget.check_xml(&format!("<a>{}</a>", "<b c = 'd'/>".repeat(count))).is_ok(), fits);
     }
     assert!(budget.check_xml(&"<value>a=b</value>".repeat(1000)).is_ok(), "the text of a tag has no attributes");
+}
+
+#[test]
+fn a_long_string_is_refused_without_being_quoted() {
+    let long = r#"a\"\\"#.repeat(250_000);
+    let errors = [
+        target_list::read_answer("url", format!(r#"[{{"{long}": 1}}]"#).as_bytes(), ample()).err(),
+        target_list::read_answer("url", format!(r#"[{{"targets": ["\\", "{long}"]}}]"#).as_bytes(), ample()).err(),
+        Cluster::new(ample()).replace(Kind::Pod, None, format!(r#"{{"message": "{long}"}}"#).as_bytes()).err(),
+        ec2::page("r", 80, &HashMap::new(), &format!("<a><nextToken>{long}</nextToken></a>"), &mut ample()).err(),
+    ];
+    assert_eq!(errors.map(|error| error.is_some_and(|error| error.0.len() < 200)), [true; 4]);
+    assert!(ample().check_json(format!(r#"["\\", {} "a"]"#, " ".repeat(2 << 20)).as_bytes()).is_ok());
+}
+
+#[test]
+fn of_annotations_that_become_one_label_only_the_last_is_kept() {
+    let service = r#"{"metadata": {"name": "s", "annotations": {"a-b": "1", "a.b": "2", "a_b": "3", "c": "", "d": 0}}}"#;
+    let mut cluster = Cluster::new(ample());
+    cluster.replace(Kind::Service, None, &list_of(service)).unwrap();
+    assert_eq!(cluster.get(Kind::Service, "s").unwrap()["metadata"]["annotations"], serde_json::json!({"a_b": "3", "c": ""}));
 }

@@ -1,10 +1,11 @@
 //! The known objects of a Kubernetes cluster.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, text, texts};
+use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, sanitized, text, texts};
 use crate::discovery::limits::{DiscoveryBudget, value_bytes};
 
 /// The prefix of all labels.
@@ -84,6 +85,8 @@ pub struct Cluster {
     /// The memory that the objects take, and its limit.
     bytes: usize,
     budget: DiscoveryBudget,
+    /// The sum of the sizes of the objects that [`Self::get`] has returned. Reading them takes time, also where no label results.
+    pub(super) joined_bytes: Cell<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -114,9 +117,23 @@ fn drop_unused(value: &mut Value) {
         Value::Array(elements) => elements.iter_mut().for_each(drop_unused),
         Value::Object(fields) => {
             fields.retain(|name, field| field.is_string() || !UNUSED_FIELDS.contains(&name.as_str()));
-            fields.values_mut().for_each(drop_unused);
+            for (name, field) in fields {
+                match (name.as_str(), field) {
+                    ("labels" | "annotations" | "deprecatedTopology", Value::Object(pairs)) => drop_shadowed(pairs),
+                    (_, field) => drop_unused(field),
+                }
+            }
         }
         _ => {}
+    }
+}
+
+/// Of keys that become the same label, such as `a.b` and `a-b`, only the last counts. The others would be copied without being charged.
+fn drop_shadowed(pairs: &mut Map<String, Value>) {
+    pairs.retain(|_, value| value.is_string());
+    let last: HashMap<String, String> = pairs.keys().map(|key| (sanitized(key), key.clone())).collect();
+    if last.len() < pairs.len() {
+        pairs.retain(|key, _| key == "kubernetes.io/service-name" || last[&sanitized(key)] == *key);
     }
 }
 
@@ -132,7 +149,7 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 impl Cluster {
     /// The objects must fit into `budget`.
     pub fn new(budget: DiscoveryBudget) -> Cluster {
-        Cluster { objects: BTreeMap::new(), bytes: 0, budget }
+        Cluster { objects: BTreeMap::new(), bytes: 0, budget, joined_bytes: Cell::new(0) }
     }
 
     /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
@@ -187,7 +204,9 @@ impl Cluster {
     }
 
     pub fn get(&self, kind: Kind, key: &str) -> Option<&Value> {
-        self.objects.get(&(kind, key.to_owned())).map(|object| &object.value)
+        let object = self.objects.get(&(kind, key.to_owned()))?;
+        self.joined_bytes.update(|bytes| bytes.saturating_add(object.bytes));
+        Some(&object.value)
     }
 
     /// The objects that were too large to parse.

@@ -57,8 +57,8 @@ impl Cluster {
     ) -> Vec<TargetGroup> {
         self.skipped().for_each(|(kind, key)| skipped(*kind, key));
         let mut groups = FairGroups::new(budget, budget.for_one_namespace());
-        // Only there can tiny objects copy a large one of their namespace again and again.
-        let is_joined = matches!(role, KubernetesRole::Endpoints | KubernetesRole::EndpointSlice);
+        // Only then can tiny objects copy a large one again and again.
+        let is_joined = kinds_needed(role, attach).len() > 1;
         let mut work: HashMap<String, (usize, usize)> = HashMap::new();
         for object in self.all(role.kind()) {
             let namespace = text(object, "/metadata/namespace");
@@ -66,7 +66,8 @@ impl Cluster {
             let is_given_up = is_joined && budget.is_used_up(*built_bytes, *failed);
             let group = (!is_given_up).then(|| budget.for_next_group(*built_bytes)).and_then(|allowed| {
                 let group = self.group(role, attach, object, allowed);
-                *built_bytes = built_bytes.saturating_add(group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes));
+                let group_bytes = group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes);
+                *built_bytes = built_bytes.saturating_add(group_bytes.max(self.joined_bytes.take()));
                 group.ok()
             });
             let Some(group) = group else {
