@@ -6,7 +6,7 @@ use std::sync::Arc;
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
-use scraping::alertmanagers::alertmanager_urls;
+use scraping::alertmanagers::{URL_BYTES_MAX, alertmanager_urls};
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
 use scraping::relabel::{Rule, relabel};
 use scraping::target_group::TargetGroup;
@@ -72,7 +72,10 @@ impl Section {
         groups.extend(discovered.iter().flatten().flat_map(|groups| groups.iter().cloned()));
         let urls = alertmanager_urls(&self.config, &groups);
         if let Some(address) = urls.failed.first() {
-            tracing::warn!(address, "an Alertmanager's address must be host:port; check its relabel_configs");
+            tracing::warn!(
+                address,
+                "an Alertmanager's address must be host:port, and its URL at most {URL_BYTES_MAX} bytes; check its relabel_configs"
+            );
         }
         let found = &mut *self.found.lock();
         (found.groups, found.dropped) = (discovered, urls.dropped);

@@ -11,14 +11,16 @@ use crate::target_group::{ADDRESS, TargetGroup};
 
 const SCHEME: &str = "__scheme__";
 const PATH: &str = "__alerts_path__";
+/// A URL is a label of the node's own metrics, and is logged with every failure.
+pub const URL_BYTES_MAX: usize = 2048;
 
-/// URLs, each once.
+/// URLs, each once. None is longer than [`URL_BYTES_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlertmanagerUrls {
     pub active: BTreeSet<String>,
     /// Those that `relabel_configs` dropped.
     pub dropped: BTreeSet<String>,
-    /// Invalid addresses.
+    /// Addresses that are invalid, or whose URL is too long.
     pub failed: BTreeSet<String>,
 }
 
@@ -33,16 +35,20 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) ->
         labels.retain(|_, value| !value.is_empty());
         let discovered = url(&labels);
         if !relabel(&config.relabel_configs, &mut labels) {
-            urls.dropped.insert(discovered);
+            urls.dropped.insert(shortened(&discovered));
             continue;
         }
-        let address = labels.get(ADDRESS);
-        match address.is_empty() || address.contains('/') {
-            true => urls.failed.insert(address.to_owned()),
-            false => urls.active.insert(url(&labels)),
+        let (address, url) = (labels.get(ADDRESS), url(&labels));
+        match address.is_empty() || address.contains('/') || url.len() > URL_BYTES_MAX {
+            true => urls.failed.insert(shortened(address)),
+            false => urls.active.insert(url),
         };
     }
     urls
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(URL_BYTES_MAX)].to_owned()
 }
 
 fn url(labels: &LabelSet) -> String {
@@ -79,5 +85,14 @@ mod tests {
     fn an_empty_label_is_no_label() {
         let urls = urls("{relabel_configs: [{action: labelmap, regex: 'own(.*)'}]}", "[{targets: [a:1], labels: {own__address__: ''}}]");
         assert_eq!(urls.active.iter().collect::<Vec<_>>(), ["http://a:1/api/v2/alerts"]);
+    }
+
+    #[test]
+    fn a_long_url_gets_no_alerts_and_is_not_kept_whole() {
+        let long = "x".repeat(10_000);
+        let groups = format!("[{{targets: [a:1, b:1], labels: {{__alerts_path__: /{long}}}}}, {{targets: [{long}]}}]");
+        let urls = urls("{relabel_configs: [{source_labels: [__address__], regex: 'b:.*', action: drop}]}", &groups);
+        assert_eq!((urls.active.len(), urls.dropped.len(), urls.failed.len()), (0, 1, 2));
+        assert!(urls.dropped.iter().chain(&urls.failed).all(|text| text.len() <= URL_BYTES_MAX));
     }
 }

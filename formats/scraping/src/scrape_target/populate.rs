@@ -27,10 +27,14 @@ const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
 /// The longest URL that the HTTP library accepts.
 const URL_BYTES_MAX: usize = 65_534;
+/// The limit for the labels of a series. Every scrape copies those of its target.
+const LABELS_BYTES_MAX: usize = 64 << 10;
 /// Limit on the scrapes per second of a job's targets whose own interval is below the job's and below [`SHORT_INTERVAL`]. Whoever can add a
 /// target can often set its interval.
 const SHORT_SCRAPES_MAX: f64 = 1000.0;
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
+/// There a scrape counts once more for each so many bytes of its target's labels and URL.
+const SHORT_SCRAPE_BYTES: usize = 4 << 10;
 
 /// Why a discovered target cannot be scraped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ pub enum TargetFailure {
     TooOften,
     BadSwitch(&'static str, String),
     Relabelling(LabelsTooLarge),
-    /// Its URL is too long, or it has too many labels.
+    /// Its URL is too long, or its labels are too many or too long.
     TooLarge,
 }
 
@@ -70,7 +74,11 @@ impl fmt::Display for TargetFailure {
             ),
             TargetFailure::BadSwitch(label, value) => write!(formatter, "{label} is {value:?}, which is neither true nor false"),
             TargetFailure::TooLarge => {
-                write!(formatter, "a target may have {} labels and a URL of {URL_BYTES_MAX} bytes; relabel it", LABELS_MAX - 1)
+                write!(
+                    formatter,
+                    "a target may have {} labels of {LABELS_BYTES_MAX} bytes together, and a URL of {URL_BYTES_MAX} bytes; relabel it",
+                    LABELS_MAX - 1
+                )
             }
             TargetFailure::Relabelling(error) => error.fmt(formatter),
         }
@@ -123,7 +131,7 @@ fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
     short.sort_by_key(|target| Reverse(target.interval));
     let mut scrapes = 0.0;
     let beyond = short.into_iter().skip_while(|target| {
-        scrapes += target.interval.as_secs_f64().recip();
+        scrapes += (1 + (target.labels.bytes() + target.url.len()) / SHORT_SCRAPE_BYTES) as f64 / target.interval.as_secs_f64();
         scrapes <= SHORT_SCRAPES_MAX
     });
     let beyond: HashSet<u64> = beyond.map(|target| target.hash).collect();
@@ -188,7 +196,9 @@ fn populate(job: &ScrapeConfig, discovered: LabelSet) -> Result<Option<Target>, 
     let hash = Target::hash_of(&labels, &url);
     let unix_socket = Some(labels.get(UNIX_SOCKET).to_owned()).filter(|path| !path.is_empty());
     labels.retain(|name, _| !name.starts_with("__"));
-    if url.len() > URL_BYTES_MAX || labels.len() >= LABELS_MAX {
+    let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let url_bytes = url.len() + unix_socket.as_ref().map_or(0, String::len);
+    if url_bytes > URL_BYTES_MAX || labels.len() >= LABELS_MAX || label_bytes > LABELS_BYTES_MAX {
         return Err(TargetFailure::TooLarge);
     }
     let histograms = HistogramOptions { native, classic_too, classic_to_custom_buckets };

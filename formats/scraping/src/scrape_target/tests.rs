@@ -356,3 +356,18 @@ fn discovery_cannot_have_a_job_scraped_far_more_often_than_configured() {
     };
     assert_eq!([counts("1m", "1s"), counts("1m", "250ms"), counts("250ms", "250ms")], [(1000, 0), (250, 750), (1000, 0)]);
 }
+
+#[test]
+fn discovery_cannot_make_every_scrape_copy_long_labels() {
+    let failure = |name: &str, bytes: usize, interval: &str| {
+        let (job, value) = (Bench::new("scrape_timeout: 1ms").job, "x".repeat(bytes));
+        let labels = [("__scrape_interval__", interval), (name, value.as_str())].into_iter().collect();
+        let group = TargetGroup { targets: vec![TargetGroup::target("h:1")], labels, ..TargetGroup::default() };
+        targets_of(&job, &[group]).failed.pop().map(|(_, failure)| failure)
+    };
+    assert_eq!([failure("a", 100, "2ms"), failure("a", 16_000, "1s"), failure("__meta_a", 100_000, "1s")], [None, None, None]);
+    assert_eq!(failure("a", 16_000, "2ms"), Some(TargetFailure::TooOften));
+    for name in ["a", "__unix_socket__", "__param_a"] {
+        assert_eq!(failure(name, 100_000, "1m"), Some(TargetFailure::TooLarge), "{name}");
+    }
+}
