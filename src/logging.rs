@@ -1,16 +1,22 @@
 //! The node's own log: `tracing` events on standard error, as text or one JSON object a line.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 
+use serde_json::{Map, Value};
 use tracing_subscriber::EnvFilter;
 
 use crate::config::LogSettings;
+
+/// Events quote what clients, targets and discovery have sent, which must not fill the disk.
+const LINE_BYTES_MAX: usize = 32 << 10;
+/// In a longer line of JSON, each field keeps this much.
+const FIELD_BYTES_MAX: usize = 4 << 10;
 
 /// Called once, before anything is logged.
 pub fn start(settings: &LogSettings) {
     let filter = EnvFilter::new(&settings.level);
     // A failed write would be reported on standard error as well, which panics when that is a closed pipe or a full disk.
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| ShortLines(io::stderr())).log_internal_errors(false);
     if settings.json {
         builder.json().flatten_event(true).init();
     } else {
@@ -23,6 +29,40 @@ pub fn start(settings: &LogSettings) {
             tracing::error!(%panic, "panic");
         }
     }));
+}
+
+/// Truncates long lines. Each write must be one event, as those of `tracing_subscriber` are.
+struct ShortLines<W>(W);
+
+impl<W: Write> Write for ShortLines<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match line.len() <= LINE_BYTES_MAX {
+            true => self.0.write_all(line)?,
+            false => self.0.write_all(truncated_event(&String::from_utf8_lossy(line)).as_bytes())?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// JSON stays valid.
+fn truncated_event(line: &str) -> String {
+    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else { return truncated(line, LINE_BYTES_MAX) };
+    for field in fields.values_mut() {
+        if let Some(text) = field.as_str().filter(|text| text.len() > FIELD_BYTES_MAX) {
+            *field = truncated(text, FIELD_BYTES_MAX).into();
+        }
+    }
+    format!("{}\n", Value::Object(fields))
+}
+
+/// Keeps the start and the end, where errors name their cause. `text` has at least `bytes_max`.
+fn truncated(text: &str, bytes_max: usize) -> String {
+    let (from, to) = (text.floor_char_boundary(bytes_max / 2), text.ceil_char_boundary(text.len() - bytes_max / 2));
+    format!("{}[{} bytes truncated]{}", &text[..from], to - from, &text[to..])
 }
 
 /// Tokio ends a blocking thread with a panic if it waits for a timer while the runtime shuts down. That happens only when the process
@@ -46,5 +86,19 @@ mod tests {
         let panic = waiting.join().unwrap_err();
         let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
         assert!(message.is_some_and(is_from_shutdown), "{message:?}");
+    }
+
+    #[test]
+    fn a_long_event_is_one_short_line_in_either_format() {
+        for is_json in [false, true] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let builder = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(ShortLines(file.reopen().unwrap())));
+            let log: tracing::Dispatch = if is_json { builder.json().flatten_event(true).into() } else { builder.into() };
+            tracing::dispatcher::with_default(&log, || tracing::warn!(url = "€".repeat(500_000), error = "refused", "not sent"));
+            let line = std::fs::read_to_string(file.path()).unwrap();
+            assert!(line.len() < LINE_BYTES_MAX + 100 && line.find('\n') == Some(line.len() - 1), "{}", line.len());
+            assert!(line.contains("not sent") && line.contains("refused"));
+            assert_eq!(serde_json::from_str::<Value>(&line).is_ok(), is_json);
+        }
     }
 }
