@@ -155,7 +155,7 @@ impl Node {
 
     /// Keys and values of a map. Null is the empty map.
     pub fn map(&self) -> Result<&[(Key, Node)], YamlError> {
-        self.entries().ok_or_else(|| self.mismatch("a map"))
+        self.entries().ok_or_else(|| self.error(format!("cannot read {} as a map", self.describe_kind())))
     }
 
     /// An error about this value.
@@ -170,6 +170,11 @@ impl Node {
             _ => self.describe(),
         };
         self.error(format!("cannot read {found} as {wanted}"))
+    }
+
+    /// [`Self::describe`] where a section or a list was expected. A text is not quoted: in place of `basic_auth`'s fields it is probably a password.
+    pub fn describe_kind(&self) -> String {
+        if matches!(self.kind, Kind::Scalar { .. }) { "a text".to_owned() } else { self.describe() }
     }
 
     /// What the node is, for messages.

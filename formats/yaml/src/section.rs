@@ -18,7 +18,7 @@ impl<'n> Fields<'n> {
     pub fn new(node: &'n Node) -> Result<Self, YamlError> {
         match node.entries() {
             Some(_) => Ok(Fields { node, thing: None, known: Vec::new() }),
-            None => Err(node.error(format!("expected fields as name: value, found {}", node.describe()))),
+            None => Err(node.error(format!("expected fields as name: value, found {}", node.describe_kind()))),
         }
     }
 

@@ -180,7 +180,7 @@ impl<Owner, T: Setting<Owner>> Setting<Owner> for Vec<T> {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
         let elements = node
             .elements()
-            .ok_or_else(|| node.error(format!("expected a list, found {}; write - before each element", node.describe())))?;
+            .ok_or_else(|| node.error(format!("expected a list, found {}; write - before each element", node.describe_kind())))?;
         let read = elements.iter().map(|element| T::read_element(element, context));
         let Some(unknown) = context.unknown_fields.as_ref().filter(|_| T::IS_OPTIONAL_ELEMENT) else { return read.collect() };
         Ok(read.filter_map(|element| element.map_err(|error| unknown.borrow_mut().push(error)).ok()).collect())
@@ -201,7 +201,7 @@ impl<Owner, T: Setting<Owner>> Setting<Owner> for Vec<T> {
 
 impl<Owner, T: Setting<Owner>> Setting<Owner> for BTreeMap<String, T> {
     fn read(node: &Node, context: &Context) -> Result<Self, YamlError> {
-        let entries = node.entries().ok_or_else(|| node.error(format!("expected name: value lines, found {}", node.describe())))?;
+        let entries = node.entries().ok_or_else(|| node.error(format!("expected name: value lines, found {}", node.describe_kind())))?;
         entries.iter().map(|(key, value)| Ok((key.name.clone(), read_or_zero(value, context)?))).collect()
     }
 

@@ -93,4 +93,14 @@ mod tests {
         assert_eq!(print("{}"), "follow_redirects: true\nenable_http2: true\n");
         assert!(print("{proxy_url: 'http://u:p@x', no_proxy: y}").contains("proxy_url: http://u:xxxxx@x\nno_proxy: y\n"));
     }
+
+    #[test]
+    fn a_secret_in_place_of_a_section_is_not_quoted() {
+        for text in
+            ["basic_auth: 'u:SECRET'", "authorization: SECRET", "http_headers: {Key: SECRET}", "http_headers: {Key: {secrets: SECRET}}"]
+        {
+            let error = <HttpConfig as Setting>::read(&parse(text).unwrap(), &reading_context(|_| false)).unwrap_err();
+            assert!(!error.message.contains("SECRET"), "{}", error.message);
+        }
+    }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_yaml_ng::Value;
 use yaml::setting::Context;
+use yaml::web_url::WebUrl;
 use yaml::{Node, YamlError};
 
 use super::setting::{HIDDEN, Setting};
@@ -85,7 +86,7 @@ impl Setting for Url {
     }
 
     fn print(&self) -> Option<Value> {
-        (!self.0.is_empty()).then(|| self.0.as_str().into())
+        (!self.0.is_empty()).then(|| WebUrl(self.0.clone()).redacted().into())
     }
 }
 
@@ -199,6 +200,7 @@ mod tests {
     fn secrets_of_addresses_are_not_shown() {
         let hook = TemplateUrl("https://user:pass@hooks.example.com/T0/KEY?token=1".to_owned());
         assert_eq!(hook.print(), Some("https://hooks.example.com/<secret>".into()));
+        assert_eq!(Url::new("https://user:pass@jira.test/api").unwrap().print(), Some("https://user:xxxxx@jira.test/api".into()));
         assert_eq!(format!("{hook:?}"), "<secret>");
         assert_eq!(TemplateUrl("{{ .CommonLabels.url }}".to_owned()).print(), Some("http://template/<secret>".into()));
     }
