@@ -1,7 +1,7 @@
 //! Sends one notification: performs the integration's requests one by one until there is an outcome.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use alerting::manager::Outcome;
@@ -11,7 +11,7 @@ use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::mail_client;
 use super::receiver_clients::ReceiverClients;
@@ -32,6 +32,8 @@ const MEMORY_KIB_MAX: u32 = 256 << 10;
 const SMALL_BYTES: usize = 512 << 10;
 /// A request is in memory twice: here and in the HTTP client.
 const SENT_COPIES: usize = 2;
+/// How often a notification checks whether its receiver is within its share of the memory again.
+const SHARE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A receiver that takes longer than this to fail is taken to hang.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
 
@@ -43,7 +45,9 @@ pub struct Sender {
     concurrency: usize,
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
     slots: Mutex<HashMap<&'static str, Slots>>,
-    memory_kib: Semaphore,
+    memory_kib: Arc<Semaphore>,
+    /// Which receivers hold it.
+    holders: Mutex<Vec<(String, Weak<OwnedSemaphorePermit>)>>,
     /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
@@ -72,7 +76,8 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
-            memory_kib: Semaphore::new(MEMORY_KIB_MAX as usize),
+            memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
+            holders: Mutex::default(),
             large_rendering: Semaphore::new(1),
             tokens: Mutex::default(),
         }
@@ -86,7 +91,7 @@ impl Sender {
         let mut slots = self.take_slots(kind, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if is_large { self.large_rendering.acquire().await.ok() } else { None };
+            let turn = if is_large { self.rendering_turn(&notification.receiver, !answers.is_empty()).await } else { None };
             let Some(next) = next_step(notification, &answers, &files, is_large).await else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
@@ -96,8 +101,7 @@ impl Sender {
             };
             // Reserved while holding `large_rendering`, so that at most one rendered message is not accounted for. This cannot deadlock: no
             // task waits for `large_rendering` while it holds memory.
-            let kib = u32::try_from((SENT_COPIES * next.bytes()) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
-            let _memory = if is_large { self.memory_kib.acquire_many(kib).await.ok() } else { None };
+            let _memory = if is_large { self.reserve(&notification.receiver, next.bytes()).await } else { None };
             drop(turn);
             if let Step::End(outcome) = next {
                 release(slots, &outcome, waited);
@@ -122,6 +126,34 @@ impl Sender {
             waited = begun.elapsed();
             answers.push(answer);
         }
+    }
+
+    /// Waits for `large_rendering`, and until the receiver holds at most a quarter of what is free. So one that hangs leaves memory to others.
+    /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
+    async fn rendering_turn(&self, receiver: &str, has_begun: bool) -> Option<SemaphorePermit<'_>> {
+        loop {
+            let turn = self.large_rendering.acquire().await.ok();
+            if has_begun || self.held_kib(receiver) <= self.memory_kib.available_permits() / 4 {
+                return turn;
+            }
+            drop(turn);
+            tokio::time::sleep(SHARE_POLL_INTERVAL).await;
+        }
+    }
+
+    fn held_kib(&self, receiver: &str) -> usize {
+        let (holders, receiver) = (self.holders.lock(), host_or_name(receiver));
+        holders.iter().filter(|(holder, _)| holder == receiver).filter_map(|(_, memory)| Some(memory.upgrade()?.num_permits())).sum()
+    }
+
+    /// Waits for the memory of a large request of `bytes`.
+    async fn reserve(&self, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
+        let kib = u32::try_from((SENT_COPIES * bytes) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
+        let memory = Arc::new(Arc::clone(&self.memory_kib).acquire_many_owned(kib).await.ok()?);
+        let mut holders = self.holders.lock();
+        holders.retain(|(_, memory)| memory.strong_count() > 0);
+        holders.push((host_or_name(receiver).to_owned(), Arc::downgrade(&memory)));
+        Some(memory)
     }
 
     async fn take_slots(&self, kind: &'static str, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
@@ -229,5 +261,20 @@ mod tests {
         (0..300).for_each(|team| release(take("slack", team).expect("free"), &failure, timeout));
         let retries = take_all("slack");
         assert_eq!((retries.len(), take("slack", 300).is_some()), (64, true));
+    }
+
+    #[tokio::test]
+    async fn a_receiver_that_hangs_leaves_memory_to_others() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let begin = async |receiver: &str| {
+            let _turn = sender.rendering_turn(receiver, false).await;
+            sender.reserve(receiver, 8 << 20).await
+        };
+        let mut hanging = Box::pin(futures::future::join_all((0..20).map(|_| begin("chat"))));
+        assert!(futures::FutureExt::now_or_never(&mut hanging).is_none());
+        assert!(futures::FutureExt::now_or_never(begin("pager")).is_some());
+        drop(hanging);
+        assert!(futures::FutureExt::now_or_never(begin("chat")).is_some());
     }
 }
