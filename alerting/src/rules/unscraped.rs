@@ -48,12 +48,22 @@ struct Job {
     worst: Option<Health>,
 }
 
+impl Job {
+    /// Adds the targets of another job. An instance that is in both has its better health.
+    fn add(&mut self, other: &Job) {
+        for (instance, &health) in &other.by_instance {
+            let known = self.by_instance.entry(Arc::clone(instance)).or_insert(health);
+            *known = health.max(*known);
+        }
+        self.best = self.best.max(other.best);
+        self.worst = self.worst.into_iter().chain(other.worst).min();
+    }
+}
+
 /// The targets of the firing alerts that the query no longer returns, at one iteration.
 pub(super) struct Targets {
-    /// `None` if a query has failed.
+    /// `None` if a query has failed. The empty name stands for all jobs whose series the rule selects, for alerts without a `job` label.
     jobs: Option<BTreeMap<Arc<str>, Job>>,
-    /// The jobs whose series the rule selects; queried only for alerts without a `job` label.
-    selected: BTreeSet<Arc<str>>,
     time_ms: i64,
     /// The time within which a new target makes the rule fire, if it does at all.
     takeover_ms: i64,
@@ -64,29 +74,29 @@ impl Targets {
     pub fn ask<'a>(rule: &Rule, missing: impl Iterator<Item = &'a Alert>, for_ms: i64, iteration: &Iteration<'_>) -> Targets {
         let missing: Vec<&Alert> = missing.collect();
         let takeover_ms = for_ms.saturating_add(iteration.interval_ms.saturating_mul(2));
-        let mut targets = Targets { jobs: None, selected: BTreeSet::new(), time_ms: iteration.time_ms, takeover_ms };
+        let mut targets = Targets { jobs: None, time_ms: iteration.time_ms, takeover_ms };
         if let Some(since_ms) = missing.iter().map(|alert| targets.missing_since_ms(alert)).min() {
             targets.jobs = targets.find(rule, &missing, (iteration.time_ms - since_ms).max(0) + LOOKBACK_MS, iteration);
         }
         targets
     }
 
-    fn find(&mut self, rule: &Rule, missing: &[&Alert], window_ms: i64, iteration: &Iteration<'_>) -> Option<BTreeMap<Arc<str>, Job>> {
+    fn find(&self, rule: &Rule, missing: &[&Alert], window_ms: i64, iteration: &Iteration<'_>) -> Option<BTreeMap<Arc<str>, Job>> {
         let ask = |query: &str| iteration.query?(query).ok();
         let ago = |millis: i64| match millis.saturating_add(iteration.query_offset_ms) {
             0 => String::new(),
             millis => format!(" offset {millis}ms"),
         };
-        let now = ago(0);
+        let (now, mut selected) = (ago(0), BTreeSet::<Arc<str>>::new());
         if missing.iter().any(|alert| alert.labels.get("job").is_empty()) {
             for selector in rule.expr.selectors() {
                 let matchers: Vec<String> = selector.matchers.iter().map(ToString::to_string).collect();
                 let found = ask(&format!("group by (job) (last_over_time({{{}}}[{window_ms}ms]{now}))", matchers.join(",")))?;
-                self.selected.extend(found.iter().filter_map(|sample| sample.labels.get_shared("job").cloned()));
+                selected.extend(found.iter().filter_map(|sample| sample.labels.get_shared("job").cloned()));
             }
         }
         let named = missing.iter().map(|alert| alert.labels.get("job")).filter(|job| !job.is_empty());
-        let names: BTreeSet<String> = named.chain(self.selected.iter().map(|job| &**job)).map(regex_syntax::escape).collect();
+        let names: BTreeSet<String> = named.chain(selected.iter().map(|job| &**job)).map(regex_syntax::escape).collect();
         let mut jobs: BTreeMap<Arc<str>, Job> = BTreeMap::new();
         if names.is_empty() {
             return Some(jobs);
@@ -109,6 +119,9 @@ impl Targets {
             job.best = job.by_instance.values().copied().max();
             job.worst = job.by_instance.values().copied().filter(|health| *health > Health::Gone).min();
         }
+        let mut merged = Job::default();
+        selected.iter().filter_map(|name| jobs.get(name)).for_each(|job| merged.add(job));
+        jobs.insert(Arc::default(), merged);
         Some(jobs)
     }
 
@@ -119,21 +132,18 @@ impl Targets {
     /// Why it is unknown whether an alert has resolved; `None` if one of its targets is scraped, or if it has none.
     pub fn why_unscraped(&self, alert: &Alert) -> Option<&'static str> {
         let Some(all) = &self.jobs else { return Some(UNKNOWN) };
-        let jobs: Vec<&Job> = match alert.labels.get("job") {
-            "" => self.selected.iter().filter_map(|name| all.get(name)).collect(),
-            name => all.get(name).into_iter().collect(),
-        };
+        let job = all.get(alert.labels.get("job"))?;
         // An exporter may set its own `instance` values; such an alert is associated with all targets of its job.
-        let instance_health = |job: &Job| job.by_instance.get(alert.labels.get("instance")).copied();
-        let health = jobs.iter().filter_map(|job| instance_health(job)).max().or_else(|| jobs.iter().filter_map(|job| job.best).max())?;
+        let instance_health = job.by_instance.get(alert.labels.get("instance")).copied();
+        let health = instance_health.or(job.best)?;
         let has_waited = self.time_ms - self.missing_since_ms(alert) >= self.takeover_ms;
-        let is_steady = jobs.iter().filter_map(|job| job.worst).min() == Some(Health::Steady);
+        let is_steady = job.worst == Some(Health::Steady);
         match health {
             Health::Gone if has_waited && is_steady => None,
             Health::Gone => Some(REPLACED),
             Health::Down => Some(DOWN),
             // A new target may be the replacement of the alert's original target.
-            Health::Scraped if jobs.iter().all(|job| instance_health(job).is_none()) => Some(REPLACED),
+            Health::Scraped if instance_health.is_none() => Some(REPLACED),
             Health::Scraped | Health::Steady => None,
         }
     }
