@@ -3,12 +3,14 @@
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
+With --nodes 5 the flooded node lacks replicas of two shards, and memory and health are watched on all nodes.
 It also times the disk, and as root counts stalls of the machine itself. They explain slow answers, but do not excuse them.
 """
 import argparse
 import asyncio
 import base64
 import collections
+import contextlib
 import http.client
 import itertools
 import json
@@ -49,17 +51,28 @@ def authorization(role):
     return {"authorization": "" if role == "none" else f"Bearer {role}-0123456789abcdef0123456789abcdef"}
 
 
+def write_accounts(binary, path):
+    hashed = lambda tool, secret: subprocess.run([binary, tool], input=secret, capture_output=True, text=True, check=True).stdout.strip()
+    token = lambda name, roles: {"name": name, "sha256": hashed("hash-token", authorization(name)["authorization"][7:]), "roles": roles}
+    tokens = [token(role, [role]) for role in ROLES[1:]] + [token("other", ["read", "write"])]
+    users = [{"name": "user", "password": hashed("hash-password", "right"), "roles": ["read"]}]
+    path.write_text(json.dumps({"tokens": tokens, "users": users}))
+
+
+def start_cluster(binary, folder, size):
+    write_accounts(binary, folder / "accounts")
+    with contextlib.ExitStack() as held:
+        free_port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
+        ports = {number: (free_port(), free_port()) for number in range(1, size + 1)}
+    return [Node(binary, folder, number, ports) for number in ports]
+
+
 class Node:
-    def __init__(self, binary, folder):
-        with socket.create_server(("127.0.0.1", 0)) as http_port, socket.create_server(("127.0.0.1", 0)) as grpc_port:
-            self.port, grpc = http_port.getsockname()[1], grpc_port.getsockname()[1]
-        hashed = lambda tool, secret: subprocess.run([binary, tool], input=secret, capture_output=True, text=True, check=True).stdout.strip()
-        token = lambda name, roles: {"name": name, "sha256": hashed("hash-token", authorization(name)["authorization"][7:]), "roles": roles}
-        tokens = [token(role, [role]) for role in ROLES[1:]] + [token("other", ["read", "write"])]
-        users = [{"name": "user", "password": hashed("hash-password", "right"), "roles": ["read"]}]
-        (folder / "accounts").write_text(json.dumps({"tokens": tokens, "users": users}))
-        flags = {"data-dir": folder / "data", "http": f"127.0.0.1:{self.port}", "grpc": f"127.0.0.1:{grpc}", "auth-file": folder / "accounts"}
-        self.log = folder / "log"
+    def __init__(self, binary, folder, number, ports):
+        (self.port, grpc), self.log = ports[number], folder / f"log{number}"
+        flags = {"data-dir": folder / f"data{number}", "http": f"127.0.0.1:{self.port}", "grpc": f"127.0.0.1:{grpc}", "auth-file": folder / "accounts"}
+        if len(ports) > 1:
+            flags |= {"node-id": number, "peers": ",".join(f"{peer}=127.0.0.1:{grpc}/127.0.0.1:{port}" for peer, (port, grpc) in ports.items())}
         arguments = [f"--{name}={value}" for name, value in {**flags, **LIMITS, "features": "search-api"}.items()]
         self.process = subprocess.Popen([binary, "server", *arguments], stderr=self.log.open("w"))
 
@@ -77,7 +90,7 @@ class Node:
 
     def seed(self):
         for _ in range(200):
-            if self.ask("GET", "/api/v2/status")[0] == 200:
+            if all(self.ask("GET", path)[0] == 200 for path in ["/-/ready", "/api/v2/status"]):
                 break
             time.sleep(0.1)
         series = "".join(f'seeded{{instance="machine-{k}.example:9100",job="seeded"}} {k}\n' for k in range(20_000))
@@ -120,21 +133,22 @@ def watch_disk(folder, stop, slowest):
             slowest.value = max(slowest.value, time.monotonic() - began)
 
 
-def watch(node, address, stop, results):
+def watch(nodes, address, stop, results):
     """In a process of its own: asks for little, on a new connection each time, until `stop` is set."""
     probes = {
         "healthy": ("GET", "/-/healthy"),
-        "write": ("POST", "/ingest/metrics", '[{"name": "watch", "value": 1}]'),
+        "write": ("POST", "/ingest/metrics", json.dumps([{"name": "watch", "labels": {"n": str(k)}, "value": 1} for k in range(len(nodes) ** 2)])),
         "query": ("GET", "/api/v1/query?query=watch"),
     }
     slowest, failures, peak = dict.fromkeys(probes, 0.0), [], 0
+    in_turn = itertools.cycle(nodes)
     while not stop.wait(0.03):
         for name, call in probes.items():
             began = time.monotonic()
-            status, text = node.ask(*call, address=address)
+            status, text = (next(in_turn) if name == "healthy" else nodes[0]).ask(*call, address=address)
             slowest[name] = max(slowest[name], time.monotonic() - began)
             failures += [f"{name}: {status} {text[:150]}"] if not 200 <= status < 300 else []
-        peak = max(peak, node.memory_mib())
+        peak = max(peak, *map(Node.memory_mib, nodes))
     results.put((slowest, failures[:3], peak))
 
 
@@ -252,18 +266,20 @@ def find_roles(node, operation):
     return [role for role in ROLES if is_let_in(role)]
 
 
-def flood(node, arguments):
+def flood(nodes, arguments):
+    node = nodes[0]
     node.seed()
     operations = make.operations(yaml.safe_load(node.ask("GET", "/api/v1/openapi.yaml?openapi_version=3.2")[1]))
     for operation in operations:
         operation.roles = find_roles(node, operation)
     bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
-    memory_max, failures = node.memory_mib() + GROWTH_MAX_MIB, []
-    print(f"{len(operations)} operations; {node.memory_mib()} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
+    at_rest = max(map(Node.memory_mib, nodes))
+    memory_max, failures = at_rest + GROWTH_MAX_MIB, []
+    print(f"{len(operations)} operations; {at_rest} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
     print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'disk':>6} {'stalls':>6}  statuses that were read")
     for way, role in itertools.product(arguments.ways, arguments.roles):
         stop, results = multiprocessing.Event(), multiprocessing.Queue()
-        multiprocessing.Process(target=watch, args=(node, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
+        multiprocessing.Process(target=watch, args=(nodes, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
         stalls, disk = multiprocessing.Value("i"), multiprocessing.Value("d")
         multiprocessing.Process(target=watch_disk, args=(node.log.parent, stop, disk), daemon=True).start()
         for core in os.sched_getaffinity(0):
@@ -271,32 +287,34 @@ def flood(node, arguments):
         attack = Attack(node, role, bodies)
         asyncio.run(attack.run(way, operations, arguments.seconds))
         stop.set()
-        if node.process.poll() is not None:
-            return [f"{way}, {role}: the node has ended: {node.log.read_text()[-2000:]}"]
+        if ended := [node for node in nodes if node.process.poll() is not None]:
+            return [f"{way}, {role}: a node has ended: {node.log.read_text()[-2000:]}" for node in ended]
         slowest, refused, peak = results.get(timeout=120)
         read = " ".join(f"{status}:{count}" for status, count in sorted(attack.statuses.items()) if status != "-")
         times = " ".join(f"{time * 1000:6.0f}" for time in [*slowest.values(), disk.value])
         print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5}  {times} {stalls.value:6}  {read}", flush=True)
         found = refused + sorted(set(attack.failures)) + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
         failures += [f"{way}, {role}: {failure}" for failure in found + [f"{peak} MiB"] * (peak > memory_max)]
-    return failures + [line for line in node.log.read_text().splitlines() if "panicked" in line][:5]
+    return failures + [line for node in nodes for line in node.log.read_text().splitlines() if "panicked" in line][:5]
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tern", help="the binary")
+    parser.add_argument("--nodes", type=int, default=1, help="of the cluster; the first one is flooded")
     parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
     parser.add_argument("--ways", nargs="+", default=["rights", "expensive", "unread", "growing", "holding", "failing", "filling"])
     parser.add_argument("--roles", nargs="+", default=ROLES)
     parser.add_argument("--same-address", action="store_true", help="the other client has the attacker's address, as behind a proxy")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
-        node = Node(os.path.abspath(arguments.tern), Path(folder))
+        nodes = start_cluster(os.path.abspath(arguments.tern), Path(folder), arguments.nodes)
         try:
-            failures = flood(node, arguments)
+            failures = flood(nodes, arguments)
         finally:
-            node.process.kill()
-            node.process.wait()
+            for node in nodes:
+                node.process.kill()
+                node.process.wait()
     print("\n".join(failures) or "All within bounds.")
     sys.exit(1 if failures else 0)
 
