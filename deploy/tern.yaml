@@ -315,7 +315,7 @@ scraping:
   # as long as they fit beside the others.
   # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
   # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
-  # this setting is skipped.
+  # this setting is skipped. While objects are listed again, the old ones are kept too.
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:
@@ -423,5 +423,5 @@ web:
 log:
   # error, warn, info, or directives such as warn,tern=info. openraft warns about every call to a dead node, many times per second.
   level: info,openraft=error
-  # text or json.
+  # text or json. The middle of a line above 32 KiB is truncated; in JSON, that of its fields above 4 KiB.
   format: text
