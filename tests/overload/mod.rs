@@ -6,6 +6,7 @@ mod balancer;
 mod blocked_files;
 mod federation;
 mod reads;
+mod neighbours;
 mod rule_memory;
 mod unread_answers;
 mod writes;

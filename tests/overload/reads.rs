@@ -157,19 +157,24 @@ async fn what_the_disk_refuses_is_the_askers_mistake() -> TestResult {
     Ok(())
 }
 
+/// Returns a selector that takes many minutes over the written series.
+pub async fn write_series_of_slow_selector(client: &Client) -> anyhow::Result<String> {
+    let value =
+        |number: u64| (0..16).map(|part| format!("{:064b}", (number * 16 + part).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>();
+    let lines: String = (0..4000).map(|number| format!("m{{l=\"{}\"}} 1\n", value(number))).collect();
+    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    // No automaton holds the states of these patterns, and each accepts all values, so that all are tried.
+    let matchers: Vec<_> = (0..60).map(|number| format!("l!~\"[01]*1[01]{{{}}}[x-z]\"", 500 + number)).collect();
+    Ok(format!("m{{{}}}", matchers.join(",")))
+}
+
 /// With one slot and a timeout of an hour, the last request is served only if the selections of those that left have stopped.
 #[tokio::test]
 async fn a_selection_stops_when_its_client_leaves() -> TestResult {
     let flags = ["--query-concurrency", "1", "--query-timeout", "1h", "--bulk-read-concurrency", "1"];
     let cluster = Cluster::start_with(TERN, 1, &flags).await?;
     let client = cluster.client(1);
-    let value =
-        |number: u64| (0..16).map(|part| format!("{:064b}", (number * 16 + part).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>();
-    let lines: String = (0..4000).map(|number| format!("m{{l=\"{}\"}} 1\n", value(number))).collect();
-    expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
-    // No automaton holds the states of these patterns, and each accepts all values, so that all are tried: for many minutes.
-    let matchers: Vec<_> = (0..60).map(|number| format!("l!~\"[01]*1[01]{{{}}}[x-z]\"", 500 + number)).collect();
-    let selector = format!("m{{{}}}", matchers.join(","));
+    let selector = write_series_of_slow_selector(&client).await?;
     for (path, name) in [("/api/v1/query", "query"), ("/api/v1/series", "match[]"), ("/api/v1/export", "match[]")] {
         let (url, http) = (format!("http://{}{path}", cluster.node(1)?.http.address()), reqwest::Client::builder().no_proxy().build()?);
         let ask = |selector: &str, timeout| http.get(&url).query(&[(name, selector)]).timeout(timeout).send();

@@ -168,6 +168,20 @@ mod tests {
     }
 
     #[test]
+    fn a_group_that_repeats_a_wide_histogram_is_refused() {
+        let positive_spans = vec![model::histogram::Span { offset: 0, length: 4000 }];
+        let positive_buckets = (0..4000).map(|bucket| f64::from(bucket + 2).ln()).collect();
+        let wide = std::sync::Arc::new(model::histogram::FloatHistogram { positive_spans, positive_buckets, ..Default::default() });
+        let site = crate::engine::aggregate::groups::AggregationSite { op: AggregateOp::Sum, position: Default::default() };
+        for (steps, fits) in [(500, true), (3000, false)] {
+            let (mut column, mut sum) = (Column::empty(Labels::empty(), steps), Accumulator::new(site.op, steps));
+            (0..steps).for_each(|step| column.set(step, Some(SampleValue::Histogram(wide.clone()))));
+            sum.add(&column, site, &mut Notes::default());
+            assert_eq!(FrameWriter::groups(&|_| Ok(())).group(&Labels::empty(), &sum).is_ok(), fits);
+        }
+    }
+
+    #[test]
     fn columns_and_the_end_come_back() {
         let mut column = Column::empty(Labels::from_pairs([("a", "1")]), 3);
         column.set(1, Some(SampleValue::Float(2.5)));

@@ -1,0 +1,106 @@
+//! A light client is served beside heavy ones, also where a node needs another node's replica.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use serde_json::json;
+use tern_jepsen::cluster::Cluster;
+use tern_jepsen::process::Signal;
+use tern_jepsen::wait;
+
+use crate::rules::LIMIT;
+use crate::scraping::{self, Configuration};
+use crate::support::*;
+
+const ONE_REPLICA: [&str; 2] = ["--cluster-replication-factor", "1"];
+
+/// The client at 127.0.0.`host`.
+fn client_at(host: u8) -> anyhow::Result<reqwest::Client> {
+    Ok(reqwest::Client::builder().no_proxy().local_address(std::net::IpAddr::from([127, 0, 0, host])).build()?)
+}
+
+fn series(metric: &str, count: usize, label_bytes: usize) -> String {
+    (0..count).map(|number| format!("{metric}{{l=\"{number:0label_bytes$}\"}} 1\n")).collect()
+}
+
+#[tokio::test]
+async fn a_change_overtakes_the_large_ones_of_another_client() -> TestResult {
+    let cluster = three_nodes().await?;
+    let (address, heavy, light) = (cluster.node(1)?.http.address(), client_at(2)?, client_at(3)?);
+    let dashboards = ("api/v1/saved/dashboard", json!("x".repeat(500_000)).to_string(), "{}".to_owned());
+    for (path, large, small) in [dashboards, ("metrics/job", series("m", 100, 2000), series("m", 40, 2000))] {
+        let put = async |client: &reqwest::Client, name: usize, body: &str| {
+            client.put(format!("http://{address}/{path}/{name}")).body(body.to_owned()).send().await?.error_for_status()
+        };
+        let (done, progress) = (AtomicUsize::new(0), tokio::sync::Semaphore::new(0));
+        let backlog = (1..=40).map(async |name| {
+            put(&heavy, name, &large).await?;
+            progress.add_permits(1);
+            anyhow::Ok(done.fetch_add(1, Ordering::Relaxed))
+        });
+        let overtaking = async {
+            let _under_way = progress.acquire_many(8).await?;
+            let before = done.load(Ordering::Relaxed);
+            put(&light, 0, &small).await?;
+            Ok(done.load(Ordering::Relaxed) - before)
+        };
+        let (_, ahead) = tokio::try_join!(try_join_all(backlog), overtaking)?;
+        assert!(ahead < 14, "{path}: it waited for {ahead} large changes");
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn targets_that_are_down_share_their_writes() -> TestResult {
+    let targets = Vec::from_iter((0..1000).map(|number| json!({"targets": ["127.0.0.1:1"], "labels": {"n": number.to_string()}})));
+    let jobs = json!([{"job_name": "down", "static_configs": targets}]);
+    let configuration = Configuration::new(&json!({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}).to_string())?;
+    let cluster = scraping::cluster(1, &configuration.path()).await?;
+    let client = cluster.client(1);
+    let count = || async {
+        let scrapes = client.number("sum(count_over_time(up[1h]))", now_ms() as f64 / 1000.0).await.map_err(|error| error.to_string())?;
+        scrapes.filter(|scrapes| *scrapes >= 4000.0).ok_or(format!("{scrapes:?}"))
+    };
+    let scrapes = wait::until("four scrapes of each target", LIMIT, count).await?;
+    let page = client.get("/metrics", &[]).await?.text();
+    let writes: f64 = page.lines().find_map(|line| line.strip_prefix("tern_ingest_requests_total ")).unwrap_or_default().parse()?;
+    assert!(writes < scrapes / 2.0, "{writes} writes for {scrapes} scrapes");
+    cluster.finish()
+}
+
+/// The slow queries would run for an hour, and hold all slots on both nodes.
+#[tokio::test]
+async fn a_small_query_is_served_while_slow_ones_fill_the_other_node_too() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 2, &[ONE_REPLICA, ["--query-concurrency", "1"], ["--query-timeout", "1h"]].concat()).await?;
+    let client = cluster.client(1);
+    expect_status(&client.post("/api/v1/import/prometheus", &[], series("small", 50, 1)).await?, 204);
+    let selector = super::reads::write_series_of_slow_selector(&client).await?;
+    let url = format!("http://{}/api/v1/query", cluster.node(1)?.http.address());
+    let slow =
+        [2, 3].map(async |host| anyhow::Ok(client_at(host)?.get(&url).query(&[("query", format!("sum({selector})"))]).send().await?));
+    let small = async {
+        wait::pace(Duration::from_secs(3)).await;
+        client.number("sum(small)", now_ms() as f64 / 1000.0).await
+    };
+    tokio::select! {
+        ended = try_join_all(slow) => anyhow::bail!("the slow queries have ended: {ended:?}"),
+        sum = small => assert_eq!(sum?, Some(50.0)),
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_lookup_that_fails_does_not_lift_the_memory_limit_of_series() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &[ONE_REPLICA, ["--ingest-series-bytes-max", "256KiB"]].concat()).await?;
+    let client = cluster.client(1);
+    let import = |lines| client.post("/api/v1/import/prometheus", &[], lines);
+    import(series("filling", 900, 1000)).await?;
+    import(series("filling", 900, 1001)).await?;
+    expect_status(&import(series("new", 50, 1)).await?, 400);
+    cluster.signal(2, Signal::Pause)?;
+    let answer = import(series("new", 50, 1)).await?;
+    cluster.signal(2, Signal::Resume)?;
+    assert!(answer.status == 503 && answer.text().contains("ingest.series_bytes_max"), "{} {}", answer.status, answer.text());
+    cluster.finish()
+}
