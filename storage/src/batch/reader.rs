@@ -182,24 +182,26 @@ impl<'a> BatchReader<'a> {
 pub struct Peeked {
     /// Only the targets and timestamps of the samples of known series.
     pub known: Columns,
+    /// The same for the samples that are sent with labels.
+    pub new: Columns,
     /// Whether some of them may be compared with their neighbours: the batch is of an HA pair, or has [`ConflictPolicy::OnlyNewest`].
     pub is_filtered: bool,
 }
 
-/// Much cheaper than a [`BatchReader`]. Only for a batch that this process has encoded: the checksum is not checked.
+/// Much cheaper than a [`BatchReader`]. Only for estimates: the checksum is not checked.
 pub fn peek(batch: &[u8]) -> Result<Peeked> {
-    let (mut cursor, mut known) = (Cursor::new(batch, Columns::FORMAT), Columns::default());
+    let (mut cursor, mut known, mut new) = (Cursor::new(batch, Columns::FORMAT), Columns::default(), Columns::default());
     cursor.take(CHECKSUM_BYTES + size_of_val(&VERSION))?;
     let mut is_filtered = cursor.byte()? == ConflictPolicy::OnlyNewest.to_byte();
     while !cursor.is_empty() {
         let (tag, length) = (cursor.varint()?, cursor.count(usize::MAX)?);
         let mut body = Cursor::new(cursor.take(length)?, Columns::FORMAT);
         is_filtered |= tag == SECTION_HA_REPLICAS;
-        if tag == SECTION_KNOWN_SAMPLES {
-            decode_targets_and_times(body.count(SAMPLES_MAX)?, &mut body, &mut known)?;
+        if tag == SECTION_KNOWN_SAMPLES || tag == SECTION_NEW_SAMPLES {
+            decode_targets_and_times(body.count(SAMPLES_MAX)?, &mut body, if tag == SECTION_NEW_SAMPLES { &mut new } else { &mut known })?;
         }
     }
-    Ok(Peeked { is_filtered: is_filtered && !known.is_empty(), known })
+    Ok(Peeked { is_filtered: is_filtered && known.len() + new.len() > 0, known, new })
 }
 
 fn read_definitions<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<&'a [u8]>> {

@@ -1,5 +1,7 @@
 //! Splits an encoded batch in two.
 
+use std::collections::HashMap;
+
 use super::Columns;
 use super::builder::BatchBuilder;
 use super::reader::BatchReader;
@@ -7,7 +9,7 @@ use super::records::ExemplarTarget;
 use crate::error::Result;
 use crate::histogram;
 
-/// A batch's samples, and the HA replica of each (0 for none). Those of new series come first. The others are sorted by series and time,
+/// A batch's samples, and the HA replica of each (0 for none). Those sent with labels come first. Both kinds are sorted by series and time,
 /// the order in which they are looked up and deduplicated; samples of the same time keep their order.
 pub(crate) fn sorted_samples(batch: &BatchReader) -> Result<(Columns, Vec<u32>)> {
     let mut sent = Columns::default();
@@ -16,6 +18,10 @@ pub(crate) fn sorted_samples(batch: &BatchReader) -> Result<(Columns, Vec<u32>)>
     let mut histograms = sent.histograms.iter();
     let histogram_of = |value: &f64| histogram::is_placeholder(value.to_bits()).then(|| histograms.next()).flatten();
     let mut order = Vec::from_iter(sent.values.iter().map(histogram_of).enumerate());
+    // A batch may define a series more than once.
+    let mut seen = HashMap::new();
+    let first_of = Vec::from_iter(batch.definitions().iter().enumerate().map(|(at, labels)| *seen.entry(labels).or_insert(at)));
+    order[..batch.new_samples()].sort_by_key(|&(at, _)| (first_of[sent.targets[at] as usize], sent.timestamps[at]));
     order[batch.new_samples()..].sort_by_key(|&(at, _)| (sent.targets[at], sent.timestamps[at]));
     let positions = || order.iter().map(|(at, _)| *at);
     let sorted = Columns {
@@ -27,8 +33,8 @@ pub(crate) fn sorted_samples(batch: &BatchReader) -> Result<(Columns, Vec<u32>)>
     Ok((sorted, positions().map(|at| replicas[at]).collect()))
 }
 
-/// Two encoded batches, to be applied in order. `position` counts the samples of new series, and then the others by series and time. The
-/// second batch has the samples of known series from there on, and whatever is applied after all samples. The first has the rest, with
+/// Two encoded batches, to be applied in order. `position` counts the samples sent with labels and then the others, each by series and time.
+/// The second batch has the samples from there on, and whatever is applied after all samples. The first has the rest, with all definitions,
 /// exemplars and metadata.
 ///
 /// Errors: a malformed batch.
@@ -37,19 +43,22 @@ pub fn split_at(batch: &[u8], position: usize) -> Result<[Vec<u8>; 2]> {
     let (samples, replicas) = sorted_samples(&batch)?;
     let (mut first, mut second) = (BatchBuilder::new(batch.policy()), BatchBuilder::new(batch.policy()));
     let defined: Vec<_> = batch.definitions().iter().map(|labels| first.define(labels)).collect();
-    let mut histograms = samples.histograms.iter();
+    let (mut histograms, mut defined_again) = (samples.histograms.iter(), HashMap::new());
     for (at, replica) in replicas.into_iter().enumerate() {
         let (target, time_ms, value) = (samples.targets[at], samples.timestamps[at], samples.values[at]);
-        let is_new = at < batch.new_samples();
-        let part = if is_new || at < position { &mut first } else { &mut second };
+        let new = (at < batch.new_samples()).then(|| match at < position {
+            true => defined[target as usize],
+            false => *defined_again.entry(target).or_insert_with(|| second.define(batch.definitions()[target as usize])),
+        });
+        let part = if at < position { &mut first } else { &mut second };
         if let Some(pairs) = batch.ha_replicas() {
             part.set_ha_replica(replica, pairs.interval_ms);
         }
-        match (is_new, histogram::is_placeholder(value.to_bits()).then(|| histograms.next()).flatten()) {
-            (true, Some(encoded)) => part.push_defined_histogram(defined[target as usize], time_ms, encoded),
-            (true, None) => part.push_defined(defined[target as usize], time_ms, value),
-            (false, Some(encoded)) => part.push_histogram(target, time_ms, encoded),
-            (false, None) => part.push(target, time_ms, value),
+        match (new, histogram::is_placeholder(value.to_bits()).then(|| histograms.next()).flatten()) {
+            (Some(new), Some(encoded)) => part.push_defined_histogram(new, time_ms, encoded),
+            (Some(new), None) => part.push_defined(new, time_ms, value),
+            (None, Some(encoded)) => part.push_histogram(target, time_ms, encoded),
+            (None, None) => part.push(target, time_ms, value),
         }
     }
     for (target, exemplar) in batch.exemplars() {

@@ -307,11 +307,12 @@ proptest! {
     #[test]
     fn the_parts_of_a_split_batch_add_up_to_it(samples in samples(), position in 0usize..200) {
         let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
-        let new = builder.define(&definition(1));
-        builder.push_defined_exemplar(new, &Exemplar { timestamp_ms: 1, value: 2.0, labels: vec![("a".into(), "b".into())] });
+        let defined = [1, 2, 1].map(|number| builder.define(&definition(number)));
+        builder.push_defined_exemplar(defined[1], &Exemplar { timestamp_ms: 1, value: 2.0, labels: vec![("a".into(), "b".into())] });
         for (at, sample) in samples.iter().enumerate() {
             let encoded = model::histogram::Histogram { sum: at as f64, ..model::histogram::Histogram::stale() }.encoded();
             builder.set_ha_replica(sample.target / 4 % 3, 15_000);
+            let new = defined[at % 3];
             match at % 7 {
                 0 => builder.push_defined(new, sample.timestamp_ms, sample.value),
                 1 => builder.push_defined_histogram(new, sample.timestamp_ms, &encoded),
@@ -324,7 +325,9 @@ proptest! {
             let mut all = Columns::default();
             batch.decode_into(&mut all).unwrap();
             let replicas = batch.ha_replicas().map_or(vec![0; all.len()], |replicas| replicas.by_sample(all.len()));
-            let row = |at: usize| (at < batch.new_samples(), all.targets[at], all.timestamps[at], all.values[at].to_bits(), replicas[at]);
+            let is_second = |at: usize| batch.definitions()[all.targets[at] as usize] == &definition(2)[..];
+            let series = |at: usize| if at < batch.new_samples() { (false, u32::from(is_second(at))) } else { (true, all.targets[at]) };
+            let row = |at: usize| (series(at), all.timestamps[at], all.values[at].to_bits(), replicas[at]);
             Vec::from_iter((0..all.len()).map(row))
         };
         let whole = builder.encode();
@@ -332,9 +335,9 @@ proptest! {
         let [first, second] = split_at(&whole, position).unwrap();
         let [whole, first, second] = [&whole, &first, &second].map(|batch| BatchReader::parse(batch).unwrap());
         let mut sorted = rows(&whole);
-        sorted[whole.new_samples()..].sort_by_key(|(_, series, time_ms, ..)| (*series, *time_ms));
+        sorted.sort_by_key(|(series, time_ms, ..)| (*series, *time_ms));
         prop_assert_eq!([rows(&first), rows(&second)].concat(), sorted);
-        prop_assert_eq!(first.len(), position.clamp(whole.new_samples(), whole.len()));
+        prop_assert_eq!(first.len(), position.min(whole.len()));
         prop_assert_eq!((first.definitions(), first.exemplars()), (whole.definitions(), whole.exemplars()));
         prop_assert_eq!([first.policy(), second.policy()], [whole.policy(); 2]);
     }

@@ -399,3 +399,20 @@ fn a_dry_run_stores_nothing_and_ends_before_the_step_that_took_too_long() {
     }
     assert_eq!(world.shard.stats().head_samples, 0);
 }
+
+#[test]
+fn a_dry_run_covers_an_existing_series_that_is_sent_with_labels() {
+    let times = || (0..100).map(|minute| FIRST_DAY * DAY_MS + minute * STEP_MS);
+    let mut world = World::new();
+    world.write(times().map(|time_ms| (1, time_ms, 1.0)));
+    world.seal();
+    let (mut builder, reader) = (BatchBuilder::new(ConflictPolicy::Reject), world.shard.reader());
+    for (name, position) in [("unknown", None), ("gauge", Some(101))] {
+        let mut canonical = Vec::new();
+        labels::canonicalize(&mut vec![("__name__", name)], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        times().for_each(|time_ms| builder.push_defined(series, time_ms + 5000, 2.0));
+        assert_eq!(reader.dry_run(&builder.encode(), || true).unwrap(), position);
+    }
+    assert!(reader.needs_lookups(&builder.encode()));
+}

@@ -6,6 +6,8 @@ use crate::batch::{self, BatchReader, Columns, ConflictPolicy, HaReplicas};
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram;
+use crate::labels;
+use crate::series_map::UNKNOWN_SERIES;
 use crate::shard::lookups::filters::Filter;
 use crate::shard::reader::Reader;
 
@@ -23,8 +25,12 @@ impl Reader {
         let kept = if peeked.is_filtered { is_small.then(|| self.kept_without_reads(batch)).flatten() } else { Some(peeked.known) };
         let Some(kept) = kept else { return true };
         let tables = self.tables();
-        let first_ms = || kept.timestamps.iter().copied().min().unwrap_or(i64::MAX);
-        self.state.head.has_late(&kept, |time_ms| tables.between(time_ms, time_ms).next().is_some())
+        let has_table = |time_ms| tables.between(time_ms, time_ms).next().is_some();
+        // A series that is sent with labels may exist by now. Looking it up would take too long here.
+        let new_range = peeked.new.timestamps.iter().min().zip(peeked.new.timestamps.iter().max());
+        let first_ms = || kept.timestamps.iter().chain(&peeked.new.timestamps).copied().min().unwrap_or(i64::MAX);
+        self.state.head.has_late(&kept, has_table)
+            || new_range.is_some_and(|(&from_ms, &to_ms)| tables.between(from_ms, to_ms).next().is_some())
             || (!tables.rolled.0.is_empty() && tables.rolled.days_between(first_ms(), i64::MAX).next().is_some())
     }
 
@@ -45,7 +51,7 @@ impl Reader {
         Some(samples)
     }
 
-    /// Does the lookups for the known series of an encoded batch, in steps. It blocks.
+    /// Does the lookups for the existing series of an encoded batch, in steps. It blocks.
     ///
     /// `is_over` is called before the first step, and after each. Once it is true after a step, returns the position for
     /// [`batch::split_at`]: before that step, but after at least one sample. `None` if the batch need not or cannot be split.
@@ -53,15 +59,22 @@ impl Reader {
     /// Errors: a malformed batch, or those of [`Self::read`].
     pub fn dry_run(&self, batch: &[u8], mut is_over: impl FnMut() -> bool) -> Result<Option<usize>> {
         let batch = BatchReader::parse(batch)?;
-        let (first, (all, replicas)) = (batch.new_samples(), batch::sorted_samples(&batch)?);
-        let mut pairs =
-            batch.ha_replicas().map(|pairs| (pairs.interval_ms, self.state.series.applied().ha_tracker.copy_of(&all.targets[first..])));
+        let (key, mut ids) = (self.state.db.hash_key()?, Vec::new());
+        self.state.series.look_up(&Vec::from_iter(batch.definitions().iter().map(|canonical| labels::hash(&key, canonical))), &mut ids);
+        if batch.len() == batch.new_samples() && ids.iter().all(|id| *id == UNKNOWN_SERIES) {
+            return Ok(None);
+        }
+        let (mut all, replicas) = batch::sorted_samples(&batch)?;
+        all.targets[..batch.new_samples()].iter_mut().for_each(|target| *target = ids[*target as usize]);
+        let exists = Vec::from_iter(all.targets.iter().map(|id| *id != UNKNOWN_SERIES));
+        let positions = Vec::from_iter((0..all.len()).filter(|at| exists[*at]));
+        all.retain(&exists);
+        let mut pairs = batch.ha_replicas().map(|pairs| (pairs.interval_ms, self.state.series.applied().ha_tracker.copy_of(&all.targets)));
         let placeholders = |values: &[f64]| values.iter().filter(|value| histogram::is_placeholder(value.to_bits())).count();
-        let mut histograms = all.histograms[placeholders(&all.values[..first])..].iter().cloned();
-        let mut start = first;
+        let (mut histograms, mut start) = (all.histograms.iter().cloned(), 0);
         is_over();
         while start < all.len() {
-            let end = all.len().min(start + (start - first).clamp(1, STEP_SAMPLES_MAX));
+            let end = all.len().min(start + start.clamp(1, STEP_SAMPLES_MAX));
             let mut step = Columns {
                 targets: all.targets[start..end].to_vec(),
                 timestamps: all.timestamps[start..end].to_vec(),
@@ -71,7 +84,7 @@ impl Reader {
             let filter = || Filter::new(&self.state, &step).beside_apply();
             let kept = match &mut pairs {
                 Some((interval_ms, tracker)) => {
-                    let runs = replicas[start..end].iter().copied().enumerate().collect();
+                    let runs = positions[start..end].iter().map(|at| replicas[*at]).enumerate().collect();
                     Some(filter().deduplicate(&HaReplicas { interval_ms: *interval_ms, runs }, tracker)?)
                 }
                 None => (batch.policy() == ConflictPolicy::OnlyNewest).then(|| filter().only_newest()).transpose()?,
@@ -81,7 +94,7 @@ impl Reader {
             }
             self.look_up_late(&step, batch.policy())?;
             if is_over() {
-                return Ok(Some(start.max(first + 1)).filter(|position| *position < all.len()));
+                return Ok(positions.get(start.max(1)).copied());
             }
             start = end;
         }
