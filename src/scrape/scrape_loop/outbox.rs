@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
+use futures::future::OptionFuture;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -17,7 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use super::staging::{WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
-use crate::fairness::{Client, FairBudget, Lease};
+use crate::fairness::{Client, FairBudget, FairSemaphore, Lease};
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
@@ -30,6 +31,8 @@ use crate::system::mutex::Mutex;
 const BATCH_WINDOW: Duration = Duration::from_millis(400);
 /// The same after a failed scrape. Not zero, because thousands of targets can be down at once.
 const FAILURE_WINDOW: Duration = Duration::from_millis(10);
+/// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
+const TIMESTAMPED_WRITES_MAX: usize = 8;
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -57,6 +60,8 @@ pub struct Outbox {
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
     batch: Mutex<Batch>,
+    /// Shared fairly among targets; see [`target_id`].
+    timestamped_writes: Arc<FairSemaphore<usize>>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
     /// The first and the last of the recent conflicts.
@@ -114,10 +119,26 @@ impl PendingScrape {
     }
 }
 
+/// All scrapes of a target share their origin.
+fn target_id(origin: &Arc<Origin>) -> usize {
+    Arc::as_ptr(origin).addr()
+}
+
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
         let (tasks, stopped, retrying) = (TaskTracker::new(), CancellationToken::new(), AtomicUsize::new(0));
-        Outbox { writer, budget, metrics, batch: Mutex::default(), retrying, conflicts: Mutex::default(), tasks, stopped }
+        let timestamped_writes = FairSemaphore::new(TIMESTAMPED_WRITES_MAX, usize::MAX);
+        Outbox {
+            writer,
+            budget,
+            metrics,
+            batch: Mutex::default(),
+            timestamped_writes,
+            retrying,
+            conflicts: Mutex::default(),
+            tasks,
+            stopped,
+        }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -263,7 +284,7 @@ impl Outbox {
     fn open(&self, scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut pending in scrapes {
-            if self.is_backed_up() {
+            if self.is_backed_up() || (pending.has_timestamps && self.timestamped_writes.has_requests_of(&target_id(&pending.origin))) {
                 self.hold_with_labels(&mut pending);
             }
             samples.extend(pending.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
@@ -321,7 +342,11 @@ impl Outbox {
             columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        let writing = self.writer.write(origins, RawBody::staged(bytes), rules, parse);
+        let timestamped_target = origins.all().first().filter(|_| rules.reports_conflicts).map(target_id);
+        let writing = async {
+            let _turn = OptionFuture::from(timestamped_target.map(|target| self.timestamped_writes.acquire(target))).await;
+            self.writer.write(origins, RawBody::staged(bytes), rules, parse).await
+        };
         self.stopped.run_until_cancelled(writing).await.unwrap_or_else(|| Err(WriteFailure::Internal(STOPPED.to_owned())))
     }
 
