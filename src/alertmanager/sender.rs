@@ -46,8 +46,7 @@ pub struct Sender {
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
     slots: Mutex<HashMap<&'static str, Slots>>,
     memory_kib: Arc<Semaphore>,
-    /// Which receivers hold it.
-    holders: Mutex<Vec<(String, Weak<OwnedSemaphorePermit>)>>,
+    holders: Mutex<Vec<MemoryHolder>>,
     /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
     large_rendering: Semaphore,
     tokens: Mutex<Vec<Token>>,
@@ -59,6 +58,13 @@ struct Slots {
     all: Arc<FairSemaphore<String>>,
     /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
     large: Arc<FairSemaphore<String>>,
+}
+
+/// A large notification's part of `memory_kib`.
+struct MemoryHolder {
+    kind: &'static str,
+    receiver: String,
+    memory: Weak<OwnedSemaphorePermit>,
 }
 
 struct Token {
@@ -91,7 +97,7 @@ impl Sender {
         let mut slots = self.take_slots(kind, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if is_large { self.rendering_turn(&notification.receiver, !answers.is_empty()).await } else { None };
+            let turn = if is_large { self.rendering_turn(kind, &notification.receiver, !answers.is_empty()).await } else { None };
             let Some(next) = next_step(notification, &answers, &files, is_large).await else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
@@ -101,7 +107,7 @@ impl Sender {
             };
             // Reserved while holding `large_rendering`, so that at most one rendered message is not accounted for. This cannot deadlock: no
             // task waits for `large_rendering` while it holds memory.
-            let _memory = if is_large { self.reserve(&notification.receiver, next.bytes()).await } else { None };
+            let _memory = if is_large { self.reserve(kind, &notification.receiver, next.bytes()).await } else { None };
             drop(turn);
             if let Step::End(outcome) = next {
                 release(slots, &outcome, waited);
@@ -128,12 +134,12 @@ impl Sender {
         }
     }
 
-    /// Waits for `large_rendering`, and until the receiver holds at most a quarter of what is free. So one that hangs leaves memory to others.
+    /// Waits for `large_rendering`, and until the receiver is within its share of the memory.
     /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
-    async fn rendering_turn(&self, receiver: &str, has_begun: bool) -> Option<SemaphorePermit<'_>> {
+    async fn rendering_turn(&self, kind: &str, receiver: &str, has_begun: bool) -> Option<SemaphorePermit<'_>> {
         loop {
             let turn = self.large_rendering.acquire().await.ok();
-            if has_begun || self.held_kib(receiver) <= self.memory_kib.available_permits() / 4 {
+            if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
                 return turn;
             }
             drop(turn);
@@ -141,18 +147,22 @@ impl Sender {
         }
     }
 
-    fn held_kib(&self, receiver: &str) -> usize {
-        let (holders, receiver) = (self.holders.lock(), host_or_name(receiver));
-        holders.iter().filter(|(holder, _)| holder == receiver).filter_map(|(_, memory)| Some(memory.upgrade()?.num_permits())).sum()
+    /// A receiver may hold a quarter of what is free, and all of its kind twice as much as is free: they may have one server, and hang together.
+    fn is_within_share(&self, kind: &str, receiver: &str) -> bool {
+        let (holders, free_kib) = (self.holders.lock(), self.memory_kib.available_permits());
+        let of_kind = || holders.iter().filter(|holder| holder.kind == kind);
+        let kib = |holder: &MemoryHolder| holder.memory.upgrade().map_or(0, |memory| memory.num_permits());
+        of_kind().filter(|holder| holder.receiver == receiver).map(kib).sum::<usize>() <= free_kib / 4
+            && of_kind().map(kib).sum::<usize>() <= 2 * free_kib
     }
 
     /// Waits for the memory of a large request of `bytes`.
-    async fn reserve(&self, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
+    async fn reserve(&self, kind: &'static str, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
         let kib = u32::try_from((SENT_COPIES * bytes) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
         let memory = Arc::new(Arc::clone(&self.memory_kib).acquire_many_owned(kib).await.ok()?);
         let mut holders = self.holders.lock();
-        holders.retain(|(_, memory)| memory.strong_count() > 0);
-        holders.push((host_or_name(receiver).to_owned(), Arc::downgrade(&memory)));
+        holders.retain(|holder| holder.memory.strong_count() > 0);
+        holders.push(MemoryHolder { kind, receiver: host_or_name(receiver).to_owned(), memory: Arc::downgrade(&memory) });
         Some(memory)
     }
 
@@ -267,14 +277,18 @@ mod tests {
     async fn a_receiver_that_hangs_leaves_memory_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-        let begin = async |receiver: &str| {
-            let _turn = sender.rendering_turn(receiver, false).await;
-            sender.reserve(receiver, 8 << 20).await
+        let begin = async |kind: &'static str, team: usize| {
+            let _turn = sender.rendering_turn(kind, &team.to_string(), false).await;
+            sender.reserve(kind, &team.to_string(), 8 << 20).await
         };
-        let mut hanging = Box::pin(futures::future::join_all((0..20).map(|_| begin("chat"))));
-        assert!(futures::FutureExt::now_or_never(&mut hanging).is_none());
-        assert!(futures::FutureExt::now_or_never(begin("pager")).is_some());
-        drop(hanging);
-        assert!(futures::FutureExt::now_or_never(begin("chat")).is_some());
+        for (teams, other_kind) in [(1, "email"), (20, "pagerduty")] {
+            let mut hanging = Box::pin(futures::future::join_all((0..20).map(|number| begin("email", number % teams))));
+            assert!(futures::FutureExt::now_or_never(&mut hanging).is_none());
+            assert!(futures::FutureExt::now_or_never(begin(other_kind, 99)).is_some(), "{teams} hang");
+            drop(hanging);
+            assert!(futures::FutureExt::now_or_never(begin("email", 0)).is_some());
+            // Tokio makes a task wait after 128 operations.
+            tokio::task::yield_now().await;
+        }
     }
 }
