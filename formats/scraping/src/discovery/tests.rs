@@ -454,3 +454,11 @@ fn of_annotations_that_become_one_label_only_the_last_is_kept() {
     cluster.replace(Kind::Service, None, &list_of(service)).unwrap();
     assert_eq!(cluster.get(Kind::Service, "s").unwrap()["metadata"]["annotations"], serde_json::json!({"a_b": "3", "c": ""}));
 }
+
+#[test]
+fn a_reference_to_a_namespace_that_cannot_exist_is_not_kept() {
+    let slice = serde_json::json!({"metadata": {"name": "s"}, "endpoints": [{"targetRef": {"namespace": "x".repeat(10_000)}}]});
+    let mut cluster = Cluster::new(ample());
+    cluster.replace(Kind::EndpointSlice, None, &list_of(&slice.to_string())).unwrap();
+    assert!(cluster.get(Kind::EndpointSlice, "s").unwrap().to_string().len() < 100);
+}

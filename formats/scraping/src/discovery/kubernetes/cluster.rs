@@ -11,6 +11,9 @@ use crate::discovery::limits::{DiscoveryBudget, value_bytes};
 /// The prefix of all labels.
 pub const PREFIX: &str = "__meta_kubernetes_";
 
+/// No namespace has a longer name.
+const NAME_BYTES_MAX: usize = 253;
+
 /// Kinds of objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -120,6 +123,8 @@ fn drop_unused(value: &mut Value) {
             for (name, field) in fields {
                 match (name.as_str(), field) {
                     ("labels" | "annotations" | "deprecatedTopology", Value::Object(pairs)) => drop_shadowed(pairs),
+                    // Kubernetes does not check that of a `targetRef`. It becomes no label, so its copies would not be charged.
+                    ("namespace", Value::String(name)) if name.len() > NAME_BYTES_MAX => *name = String::new(),
                     (_, field) => drop_unused(field),
                 }
             }
