@@ -106,7 +106,7 @@ impl ScrapeMetrics {
             page.family(name, "gauge", help, pools.iter().map(|pool| (label_pair(label, &pool.job), value_of(pool) as f64)));
         }
         page.counter("prometheus_target_scrape_pool_sync_total", "Times that a job's targets were computed.", self.pools_computed.get());
-        page.histogram("prometheus_target_sync_length_seconds", "Computing the targets of all jobs that changed.", &self.pools_computing);
+        page.histogram("prometheus_target_sync_length_seconds", "Computing the targets of one job.", &self.pools_computing);
     }
 
     fn write_scrapes(&self, page: &mut Page) {

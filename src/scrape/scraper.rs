@@ -22,7 +22,7 @@ use super::scrape_loop::target_loop::{LoopContext, Outcome};
 use super::sharing::cluster_targets::ClusterTargets;
 use super::sharing::leader;
 use super::sharing::own_targets::{OwnTargets, TargetId};
-use super::sharing::pools::{self, Pools};
+use super::sharing::pools::{self, PoolUpdates, Pools};
 use crate::config::ScrapeSettings;
 use crate::coordination::contact::Contact;
 use crate::coordination::members::{self, Members};
@@ -38,6 +38,8 @@ use crate::system::mutex::Mutex;
 pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
 /// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long changed pools wait for each other, so that a change usually takes effect at once.
+const POOLS_WAIT: Duration = Duration::from_secs(1);
 /// The timeout for a new leader to catch up with the meta log; then it retries.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -119,7 +121,7 @@ impl Scraper {
     /// Reassigns the targets whenever one of the [`Inputs`] changes.
     async fn sync_targets(&self) {
         let mut meta = self.node.watch_meta();
-        let mut known = None;
+        let (mut known, mut updates) = (None, PoolUpdates::new(Arc::clone(&self.context.metrics)));
         loop {
             self.follow_configuration().await;
             let configuration = self.configuration.borrow().0;
@@ -127,12 +129,13 @@ impl Scraper {
                 Some(Inputs { configuration, list: self.cluster_targets.list().version, members: Members::epoch(&self.node.meta()) });
             // Until the cluster's time is known, a wrong clock would give the first scrapes wrong timestamps.
             if known != inputs && self.node.knows_time() {
-                self.assign().await;
+                self.assign(&mut updates).await;
                 known = inputs;
             }
             tokio::select! {
                 () = tokio::time::sleep(TIME_POLL_INTERVAL), if known.is_none() => {}
                 () = self.cluster_targets.changed.notified() => {}
+                () = updates.next_done() => known = None,
                 changed = meta.changed() => if changed.is_err() { return },
             }
         }
@@ -203,16 +206,10 @@ impl Scraper {
     }
 
     /// Computes all targets, and starts or stops the loops of this node.
-    async fn assign(&self) {
-        let (jobs, list, before) = (self.cluster_targets.jobs(), self.cluster_targets.list(), self.pools.load_full());
-        let begin = std::time::Instant::now();
-        let computing = spawn_blocking(move || pools::compute(&jobs, &list.found, &before));
-        let Ok((pools, computed)) = computing.await else { return };
-        if computed > 0 {
-            self.context.metrics.pools_computed.add(computed as u64);
-            self.context.metrics.pools_computing.observe_since(begin);
-        }
-        let pools = Arc::new(pools);
+    async fn assign(&self, updates: &mut PoolUpdates) {
+        let (jobs, list) = (self.cluster_targets.jobs(), self.cluster_targets.list());
+        self.context.metrics.pools_computed.add(updates.update(&jobs, &list.found, POOLS_WAIT).await as u64);
+        let pools = Arc::new(updates.pools.clone());
         self.pools.store(Arc::clone(&pools));
         self.owned_targets.lock().adjust(&pools, &self.members(), self.node.id());
     }

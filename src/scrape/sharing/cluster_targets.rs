@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::target_list::TargetList;
 use crate::scrape::scrape_loop::request::Job;
 
-/// The inputs of [`super::pools::compute`].
+/// The inputs of [`super::pools::PoolUpdates`].
 #[derive(Default)]
 pub struct ClusterTargets {
     jobs: ArcSwap<Vec<Arc<Job>>>,
