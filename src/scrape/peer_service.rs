@@ -52,7 +52,7 @@ impl Scrape for ScrapeService {
         let known = self.scraper()?.cluster_targets().list();
         let version = Some(known.version);
         let packed = spawn_blocking(move || pack(&known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(wire::SetTargetsRequest { version, list: packed.map_err(Status::internal)? }))
+        Ok(Response::new(wire::SetTargetsRequest { version, list: packed? }))
     }
 
     async fn reach(&self, request: Request<wire::ReachRequest>) -> Result<Response<wire::ReachReply>, Status> {

@@ -3,11 +3,9 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use formats::compression;
 use raft::meta::kv::VALUE_BYTES_MAX;
 use scraping::prometheus_config::remote::WriteMessage;
 use scraping::prometheus_config::setting::Context;
@@ -124,8 +122,10 @@ impl Document {
     }
 
     pub fn decode(stored: &[u8]) -> Result<Document, String> {
-        let text =
-            compression::decompress("zstd", Bytes::copy_from_slice(stored), UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
+        // Not with the decoder of requests, which refuses what compresses very well.
+        let mut text = Vec::new();
+        let read = zstd::Decoder::new(stored).and_then(|decoder| decoder.take(UNPACKED_BYTES_MAX as u64).read_to_end(&mut text));
+        read.map_err(|error| error.to_string())?;
         serde_json::from_slice(&text).map_err(|error| error.to_string())
     }
 }
@@ -307,5 +307,11 @@ mod tests {
         assert!(Document::read(Some(&path), &["h:1".to_owned()]).expect_err("twice").contains("rename"));
         assert!(Document::read(None, &["h:1/x".to_owned()]).expect_err("no address").contains("scrape"));
         assert!(Document::read(None, &[]).expect("nothing is valid").is_empty());
+    }
+
+    #[test]
+    fn a_document_that_compresses_very_well_is_read() {
+        let document = Document { files: [("p.yml".into(), "#".repeat(5 << 20))].into(), ..Document::default() };
+        assert!(Document::decode(&document.encode().expect("small")) == Ok(document));
     }
 }

@@ -4,18 +4,19 @@
 //! list, and a new leader begins with the newest that any of them has.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proto::scrape::scrape_client::ScrapeClient;
 use proto::scrape::{self as wire, ListVersion};
-use raft::{META_GROUP, Node, NodeId, PeerChannel, ProbeRound};
+use raft::{META_GROUP, Node, NodeId, PeerChannel, ProbeRound, RateLimitedLog};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::cluster_targets::ClusterTargets;
-use super::target_list::{FoundGroups, MESSAGE_BYTES_MAX, TargetList, pack, unpack};
+use super::target_list::{FoundGroups, MESSAGE_BYTES_MAX, TargetList, fit, pack, shared, unpack};
 use crate::scrape::discovery::{Discoverer, Provider, providers};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::scrape_loop::request::Job;
@@ -25,6 +26,8 @@ use crate::system::blocking::spawn_blocking;
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum time between two lists.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
+/// The labels of all jobs' targets may take this multiple of `scraping.discovery_bytes_max`.
+const LIST_FACTOR: usize = 8;
 /// How many rounds of probes a new leader without a list waits for silent nodes, which may have one.
 const SILENT_ROUNDS_MAX: usize = 6;
 
@@ -40,10 +43,11 @@ pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
 pub async fn receive_list(node: &Node, cluster_targets: &ClusterTargets, message: wire::SetTargetsRequest) -> Result<(), Status> {
     let wire::SetTargetsRequest { version, list } = message;
     let version = version.ok_or_else(|| Status::invalid_argument("the version of the list is missing"))?;
-    if version > cluster_targets.list().version {
+    let known = cluster_targets.list();
+    if version > known.version {
         // A long list takes time, and these threads may carry Raft's heartbeats.
-        let found = spawn_blocking(move || unpack(list)).await.map_err(|error| Status::internal(error.to_string()))?;
-        cluster_targets.set_list(TargetList { version, found: found.map_err(Status::invalid_argument)? });
+        let found = spawn_blocking(move || unpack(&list, &known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
+        cluster_targets.set_list(TargetList { version, found: found.map_err(|error| Status::invalid_argument(error.to_string()))? });
     }
     report(node, version);
     Ok(())
@@ -103,6 +107,8 @@ pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<Sc
         jobs: Arc::default(),
         packed: None,
         sending: BTreeMap::new(),
+        size_warnings: RateLimitedLog::default(),
+        send_warnings: Arc::default(),
     };
     let mut rounds = node.probes().watch_rounds();
     discovery.follow_jobs();
@@ -137,12 +143,29 @@ struct Discovery<'a> {
     packed: Option<PackedList>,
     /// At most one transfer to each node.
     sending: BTreeMap<NodeId, AbortOnDropHandle<()>>,
+    size_warnings: RateLimitedLog,
+    send_warnings: Arc<RateLimitedLog>,
 }
 
 struct PackedList {
     version: ListVersion,
     bytes: Bytes,
     created: Instant,
+    /// With the groups that did not fit.
+    found: FoundGroups,
+}
+
+/// The message, and the results of [`fit`]. Labels that do not compress get a lower limit.
+fn pack_what_fits(found: &FoundGroups, known: &FoundGroups, bytes_max: usize) -> io::Result<(Bytes, FoundGroups, Vec<String>)> {
+    let (mut fitting, left_out) = fit(found, bytes_max);
+    fitting.iter_mut().for_each(|(key, groups)| *groups = shared(Arc::clone(groups), known.get(key)));
+    match pack(&fitting) {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge && bytes_max > 0 => {
+            drop(fitting);
+            pack_what_fits(found, known, bytes_max / 2)
+        }
+        packed => Ok((packed?, fitting, left_out)),
+    }
 }
 
 impl Discovery<'_> {
@@ -184,17 +207,27 @@ impl Discovery<'_> {
         let status = self.node.status();
         let Some(meta) = status.groups.iter().find(|group| group.group == META_GROUP && group.role == "leader") else { return Ok(()) };
         let (term, known, found) = (meta.term, self.cluster_targets.list(), self.found());
-        let is_same = found.len() == known.found.len()
-            && found.iter().zip(&known.found).all(|(one, other)| one.0 == other.0 && Arc::ptr_eq(one.1, other.1));
-        if is_same && known.version.term == term && self.packed.is_some() {
+        let is_same = |packed: &PackedList| {
+            found.len() == packed.found.len()
+                && found.iter().zip(&packed.found).all(|(one, other)| one.0 == other.0 && Arc::ptr_eq(one.1, other.1))
+        };
+        if known.version.term == term && self.packed.as_ref().is_some_and(is_same) {
             return Ok(());
         }
-        let packing = spawn_blocking(move || pack(&found).map(|packed| (packed, found)));
-        let (bytes, found) = packing.await.map_err(|error| error.to_string())??;
+        let (all, before, bytes_max) = (found.clone(), Arc::clone(&known), self.discovery_bytes_max.saturating_mul(LIST_FACTOR));
+        let packing = spawn_blocking(move || pack_what_fits(&all, &before.found, bytes_max).map_err(|error| error.to_string()));
+        let (bytes, fitting, left_out) = packing.await.map_err(|error| error.to_string())??;
+        if !left_out.is_empty() && self.size_warnings.is_due() {
+            tracing::warn!(
+                count = left_out.len(),
+                groups = format!("{:.2048}", left_out.join(", ")),
+                "the targets of all jobs are too large, and these groups are skipped; use selectors or raise scraping.discovery_bytes_max"
+            );
+        }
         let number = if known.version.term == term { known.version.number + 1 } else { 1 };
         let version = ListVersion { term, number };
-        self.packed = Some(PackedList { version, bytes, created: Instant::now() });
-        self.cluster_targets.set_list(TargetList { version, found });
+        self.packed = Some(PackedList { version, bytes, created: Instant::now(), found });
+        self.cluster_targets.set_list(TargetList { version, found: fitting });
         report(self.node, version);
         Ok(())
     }
@@ -209,10 +242,14 @@ impl Discovery<'_> {
             }
             let Ok(mut client) = peer(self.node, id) else { continue };
             let request = wire::SetTargetsRequest { version: Some(packed.version), list: packed.bytes.clone() };
+            let warnings = Arc::clone(&self.send_warnings);
             let task = tokio::spawn(async move {
                 // After a failure, the next round sends it again.
-                if let Ok(Err(error)) = tokio::time::timeout(LIST_TIMEOUT, client.set_targets(request)).await {
-                    tracing::debug!(node = id, %error, "send the list of targets");
+                let sent = tokio::time::timeout(LIST_TIMEOUT, client.set_targets(request)).await;
+                if let Err(error) = sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+                    && warnings.is_due()
+                {
+                    tracing::warn!(node = id, %error, "failed to send the list of targets; that node scrapes no new ones until it arrives");
                 }
             });
             self.sending.insert(id, AbortOnDropHandle::new(task));
