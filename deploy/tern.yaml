@@ -316,6 +316,8 @@ scraping:
   # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
   # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
   # this setting is skipped. While objects are listed again, the old ones are kept too.
+  # The labels of all jobs' targets may take eight times this setting, and those of one namespace or other section half of that. A section
+  # counts once for each job that has it. Beyond that the largest groups are skipped.
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:
