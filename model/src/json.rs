@@ -38,17 +38,6 @@ pub fn outside_strings(text: &[u8]) -> impl Iterator<Item = u8> {
     })
 }
 
-/// The length of the longest string in a JSON text, as it is written. The text need not be valid.
-pub fn longest_string(text: &[u8]) -> usize {
-    let mut is_escaped = false;
-    let parts = text.split(|byte| {
-        let is_quote = *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        is_quote
-    });
-    parts.skip(1).step_by(2).map(<[u8]>::len).max().unwrap_or(0)
-}
-
 /// An upper bound for the memory of a JSON text as a tree of `serde_json::Value`, and of a copy of it, without its strings. It can be two
 /// hundred times the text.
 pub fn tree_bytes(text: &[u8]) -> usize {

@@ -131,7 +131,7 @@ impl Pool {
         let discovered = found.iter().flat_map(|(_, groups)| groups.iter());
         let targets = targets_of(&job.config, job.config.service_discovery.static_configs.iter().chain(discovered));
         if let Some((labels, failure)) = targets.failed.first() {
-            let (job, failed, address) = (&job.config.job_name, targets.failed.len(), labels.get("__address__"));
+            let (job, failed, address) = (&job.config.job_name, targets.failed.len(), format!("{:.200}", labels.get("__address__")));
             tracing::warn!(job, failed, address, %failure, "some targets are invalid and are not scraped; the first is shown");
         }
         let exceeds_limit = targets.exceed_limit(&job.config);

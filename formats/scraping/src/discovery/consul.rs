@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::json::{DiscoveryError, MetaLabels, address, list, parse, parse_list, text};
+use super::json::{DiscoveryError, MetaLabels, STRING_BYTES_MAX, address, list, parse, parse_list, text};
 use super::limits::DiscoveryBudget;
 
 /// The services of a catalogue to watch: those in `wanted` (all if it is empty) that have all the tags.
@@ -14,7 +14,7 @@ pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<S
     let services = catalogue.as_object().ok_or_else(|| DiscoveryError("the list of services is no object".to_owned()))?;
     let is_wanted = |name: &String, service_tags: &Value| {
         let has = |tag: &String| list(service_tags, "").iter().any(|found| found.as_str() == Some(tag));
-        (wanted.is_empty() || wanted.contains(name)) && tags.iter().all(has)
+        name.len() <= STRING_BYTES_MAX && (wanted.is_empty() || wanted.contains(name)) && tags.iter().all(has)
     };
     Ok(services.iter().filter(|(name, service_tags)| is_wanted(name, service_tags)).map(|(name, _)| name.clone()).collect())
 }

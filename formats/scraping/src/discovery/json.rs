@@ -3,8 +3,7 @@
 use model::labels::LabelSet;
 use serde_json::Value;
 
-/// The limit for one string of a response. Strings are copied into errors and URLs, where escapes multiply them. Kubernetes allows a quarter
-/// of this for all annotations of an object.
+/// The limit for a name or token that is copied into errors and URLs, where escapes multiply it.
 pub(super) const STRING_BYTES_MAX: usize = 1 << 20;
 
 /// Why a discovery response cannot be used.

@@ -1,12 +1,12 @@
 //! Memory limits for service discovery responses. Three bytes of JSON can become a target of kilobytes.
 
-use model::json::{longest_string, outside_strings};
+use model::json::outside_strings;
 use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::target_group::{LIST_COPIES, TARGET_BYTES, TargetGroup};
 
-use super::json::{DiscoveryError, STRING_BYTES_MAX};
+use super::json::DiscoveryError;
 
 /// Memory overhead of a parsed JSON value and of a JSON object.
 const VALUE_BYTES: usize = 80;
@@ -99,11 +99,8 @@ impl DiscoveryBudget {
         self.taken.saturating_add(bytes) <= self.bytes_max
     }
 
-    /// Fails if the parsed JSON would not fit, or a string is too long. Reserves nothing, because the tree is freed once the targets are built.
+    /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
     pub fn check_json(mut self, text: &[u8]) -> Result<(), DiscoveryError> {
-        if text.len() > STRING_BYTES_MAX && longest_string(text) > STRING_BYTES_MAX {
-            return Err(DiscoveryError(format!("a name or value has more than {STRING_BYTES_MAX} bytes; shorten it")));
-        }
         let bytes = |byte| match byte {
             b'{' => OBJECT_BYTES,
             b'[' => 2 * VALUE_BYTES,

@@ -69,12 +69,12 @@ fn group(element: &Value) -> Result<TargetGroup, String> {
             }
             ("labels", Value::Object(labels)) => {
                 if let Some((name, _)) = labels.iter().find(|(_, value)| !value.is_string()) {
-                    return Err(format!("the label {name} must be a text"));
+                    return Err(format!("the label {name:.200} must be a text"));
                 }
                 group.labels.extend(labels.iter().filter_map(|(name, value)| Some((name, value.as_str()?))));
             }
             ("targets" | "labels", _) => return Err(format!("{name} has the wrong type")),
-            _ => return Err(format!("the field {name:?} is unknown; a group has targets and labels")),
+            _ => return Err(format!("the field \"{name:.200}\" is unknown; a group has targets and labels")),
         }
     }
     Ok(group)

@@ -435,16 +435,18 @@ fn instances_nodes_and_attributes_count_against_the_budget() {
 }
 
 #[test]
-fn a_long_string_is_refused_without_being_quoted() {
-    let long = r#"a\"\\"#.repeat(250_000);
+fn a_long_string_is_not_quoted_and_takes_no_other_service_along() {
+    let long = "a".repeat(2 << 20);
     let errors = [
         target_list::read_answer("url", format!(r#"[{{"{long}": 1}}]"#).as_bytes(), ample()).err(),
-        target_list::read_answer("url", format!(r#"[{{"targets": ["\\", "{long}"]}}]"#).as_bytes(), ample()).err(),
+        target_list::read_answer("url", format!(r#"[{{"labels": {{"{long}": 1}}}}]"#).as_bytes(), ample()).err(),
         Cluster::new(ample()).replace(Kind::Pod, None, format!(r#"{{"message": "{long}"}}"#).as_bytes()).err(),
         ec2::page("r", 80, &HashMap::new(), &format!("<a><nextToken>{long}</nextToken></a>"), &mut ample()).err(),
     ];
-    assert_eq!(errors.map(|error| error.is_some_and(|error| error.0.len() < 200)), [true; 4]);
-    assert!(ample().check_json(format!(r#"["\\", {} "a"]"#, " ".repeat(2 << 20)).as_bytes()).is_ok());
+    assert_eq!(errors.map(|error| error.is_some_and(|error| error.0.len() < 400)), [true; 4]);
+    let catalogue = format!(r#"{{"{long}": [], "good": [], "tagged": ["{long}"]}}"#);
+    assert!(ample().check_json(catalogue.as_bytes()).is_ok());
+    assert!(consul::services(catalogue.as_bytes(), &[], &[]).unwrap() == ["good", "tagged"]);
 }
 
 #[test]

@@ -25,6 +25,8 @@ const UNIX_SOCKET: &str = "__unix_socket__";
 const NATIVE: &str = "__scrape_native_histograms__";
 const CLASSIC_TOO: &str = "__always_scrape_classic_histograms__";
 const TO_CUSTOM_BUCKETS: &str = "__convert_classic_histograms_to_nhcb__";
+/// How much of an invalid value a [`TargetFailure`] keeps.
+const QUOTED_CHARS_MAX: usize = 200;
 /// The longest URL that the HTTP library accepts.
 const URL_BYTES_MAX: usize = 65_534;
 /// The limit for the labels of a series. Every scrape copies those of its target.
@@ -180,7 +182,7 @@ fn populate(job: &ScrapeConfig, discovered: LabelSet) -> Result<Option<Target>, 
         return Err(TargetFailure::NoAddress);
     }
     if address.contains('/') {
-        return Err(TargetFailure::BadAddress(address));
+        return Err(TargetFailure::BadAddress(format!("{address:.QUOTED_CHARS_MAX$}")));
     }
     let (interval, timeout) = (duration_of(&labels, INTERVAL)?, duration_of(&labels, TIMEOUT)?);
     if timeout > interval {
@@ -220,7 +222,7 @@ fn parameters(job: &ScrapeConfig, labels: &LabelSet) -> std::collections::BTreeM
 
 fn duration_of(labels: &LabelSet, name: &'static str) -> Result<Duration, TargetFailure> {
     let text = labels.get(name);
-    let duration = duration::parse(text).ok_or_else(|| TargetFailure::BadDuration(name, text.to_owned()))?;
+    let duration = duration::parse(text).ok_or_else(|| TargetFailure::BadDuration(name, format!("{text:.QUOTED_CHARS_MAX$}")))?;
     if duration.is_zero() { Err(TargetFailure::ZeroDuration(name)) } else { Ok(duration) }
 }
 
@@ -229,6 +231,6 @@ fn switch_of(labels: &LabelSet, name: &'static str) -> Result<bool, TargetFailur
     match labels.get(name) {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        other => Err(TargetFailure::BadSwitch(name, other.to_owned())),
+        other => Err(TargetFailure::BadSwitch(name, format!("{other:.QUOTED_CHARS_MAX$}"))),
     }
 }

@@ -367,6 +367,7 @@ fn discovery_cannot_make_every_scrape_copy_long_labels() {
     };
     assert_eq!([failure("a", 100, "2ms"), failure("a", 16_000, "1s"), failure("__meta_a", 100_000, "1s")], [None, None, None]);
     assert_eq!(failure("a", 16_000, "2ms"), Some(TargetFailure::TooOften));
+    assert!(failure("__scrape_timeout__", 100_000, "1m").is_some_and(|failure| failure.to_string().len() < 300));
     for name in ["a", "__unix_socket__", "__param_a"] {
         assert_eq!(failure(name, 100_000, "1m"), Some(TargetFailure::TooLarge), "{name}");
     }
