@@ -156,7 +156,7 @@ impl Committer {
             };
             let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
             if !is_measured && queue.was_slow() {
-                // The batches before it may have been of the same kind.
+                // A commit was slow while this batch waited, so it needs a dry run after all.
                 payload = part;
                 continue;
             }

@@ -35,7 +35,7 @@ const LABELS_BYTES_MAX: usize = 64 << 10;
 /// target can often set its interval.
 const SHORT_SCRAPES_MAX: f64 = 1000.0;
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
-/// There a scrape counts once more for each so many bytes of its target's labels and URL.
+/// This many bytes of a target's labels and URL count as one more scrape against [`SHORT_SCRAPES_MAX`].
 const SHORT_SCRAPE_BYTES: usize = 4 << 10;
 
 /// Why a discovered target cannot be scraped.
