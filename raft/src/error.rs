@@ -37,6 +37,9 @@ pub enum WriteError {
     /// The leader's disk is nearly full, and no other node could take over; nothing was done. Answer 503 with Retry-After.
     #[error("the disk of the leader of {what} is nearly full")]
     DiskFull { what: String },
+    /// Only from [`crate::Node::write_without_lookups`]: applying the batch may read stored samples. Nothing was written.
+    #[error("the write must be compared with stored samples")]
+    NeedsLookups,
     /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]
     ShuttingDown,

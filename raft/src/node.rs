@@ -45,7 +45,7 @@ use crate::space::{DiskSpace, Space};
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
-use crate::types::{Applied, GroupId, LogLine, META_GROUP, NodeId, Proposed, ShardId, Written, group_of};
+use crate::types::{GroupId, LogLine, META_GROUP, NodeId, ShardId, Written, group_of};
 
 /// A running node.
 pub struct Node {
@@ -187,11 +187,13 @@ impl Node {
     /// Replicates a batch for a shard and returns the outcome of applying it. On return it is durable on a majority and applied on the
     /// leader.
     pub async fn write(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
-        let Applied { proposed, entry } = self.context.proposals.propose(group_of(shard), payload, deadline).await?;
-        match proposed {
-            Proposed::Written(outcome) => Ok(Written { outcome, entry }),
-            Proposed::Meta(_) => Err(WriteError::UnreadableAnswer { what: format!("shard {shard}") }),
-        }
+        self.context.proposals.write(shard, payload, false, deadline).await
+    }
+
+    /// Like [`Self::write`], but fails with [`WriteError::NeedsLookups`] if the leader may have to read stored samples, which can be slow.
+    /// That is not checked if the first node asked does not answer.
+    pub async fn write_without_lookups(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
+        self.context.proposals.write(shard, payload, true, deadline).await
     }
 
     /// Returns the error of [`Self::write`] once the shard's quorum counts as lost. For writes that are queued elsewhere.
@@ -201,11 +203,7 @@ impl Node {
 
     /// Replicates a command of the meta group.
     pub async fn meta_write(&self, command: &MetaCommand, deadline: Instant) -> Result<MetaAnswer, WriteError> {
-        let unreadable = || WriteError::UnreadableAnswer { what: "the meta group".into() };
-        match self.context.proposals.propose(META_GROUP, command.encode().into(), deadline).await?.proposed {
-            Proposed::Meta(bytes) => MetaAnswer::decode(&bytes).map_err(|_| unreadable()),
-            Proposed::Written(_) => Err(unreadable()),
-        }
+        self.context.proposals.meta_write(command, deadline).await
     }
 
     /// When it returns, the local replica has applied everything that was acknowledged, anywhere, before the call.

@@ -225,7 +225,8 @@ impl RaftPeer for RaftService {
                         let _ = answers.send(Ok(forward::answer_to_proto(request.id, refused))).await;
                         return;
                     };
-                    let proposing = context.proposals.propose_here(request.group, Proposal { batch_id, payload: request.payload });
+                    let proposal = Proposal { batch_id, payload: request.payload };
+                    let proposing = context.proposals.propose_here(request.group, proposal, request.without_lookups);
                     let result = tokio::time::timeout(limit, proposing).await.unwrap_or(Err(Rejected::Unknown));
                     let _ = answers.send(Ok(forward::answer_to_proto(request.id, result))).await;
                 });

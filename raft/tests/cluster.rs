@@ -26,6 +26,26 @@ fn three_nodes_found_a_cluster_and_replicate() {
     });
 }
 
+#[test]
+fn a_write_without_lookups_is_refused_beside_sealed_samples_and_leaves_nothing() {
+    support::run(async {
+        let cluster = Cluster::found(21_150, 3, settings()).await;
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        let write = async |node, tag| cluster.node(node).write_without_lookups(0, support::batch(tag), deadline).await;
+        cluster.write(1, "stored", 1).await;
+        for node in 1..=3 {
+            assert_eq!(write(node, "stored 0").await.unwrap().outcome.duplicates, 1);
+        }
+        cluster.assert_everywhere(1).await;
+        cluster.seal().await;
+        for node in 1..=3 {
+            assert!(matches!(write(node, "late").await, Err(raft::WriteError::NeedsLookups)), "node {node}");
+        }
+        cluster.assert_everywhere(1).await;
+        cluster.stop().await;
+    });
+}
+
 /// An idle leader has only its heartbeats to know that a majority is there, and without one it accepts no writes.
 #[test]
 fn nodes_serve_when_a_round_trip_is_longer_than_the_heartbeat_interval() {

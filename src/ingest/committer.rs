@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raft::{Node, Written};
+use raft::{Node, WriteError, Written};
 use storage::PartOutcome;
 use storage::batch::ConflictPolicy;
 use storage::labels::ShardId;
 
-use crate::clock;
 use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
 use crate::ingest::dry_run::{DryRuns, Part, first_part_elsewhere};
@@ -26,8 +25,6 @@ use crate::system::mutex::Mutex;
 
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
-/// Senders that keep up have no samples of this age.
-const OLD_SAMPLE_MS: i64 = 120_000;
 
 const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
 
@@ -119,10 +116,9 @@ impl Committer {
         commit: &Commit<'_>,
     ) -> Result<(PartOutcome, Option<ShardEntry>), WriteFailure> {
         let (mut total, mut last) = (PartOutcome::default(), None);
-        let wants_dry_run = batches.first().is_some_and(|batch| self.wants_dry_run(batch.shard, routed));
         for batch in batches {
             let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, wants_dry_run, commit).await?;
+            let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
             if outcome.unknown_series == 0 {
                 merge(&mut total, outcome);
                 last = Some(ShardEntry { shard, entry });
@@ -130,7 +126,7 @@ impl Committer {
             }
             let mut again = PartOutcome::default();
             for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, wants_dry_run, commit).await?;
+                let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -144,29 +140,31 @@ impl Committer {
     }
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
-    async fn commit_batch(&self, batch: ShardBatch, wants_dry_run: bool, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         let mut outcome = PartOutcome::default();
+        // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
+        let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         loop {
-            let is_measured = wants_dry_run || queue.was_slow();
-            let Part { payload: part, is_slow, rest } = match is_measured {
+            let Part { payload: part, is_slow, rest } = match has_dry_run {
                 true => self.first_part(shard, payload, commit.client.id()).await?,
                 false => Part { payload, is_slow: false, rest: None },
             };
             let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
-            if !is_measured && queue.was_slow() {
-                // A commit was slow while this batch waited, so it needs a dry run after all.
-                payload = part;
-                continue;
-            }
             // On retry, new series are rejected and reported, and existing ones are stored.
             if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
                 return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
             }
+            let written = match has_dry_run {
+                true => self.node.write(shard, part.clone(), turn.deadline).await,
+                false => self.node.write_without_lookups(shard, part.clone(), turn.deadline).await,
+            };
+            if matches!(written, Err(WriteError::NeedsLookups)) {
+                (payload, has_dry_run) = (part, true);
+                continue;
+            }
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
-            let (begun, written) = (Instant::now(), self.node.write(shard, part, turn.deadline).await);
-            queue.record_duration(begun.elapsed());
             let written = written.map_err(unavailable)?;
             queue.committed(turn);
             merge(&mut outcome, written.outcome);
@@ -176,13 +174,6 @@ impl Committer {
                 None => return Err(unaccounted(shard, &outcome)),
             }
         }
-    }
-
-    /// A dry run on another node adds a third to the cost of a usual write. So that needs a sign of slow lookups: an old sample in the
-    /// request, or [`ShardQueue::was_slow`].
-    fn wants_dry_run(&self, shard: ShardId, routed: &Routed) -> bool {
-        let old_ms = clock::now_ms() - OLD_SAMPLE_MS;
-        self.node.replica_for_estimates(shard).is_some() || routed.columns().timestamps.iter().any(|time_ms| *time_ms < old_ms)
     }
 
     /// The dry run of a batch, on this node if it has a replica.

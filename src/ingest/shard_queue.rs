@@ -20,9 +20,6 @@ const LARGE_BATCHES_MAX: usize = 2;
 /// While a client's small batches in a shard's log have this weight, its further ones queue like large ones.
 /// See `ShardBatch::weight`.
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
-/// See [`ShardQueue::was_slow`].
-const SLOW_COMMIT: Duration = Duration::from_millis(250);
-const SLOW_REMEMBERED: Duration = Duration::from_secs(600);
 
 /// One per shard.
 pub struct ShardQueue {
@@ -31,8 +28,6 @@ pub struct ShardQueue {
     timeout: Duration,
     /// When a queued batch was last committed. Others do not count: while seals are behind, only small ones are committed.
     committed: Mutex<Option<Instant>>,
-    /// When a slow commit last ended.
-    slow: Mutex<Option<Instant>>,
     /// The number and weight of each client's batches that did not queue.
     unqueued: Mutex<HashMap<Client, (usize, u64)>>,
 }
@@ -64,8 +59,8 @@ impl Drop for Unqueued<'_> {
 
 impl ShardQueue {
     pub fn new(timeout: Duration) -> ShardQueue {
-        let (committed, slow, unqueued) = Default::default();
-        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, slow, unqueued }
+        let (committed, unqueued) = Default::default();
+        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued }
     }
 
     /// `None` if the client has too much weight under way. The node's own writes have other bounds.
@@ -94,18 +89,6 @@ impl ShardQueue {
                 Err(_) => return None,
             }
         }
-    }
-
-    /// Records how long a commit took, whether or not it succeeded.
-    pub fn record_duration(&self, took: Duration) {
-        if took > SLOW_COMMIT {
-            *self.slow.lock() = Some(Instant::now());
-        }
-    }
-
-    /// Whether a recent commit was slow.
-    pub fn was_slow(&self) -> bool {
-        self.slow.lock().is_some_and(|at| at.elapsed() < SLOW_REMEMBERED)
     }
 
     /// Ends the turn of a batch that was committed.
@@ -177,15 +160,5 @@ mod tests {
         let large = join_all((0..64).map(|_| write(&queue, &[LARGE], 100 * TIMEOUT)));
         let (large, small) = tokio::join!(large, write(&queue, &[SMALL], TIMEOUT / 2));
         assert_eq!((large, small, start.elapsed().as_secs()), (vec![false; 64], true, TIMEOUT.as_secs()));
-    }
-
-    #[test]
-    fn quick_commits_do_not_make_up_for_a_slow_one() {
-        let queue = ShardQueue::new(Duration::ZERO);
-        let after = |millis| {
-            queue.record_duration(Duration::from_millis(millis));
-            queue.was_slow()
-        };
-        assert_eq!([10, 1000, 10].map(after), [false, true, true]);
     }
 }

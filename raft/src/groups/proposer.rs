@@ -47,6 +47,8 @@ pub enum Rejected {
     DiskFull,
     /// The payload cannot be read.
     Refused(String),
+    /// The sender asked for a write without lookups, and this one may need some; nothing was appended.
+    NeedsLookups,
 }
 
 type ProposalAnswer = Result<Applied, Rejected>;

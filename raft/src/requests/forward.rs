@@ -32,7 +32,14 @@ impl Forwarder {
     }
 
     /// Asks `node` to propose. A broken stream is [`Rejected::Unknown`]. The caller may stop waiting at any time.
-    pub async fn propose(&self, node: NodeId, group: GroupId, proposal: Proposal, remaining: Duration) -> Result<Applied, Rejected> {
+    pub async fn propose(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        proposal: Proposal,
+        without_lookups: bool,
+        remaining: Duration,
+    ) -> Result<Applied, Rejected> {
         let peers = Arc::clone(&self.peers);
         let stream = self.streams.to(node, self.peers.address(node), |requests| async move {
             peer_client(&peers, node, Lane::Forwarding)?.propose(requests).await
@@ -40,7 +47,7 @@ impl Forwarder {
         let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
         let batch_id = Some(convert::batch_id_to_proto(&proposal.batch_id));
         let payload = proposal.payload;
-        let answer = stream.call(|id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id }).await;
+        let answer = stream.call(|id| wire::ProposeRequest { id, group, deadline_ms, payload, batch_id, without_lookups }).await;
         answer.map_err(|_| Rejected::Unknown).and_then(answer_from_proto)
     }
 }
@@ -66,6 +73,7 @@ pub fn answer_to_proto(id: u64, answer: Result<Applied, Rejected>) -> wire::Prop
             message.forgotten_start = session;
         }
         Err(Rejected::DiskFull) => message.set_outcome(wire::ProposeOutcome::DiskFull),
+        Err(Rejected::NeedsLookups) => message.set_outcome(wire::ProposeOutcome::NeedsLookups),
         Err(Rejected::NoGroup) => message.set_outcome(wire::ProposeOutcome::NoGroup),
         Err(Rejected::Refused(reason)) => {
             message.set_outcome(wire::ProposeOutcome::Refused);
@@ -90,6 +98,7 @@ fn answer_from_proto(answer: wire::ProposeAnswer) -> Result<Applied, Rejected> {
         wire::ProposeOutcome::Refused => Err(Rejected::Refused(answer.problem)),
         wire::ProposeOutcome::Forgotten => Err(Rejected::Forgotten(Forgotten { session: answer.forgotten_start })),
         wire::ProposeOutcome::DiskFull => Err(Rejected::DiskFull),
+        wire::ProposeOutcome::NeedsLookups => Err(Rejected::NeedsLookups),
         wire::ProposeOutcome::Unknown => Err(Rejected::Unknown),
     }
 }

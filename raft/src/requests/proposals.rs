@@ -19,12 +19,13 @@ use crate::groups::group::Common;
 use crate::groups::open_groups::OpenGroups;
 use crate::groups::proposer::{Proposal, Rejected};
 use crate::identity;
-use crate::meta::MetaCommand;
+use crate::meta::{MetaAnswer, MetaCommand};
 use crate::rate_limited_log::RateLimitedLog;
 use crate::requests::forward::Forwarder;
 use crate::requests::leaders::Leaders;
+use crate::runtime;
 use crate::space::Space;
-use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, ShardId, group_name, group_of, shard_of};
+use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Proposed, ShardId, Written, group_name, group_of, shard_of};
 
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
@@ -53,8 +54,16 @@ impl Proposals {
         Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings: RateLimitedLog::default(), closing }
     }
 
-    /// Proposes on this node, without forwarding.
-    pub async fn propose_here(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
+    /// Proposes on this node, without forwarding. For `without_lookups` see [`Self::write`].
+    pub async fn propose_here(&self, group: GroupId, proposal: Proposal, without_lookups: bool) -> Result<Applied, Rejected> {
+        // First, because the sender does not ask again in a retry.
+        if without_lookups && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) {
+            let payload = proposal.payload.clone();
+            // It can wait for `apply`, and this thread may carry heartbeats.
+            if runtime::blocking(move || replica.reader().needs_lookups(&payload)).await.unwrap_or(true) {
+                return Err(Rejected::NeedsLookups);
+            }
+        }
         // A malformed payload must not enter the log, where every replica would have to handle it.
         let grows = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
@@ -73,7 +82,7 @@ impl Proposals {
 
     /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.
     pub async fn propose_as_leader(&self, group: GroupId, payload: Bytes) -> Result<Applied, Rejected> {
-        self.propose_here(group, Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload }).await
+        self.propose_here(group, Proposal { batch_id: self.batch_ids.next(self.common.node, group), payload }, false).await
     }
 
     async fn wait_for_seal(&self, group: GroupId) {
@@ -91,8 +100,37 @@ impl Proposals {
 
     /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.
     pub async fn propose(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
+        self.propose_with_quorum(group, payload, false, deadline).await
+    }
+
+    /// [`Self::propose`] for a batch. If `without_lookups`, the first node that is asked refuses one that may read stored samples.
+    /// A retry is never refused: the first attempt may have been appended, and the caller would write the samples again under a new id.
+    pub async fn write(&self, shard: ShardId, payload: Bytes, without_lookups: bool, deadline: Instant) -> Result<Written, WriteError> {
+        let Applied { proposed, entry } = self.propose_with_quorum(group_of(shard), payload, without_lookups, deadline).await?;
+        match proposed {
+            Proposed::Written(outcome) => Ok(Written { outcome, entry }),
+            Proposed::Meta(_) => Err(WriteError::UnreadableAnswer { what: format!("shard {shard}") }),
+        }
+    }
+
+    /// [`Self::propose`] for a command of the meta group.
+    pub async fn meta_write(&self, command: &MetaCommand, deadline: Instant) -> Result<MetaAnswer, WriteError> {
+        let unreadable = || WriteError::UnreadableAnswer { what: "the meta group".into() };
+        match self.propose(META_GROUP, command.encode().into(), deadline).await?.proposed {
+            Proposed::Meta(bytes) => MetaAnswer::decode(&bytes).map_err(|_| unreadable()),
+            Proposed::Written(_) => Err(unreadable()),
+        }
+    }
+
+    async fn propose_with_quorum(
+        &self,
+        group: GroupId,
+        payload: Bytes,
+        without_lookups: bool,
+        deadline: Instant,
+    ) -> Result<Applied, WriteError> {
         tokio::select! {
-            proposed = self.propose_until(group, payload, deadline) => proposed,
+            proposed = self.propose_until(group, payload, without_lookups, deadline) => proposed,
             error = self.quorum_lost(group) => Err(error),
         }
     }
@@ -103,7 +141,13 @@ impl Proposals {
         self.no_quorum(group)
     }
 
-    async fn propose_until(&self, group: GroupId, payload: Bytes, deadline: Instant) -> Result<Applied, WriteError> {
+    async fn propose_until(
+        &self,
+        group: GroupId,
+        payload: Bytes,
+        mut without_lookups: bool,
+        deadline: Instant,
+    ) -> Result<Applied, WriteError> {
         // A large batch waits for a local seal before it takes from the budget, which all groups share.
         while payload.len() > SMALL_BATCH_BYTES && self.is_seal_behind(group, payload.len()) {
             tokio::time::timeout_at(deadline, self.wait_for_seal(group)).await.map_err(|_| WriteError::Overloaded)?;
@@ -125,10 +169,12 @@ impl Proposals {
                 Some(leader) => Some(leader),
                 None => tokio::time::timeout_at(deadline, self.leaders.find(group)).await.ok().flatten(),
             };
-            let attempt = self.attempt(group, proposal.clone(), target, deadline);
+            let attempt = self.attempt(group, proposal.clone(), without_lookups, target, deadline);
+            without_lookups &= target.is_none();
             match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(applied)) => return Ok(applied),
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
+                Ok(Err(Rejected::NeedsLookups)) => return Err(WriteError::NeedsLookups),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
                     self.raise_session_id(forgotten).await;
                     return Err(WriteError::Forgotten { what: group_name(group) });
@@ -163,18 +209,26 @@ impl Proposals {
     }
 
     /// Asks one node to propose, until it has answered or another one leads.
-    async fn attempt(&self, group: GroupId, proposal: Proposal, target: Option<NodeId>, deadline: Instant) -> Result<Applied, Rejected> {
+    async fn attempt(
+        &self,
+        group: GroupId,
+        proposal: Proposal,
+        without_lookups: bool,
+        target: Option<NodeId>,
+        deadline: Instant,
+    ) -> Result<Applied, Rejected> {
         let target = target.ok_or(Rejected::NotLeader(None))?;
         if target == self.common.node {
-            return self.propose_here(group, proposal).await;
+            return self.propose_here(group, proposal, without_lookups).await;
         }
         let remaining = deadline.saturating_duration_since(Instant::now());
         let answer = tokio::select! {
-            answer = self.forwarder.propose(target, group, proposal, remaining) => answer,
+            answer = self.forwarder.propose(target, group, proposal, without_lookups, remaining) => answer,
             () = self.leaders.another_leads(group, target) => Err(Rejected::Unknown),
         };
         match answer {
             Ok(_) => self.leaders.remember(group, target),
+            Err(Rejected::NeedsLookups) => {}
             Err(_) => self.leaders.forget(group, target),
         }
         answer

@@ -358,7 +358,7 @@ async fn released(running: Running) {
 }
 
 /// One sample of a series named by `tag`.
-fn batch(tag: &str) -> Bytes {
+pub fn batch(tag: &str) -> Bytes {
     let mut canonical = Vec::new();
     labels::canonicalize(&mut vec![("__name__", "m"), ("tag", tag)], &mut canonical).unwrap();
     let mut builder = BatchBuilder::new(ConflictPolicy::LastWriteWins);
