@@ -62,14 +62,16 @@ impl TargetGroup {
                     group.targets = addresses.iter().map(address).collect::<Result<_, _>>()?;
                 }
                 "labels" => {
+                    let mut pairs = Vec::new();
                     for (name, value) in value.entries().ok_or_else(|| value.error("labels must be name: value lines"))? {
                         let text = if value.is_null() { Some("") } else { value.as_text() };
                         let text = text.ok_or_else(|| value.error(format!("the label {} must be a text", name.name)))?;
                         if name.name.is_empty() {
                             return Err(value.error("a label needs a name"));
                         }
-                        group.labels.put(&name.name, text);
+                        pairs.push((name.name.as_str(), text));
                     }
+                    group.labels.extend(pairs);
                 }
                 other => {
                     let message = format!("the field {other:?} is unknown here; a group has targets and labels");

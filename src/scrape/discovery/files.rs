@@ -2,7 +2,9 @@
 //! Kubernetes volumes) and changes on network file systems.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -75,20 +77,29 @@ fn discover(config: &FileSd, budget: DiscoveryBudget, before: &[TargetGroup], kn
 }
 
 fn refresh_file(path: &Path, refresh_interval: Duration, budget: DiscoveryBudget, known: &mut KnownFiles) -> Result<(), String> {
-    let wrong = |error: std::io::Error| format!("{}: {error}", path.display());
+    let wrong = |error: io::Error| format!("{}: {error}", path.display());
     let found = std::fs::metadata(path).map_err(wrong)?;
+    if !found.is_file() {
+        return Err(format!("{}: a list of targets must be a regular file", path.display()));
+    }
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
     if known.get(path).is_some_and(|file| file.stamp == stamp && file.read_at.elapsed() < refresh_interval) {
         return Ok(());
     }
-    if found.size() > budget.answer_bytes_max() as u64 {
-        return Err(format!("{}: a list of targets may have a quarter of scraping.discovery_bytes_max; split it", path.display()));
-    }
-    let text = std::fs::read(path).and_then(yaml::decode).map_err(wrong)?;
+    let text = read_at_most(path, budget.answer_bytes_max()).and_then(yaml::decode).map_err(wrong)?;
     let groups = target_list::read_file(&path.to_string_lossy(), &text, budget).map_err(|error| error.to_string())?;
     let bytes = groups.iter().map(TargetGroup::expanded_bytes).sum();
     known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups, bytes });
     Ok(())
+}
+
+/// The path may have become a pipe or a device since it was checked, and the size of a file can be wrong.
+fn read_at_most(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?, Vec::new());
+    if file.metadata()?.size() > bytes_max as u64 || file.take(bytes_max as u64 + 1).read_to_end(&mut bytes)? > bytes_max {
+        return Err(io::Error::other("a list of targets may have a quarter of scraping.discovery_bytes_max; split it"));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -153,5 +164,12 @@ mod tests {
             let (targets, errors) = refreshed(file(pattern), &mut leader);
             assert!(targets == [1] && !errors.is_empty(), "{pattern} {failing}: {targets:?} {errors:?}");
         }
+    }
+
+    #[test]
+    fn neither_a_device_nor_more_than_the_limit_is_read() {
+        let errors = refreshed("/dev/null".into(), &mut section(Some(Default::default()))).1;
+        assert!(errors.concat().contains("regular file"), "{errors:?}");
+        assert_eq!([10, 1 << 20].map(|bytes_max| read_at_most(Path::new("/proc/version"), bytes_max).is_ok()), [false, true]);
     }
 }

@@ -365,6 +365,20 @@ fn the_objects_of_a_cluster_are_charged_while_they_are_kept() {
 }
 
 #[test]
+fn the_objects_of_one_namespace_leave_room_for_those_of_another() {
+    let large = POD.replace("shop", "heavy").replace(r#""uid": "u""#, &format!(r#""x": [{}0]"#, "{},".repeat(200)));
+    let pods = Vec::from_iter((0..100).map(|number| large.replace("cart-7f", &number.to_string())).chain([POD.to_owned()]));
+    let [mut listed, mut watched] = [(); 2].map(|()| Cluster::new(DiscoveryBudget::new(4 << 20)));
+    listed.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
+    for pod in pods.iter().chain(&pods) {
+        watched.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {pod}}}"#).as_bytes()).unwrap();
+    }
+    let (found, skipped) = found_and_skipped(&listed, KubernetesRole::Pod, ample());
+    assert!(found.contains(&"pod/shop/cart-7f".to_owned()) && (70..90).contains(&skipped.len()), "{found:?}");
+    assert_eq!(found_and_skipped(&watched, KubernetesRole::Pod, ample()), (found, skipped));
+}
+
+#[test]
 fn ordinary_pods_fit_in_large_numbers() {
     // A hundredth of 50,000 pods with three targets each in a hundredth of the default budget.
     let managed = format!(r#""managedFields": [{}{{}}]"#, r#"{"f:a": {}},"#.repeat(100));

@@ -14,6 +14,9 @@ pub const PREFIX: &str = "__meta_kubernetes_";
 /// No namespace has a longer name.
 const NAME_BYTES_MAX: usize = 253;
 
+/// The objects of a namespace may take this multiple of the memory that remains free.
+const NAMESPACE_MULTIPLE: usize = 3;
+
 /// Kinds of objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -86,7 +89,7 @@ const UNUSED_FIELDS: [&str; 15] = [
 pub struct Cluster {
     objects: BTreeMap<(Kind, String), Object>,
     /// The memory that the objects take, and its limit.
-    bytes: usize,
+    usage: Usage,
     budget: DiscoveryBudget,
     /// The sum of the sizes of the objects that [`Self::get`] has returned. Reading them takes time, also where no label results.
     pub(super) joined_bytes: Cell<usize>,
@@ -96,21 +99,68 @@ pub struct Cluster {
 struct Object {
     value: Value,
     bytes: usize,
-    /// It was too large to parse, so only its name is known.
+    /// It was too large, by itself or for its namespace, so only its name is known.
     is_skipped: bool,
 }
 
 impl Object {
     fn read(text: &[u8], budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
-        let is_skipped = budget.for_one_object().check_json(text).is_err();
-        let mut value = if is_skipped {
-            let field = |name| raw_text(text, &["metadata", name]);
-            json!({"metadata": {"name": field("name"), "namespace": field("namespace"), "resourceVersion": field("resourceVersion")}})
-        } else {
-            parse(text, "an object")?
-        };
+        if budget.for_one_object().check_json(text).is_err() {
+            return Ok(Object::skipped(|name| raw_text(text, &["metadata", name])));
+        }
+        Ok(Object::new(parse(text, "an object")?, false))
+    }
+
+    fn skipped(field: impl Fn(&str) -> String) -> Object {
+        let metadata = json!({"name": field("name"), "namespace": field("namespace"), "resourceVersion": field("resourceVersion")});
+        Object::new(json!({"metadata": metadata}), true)
+    }
+
+    fn new(mut value: Value, is_skipped: bool) -> Object {
         drop_unused(&mut value);
-        Ok(Object { bytes: size_of::<((Kind, String), Object)>() + key(&value).len() + value_bytes(&value), value, is_skipped })
+        Object { bytes: size_of::<((Kind, String), Object)>() + key(&value).len() + value_bytes(&value), value, is_skipped }
+    }
+
+    fn metadata(&self, name: &str) -> &str {
+        self.value["metadata"][name].as_str().unwrap_or_default()
+    }
+}
+
+/// The memory of objects, in all and by namespace.
+#[derive(Clone, Debug, Default)]
+struct Usage {
+    bytes: usize,
+    by_namespace: HashMap<String, usize>,
+}
+
+impl Usage {
+    fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Usage {
+        let mut usage = Usage::default();
+        objects.for_each(|object| usage.add(object));
+        usage
+    }
+
+    /// The object as it may be kept in place of `replaced_bytes`: skipped, if its namespace would leave too little to the others.
+    fn fit(&self, mut object: Object, replaced_bytes: usize, budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
+        let of_namespace = self.by_namespace.get(object.metadata("namespace")).unwrap_or(&0) + object.bytes;
+        let budget = budget.without(self.bytes - replaced_bytes);
+        if object.bytes > replaced_bytes && !budget.fits(object.bytes + of_namespace / NAMESPACE_MULTIPLE) {
+            object = Object::skipped(|name| object.metadata(name).to_owned());
+        }
+        budget.check_bytes(object.bytes).map(|()| object)
+    }
+
+    fn add(&mut self, object: &Object) {
+        self.bytes += object.bytes;
+        *self.by_namespace.entry(object.metadata("namespace").to_owned()).or_default() += object.bytes;
+    }
+
+    fn remove(&mut self, object: &Object) {
+        self.bytes -= object.bytes;
+        match self.by_namespace.get_mut(object.metadata("namespace")) {
+            Some(bytes) if *bytes > object.bytes => *bytes -= object.bytes,
+            _ => drop(self.by_namespace.remove(object.metadata("namespace"))),
+        }
     }
 }
 
@@ -154,7 +204,7 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 impl Cluster {
     /// The objects must fit into `budget`.
     pub fn new(budget: DiscoveryBudget) -> Cluster {
-        Cluster { objects: BTreeMap::new(), bytes: 0, budget, joined_bytes: Cell::new(0) }
+        Cluster { objects: BTreeMap::new(), usage: Usage::default(), budget, joined_bytes: Cell::new(0) }
     }
 
     /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
@@ -167,17 +217,16 @@ impl Cluster {
         let is_covered =
             |key: &str| namespace.is_none_or(|namespace| key.split_once('/').is_some_and(|(key_namespace, _)| key_namespace == namespace));
         let stays = |(other, key): &(Kind, String)| *other != kind || !is_covered(key);
-        let mut bytes: usize = self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object.bytes).sum();
+        let mut usage = Usage::of(self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object));
         let mut listed = Vec::new();
         for item in items {
-            let object = Object::read(item, self.budget)?;
-            bytes += object.bytes;
-            self.budget.check_bytes(bytes)?;
+            let object = usage.fit(Object::read(item, self.budget)?, 0, self.budget)?;
+            usage.add(&object);
             listed.push(((kind, key(&object.value)), object));
         }
         self.objects.retain(|place, _| stays(place));
         self.objects.extend(listed);
-        self.bytes = self.objects.values().map(|object| object.bytes).sum();
+        self.usage = Usage::of(self.objects.values());
         Ok(raw_text(body, &["metadata", "resourceVersion"]))
     }
 
@@ -187,17 +236,15 @@ impl Cluster {
         let object = Object::read(object, self.budget)?;
         let (key, version) = (key(&object.value), text(&object.value, "/metadata/resourceVersion"));
         let place = (kind, key.clone());
-        let others_bytes = self.bytes - self.objects.get(&place).map_or(0, |old| old.bytes);
         let change = match raw_text(line, &["type"]).as_str() {
             "ADDED" | "MODIFIED" => {
-                self.budget.check_bytes(others_bytes + object.bytes)?;
-                self.bytes = others_bytes + object.bytes;
-                self.objects.insert(place, object);
+                let object = self.usage.fit(object, self.objects.get(&place).map_or(0, |old| old.bytes), self.budget)?;
+                self.usage.add(&object);
+                self.objects.insert(place, object).iter().for_each(|old| self.usage.remove(old));
                 Change::Changed(key)
             }
             "DELETED" => {
-                self.bytes = others_bytes;
-                self.objects.remove(&place);
+                self.objects.remove(&place).iter().for_each(|old| self.usage.remove(old));
                 Change::Deleted(key)
             }
             "BOOKMARK" => Change::Bookmark,
@@ -214,7 +261,7 @@ impl Cluster {
         Some(&object.value)
     }
 
-    /// The objects that were too large to parse.
+    /// The objects that were too large.
     pub(super) fn skipped(&self) -> impl Iterator<Item = &(Kind, String)> {
         self.objects.iter().filter(|(_, object)| object.is_skipped).map(|(place, _)| place)
     }

@@ -3,7 +3,7 @@
 use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, sanitized, text, texts};
+use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text, texts};
 use crate::target_group::ADDRESS;
 
 use super::cluster::{Cluster, Kind, PREFIX, namespaced, object_labels};
@@ -76,8 +76,6 @@ fn endpoint_labels(endpoint: &Value, port: &Value) -> MetaLabels<'static> {
     meta.set_all(port, &of_port);
     meta.set_all(endpoint, &of_endpoint);
     meta.set_map("endpointslice_endpoint_topology_", endpoint, "/deprecatedTopology");
-    for (name, _) in texts(endpoint, "/deprecatedTopology") {
-        meta.set(&format!("endpointslice_endpoint_topology_present_{}", sanitized(name)), "true");
-    }
+    meta.set_keys("endpointslice_endpoint_topology_present_", texts(endpoint, "/deprecatedTopology").map(|(name, _)| (name, "true")));
     meta
 }

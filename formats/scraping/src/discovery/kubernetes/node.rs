@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::labels::LabelSet;
 use serde_json::Value;
 
-use crate::discovery::json::{MetaLabels, address, list, sanitized, text};
+use crate::discovery::json::{MetaLabels, address, list, text};
 use crate::target_group::ADDRESS;
 
 use super::cluster::{PREFIX, object_labels};
@@ -16,10 +16,9 @@ const ADDRESS_TYPES: [&str; 6] = ["InternalIP", "InternalDNS", "ExternalIP", "Ex
 pub fn node_labels(node: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("node_provider_id", text(node, "/spec/providerID"));
-    for condition in list(node, "/status/conditions") {
-        let name = format!("node_condition_{}", sanitized(&text(condition, "/type").to_lowercase()));
-        meta.set(&name, text(condition, "/status").to_lowercase());
-    }
+    let lowercase = |condition| ["/type", "/status"].map(|field| text(condition, field).to_lowercase());
+    let conditions = Vec::from_iter(list(node, "/status/conditions").iter().map(lowercase));
+    meta.set_keys("node_condition_", conditions.iter().map(|[kind, status]| (kind.as_str(), status.as_str())));
     object_labels(&mut meta, node, "node");
     meta.labels
 }
@@ -30,9 +29,7 @@ pub fn targets(node: &Value) -> Vec<LabelSet> {
     let by_type: BTreeMap<String, String> = addresses.map(|address| (text(address, "/type"), text(address, "/address"))).collect();
     let Some(host) = ADDRESS_TYPES.into_iter().find_map(|kind| by_type.get(kind)) else { return Vec::new() };
     let mut meta = MetaLabels::new(PREFIX);
-    for (kind, address) in &by_type {
-        meta.set(&format!("node_address_{}", sanitized(kind)), address);
-    }
+    meta.set_keys("node_address_", by_type.iter().map(|(kind, address)| (kind.as_str(), address.as_str())));
     let port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64).unwrap_or_default();
     meta.labels.set(ADDRESS, address(host, port));
     meta.labels.set("instance", text(node, "/metadata/name"));
