@@ -224,8 +224,8 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let (engine, log_db) = disk::open(&settings, files, trust.node.as_ref()).await?;
     let metrics = Arc::new(SelfMetrics::default());
     let series_limits = Arc::new(SeriesLimits::new(settings.ingest.series_limits.clone()));
-    let series_bytes_max = series_limits.bytes_max();
-    let dry_runs = DryRuns::new(runtimes.raft.handle().clone());
+    let (series_bytes_max, for_writes) = (series_limits.bytes_max(), runtimes.raft.handle().clone());
+    let dry_runs = DryRuns::new(for_writes.clone());
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), dry_runs.clone(), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;
     let alerting_service = AlertingService::new(Handle::current());
@@ -245,15 +245,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let retention = Retention { longest: settings.storage.retention, by_selector: settings.storage.retention_by_selector.clone() };
     let router =
         Router::new(Arc::clone(&node), peers.clone(), settings.ingest.clone(), Arc::clone(&series_limits), retention, Arc::clone(&metrics));
-    let writer = Arc::new(Writer::new(
-        Arc::clone(&node),
-        router,
-        series_limits,
-        &settings.ingest,
-        refusals,
-        dry_runs,
-        runtimes.raft.handle().clone(),
-    ));
+    let writer = Arc::new(Writer::new(Arc::clone(&node), router, series_limits, &settings.ingest, refusals, dry_runs, for_writes));
     let scraper = Scraper::new(Arc::clone(&node), Arc::clone(&writer), &settings.scraping, series_bytes_max);
     scrape_service.attach(Arc::clone(&scraper));
     // Reported early: nothing below blocks, so scraping and rule evaluation are about to start.
