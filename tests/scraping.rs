@@ -161,7 +161,7 @@ pub async fn active_targets(client: &Client) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Waits until three nodes have targets, and returns the node of each target.
-async fn wait_three_scrapers(cluster: &Cluster) -> anyhow::Result<Vec<u64>> {
+pub async fn wait_three_scrapers(cluster: &Cluster) -> anyhow::Result<Vec<u64>> {
     let owners = wait::until("three nodes that scrape", BEGIN_LIMIT, || async {
         let active = active_targets(&cluster.client(1)).await.map_err(|error| error.to_string())?;
         let owners: Vec<u64> = active.iter().filter_map(|target| target["scraper"].as_u64()).collect();

@@ -3,12 +3,21 @@
 //! Each sender has a [`Share`], and holds bytes through [`Lease`]s. Nothing blocks. Two rules keep room for the others:
 //! - a sender may hold three times the bytes that remain free, so a single sender gets at most three quarters of the budget;
 //! - the last eighth is for senders that hold little.
+//!
+//! Senders can form a group ([`Share::member`]), which gets about five sixths of the budget, however many they are.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A lease up to this size only has to fit into the budget, so that a sender over its share can still report that.
 const REPORT_BYTES: usize = 4 << 10;
+
+/// A sender may hold this multiple of the free bytes.
+const MULTIPLE: usize = 3;
+/// The same for a group. The steps keep room for its lighter members, and the last one still leaves more than an eighth to other groups.
+const GROUP_MULTIPLE_FOR_LARGE: usize = 4;
+const GROUP_MULTIPLE_FOR_SMALL: usize = 5;
+const GROUP_MULTIPLE_FOR_REPORTS: usize = 6;
 
 /// One for each kind of sender on a node.
 #[derive(Debug)]
@@ -23,6 +32,7 @@ pub struct FairBudget {
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<FairBudget>,
+    group: Option<Arc<Share>>,
     used: AtomicUsize,
 }
 
@@ -57,7 +67,7 @@ impl FairBudget {
 
     /// Creates the share of one more sender.
     pub fn share(self: &Arc<Self>) -> Arc<Share> {
-        Arc::new(Share { budget: Arc::clone(self), used: AtomicUsize::new(0) })
+        Arc::new(Share { budget: Arc::clone(self), group: None, used: AtomicUsize::new(0) })
     }
 
     /// Bytes that all senders hold.
@@ -67,6 +77,15 @@ impl FairBudget {
 }
 
 impl Share {
+    /// Creates the share of a sender whose bytes also count for this one, its group. Groups do not nest.
+    pub fn member(self: &Arc<Self>) -> Arc<Share> {
+        Arc::new(Share { budget: Arc::clone(&self.budget), group: Some(Arc::clone(self)), used: AtomicUsize::new(0) })
+    }
+
+    fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {
+        std::iter::once(&self.used).chain(self.group.as_ref().map(|group| &group.used))
+    }
+
     /// An empty lease.
     pub fn lease(self: &Arc<Self>) -> Lease {
         Lease { share: Arc::clone(self), bytes: 0 }
@@ -78,14 +97,19 @@ impl Lease {
     pub fn grow(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         let FairBudget { bytes_max, setting, ref used } = *self.share.budget;
         let refusal = BudgetExceeded { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
+        let of_group = self.share.group.as_ref().map_or(0, |group| group.used.load(Ordering::Relaxed).saturating_add(bytes));
         let left_free = match self.bytes.saturating_add(bytes) <= REPORT_BYTES {
-            true => 0,
-            false if refusal.is_large() => (refusal.wanted / 3).max(bytes_max / 8),
-            false => refusal.wanted / 3,
+            true => of_group / GROUP_MULTIPLE_FOR_REPORTS,
+            false => (refusal.wanted / MULTIPLE).max(match refusal.is_large() {
+                true => (of_group / GROUP_MULTIPLE_FOR_LARGE).max(bytes_max / 8),
+                false => of_group / GROUP_MULTIPLE_FOR_SMALL,
+            }),
         };
         let grown = |used: usize| used.checked_add(bytes).filter(|used| used.saturating_add(left_free) <= bytes_max);
         used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).map_err(|_| refusal)?;
-        self.share.used.fetch_add(bytes, Ordering::Relaxed);
+        for used in self.share.counters() {
+            used.fetch_add(bytes, Ordering::Relaxed);
+        }
         self.bytes += bytes;
         Ok(())
     }
@@ -107,7 +131,9 @@ impl Lease {
 
     fn give_back(&mut self, bytes: usize) {
         self.share.budget.used.fetch_sub(bytes, Ordering::Relaxed);
-        self.share.used.fetch_sub(bytes, Ordering::Relaxed);
+        for used in self.share.counters() {
+            used.fetch_sub(bytes, Ordering::Relaxed);
+        }
         self.bytes -= bytes;
     }
 }
@@ -150,5 +176,19 @@ mod tests {
         assert!(budget.share().lease().grow(2 * MIB).is_err_and(|refusal| refusal.is_large()));
         held[0].resize(0).expect("fewer");
         assert!(budget.share().lease().grow(2 * MIB).is_ok());
+    }
+
+    #[test]
+    fn any_number_of_members_leave_room_for_lighter_ones_and_for_other_groups() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let (group, mut held) = (budget.share(), Vec::new());
+        for bytes in [192 * MIB, 2 * MIB, MIB / 2, 4000] {
+            let before = held.len();
+            held.extend(std::iter::repeat_with(|| group.member().lease()).map_while(|mut lease| lease.grow(bytes).ok().map(|()| lease)));
+            assert!(held.len() > before, "no room for {bytes} bytes");
+            assert!(budget.share().member().lease().grow(4 * MIB).is_ok(), "beside leases of {bytes} bytes");
+        }
+        held.clear();
+        assert!(group.member().lease().grow(192 * MIB).is_ok());
     }
 }

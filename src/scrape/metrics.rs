@@ -49,6 +49,7 @@ pub struct PoolStats {
     pub discovered: usize,
     /// Those that this node scrapes.
     pub owned: usize,
+    pub skipped: usize,
 }
 
 impl ScrapeMetrics {
@@ -97,10 +98,11 @@ impl ScrapeMetrics {
     fn write_pools(&self, page: &mut Page, pools: &[PoolStats]) {
         page.counter("prometheus_target_scrape_pools_total", "Jobs that were set up.", pools.len() as u64);
         type PoolGauge = (&'static str, &'static str, &'static str, fn(&PoolStats) -> usize);
-        let stats: [PoolGauge; 3] = [
+        let stats: [PoolGauge; 4] = [
             ("prometheus_target_scrape_pool_targets", "scrape_job", "Targets of a job in the whole cluster.", |pool| pool.targets),
             ("prometheus_sd_discovered_targets", "config", "Targets of a job before relabelling.", |pool| pool.discovered),
             ("tern_scrape_own_targets", "scrape_job", "Targets that this node scrapes.", |pool| pool.owned),
+            ("tern_scrape_skipped_targets", "scrape_job", "Targets for which this node has no memory.", |pool| pool.skipped),
         ];
         for (name, label, help, value_of) in stats {
             page.family(name, "gauge", help, pools.iter().map(|pool| (label_pair(label, &pool.job), value_of(pool) as f64)));
@@ -161,7 +163,7 @@ mod tests {
         metrics.began_after(Duration::from_secs(15), Duration::from_millis(15_003));
         metrics.discovery_failed("http");
         let mut page = Page::default();
-        let pool = PoolStats { job: "a\"b".to_owned(), targets: 3, discovered: 4, owned: 1 };
+        let pool = PoolStats { job: "a\"b".to_owned(), targets: 3, discovered: 4, owned: 1, skipped: 0 };
         metrics.write(&mut page, &[pool], 0);
         let text = page.into_text();
         for line in [

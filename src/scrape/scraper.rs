@@ -17,6 +17,7 @@ use super::configuration::files::{CONFIG, ScrapeFiles};
 use super::discovery::{Discoverer, Provider};
 use super::metrics::{PoolStats, ScrapeMetrics};
 use super::scrape_loop::outbox::Outbox;
+use super::scrape_loop::quota::Quotas;
 use super::scrape_loop::reachability::Reachability;
 use super::scrape_loop::target_loop::{LoopContext, Outcome};
 use super::sharing::cluster_targets::ClusterTargets;
@@ -32,10 +33,13 @@ use crate::fairness::FairBudget;
 use crate::ingest::writer::Writer;
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
+use crate::system::inline_pause::InlinePause;
 use crate::system::mutex::Mutex;
 
 /// A node stops adding targets to a metadata response once it has this size.
 pub(super) const METADATA_BYTES_MAX: usize = 16 << 20;
+/// The active targets of all jobs may take this multiple of `scraping.discovery_bytes_max`.
+const TARGETS_FACTOR: usize = 8;
 /// How often a starting node checks whether it knows the cluster's time.
 const TIME_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long changed pools wait for each other, so that a change usually takes effect at once.
@@ -50,6 +54,7 @@ pub struct Scraper {
     publisher: Publisher,
     cluster_targets: ClusterTargets,
     context: Arc<LoopContext>,
+    quotas: Arc<Quotas>,
     pools: ArcSwap<Pools>,
     owned_targets: Mutex<OwnTargets>,
     /// The version of the active configuration.
@@ -74,17 +79,20 @@ impl Scraper {
         let metrics = Arc::<ScrapeMetrics>::default();
         let budget = FairBudget::new(settings.bytes_in_flight_max, "scraping.bytes_in_flight_max");
         let outbox = Arc::new(Outbox::new(writer, Arc::clone(&budget), Arc::clone(&metrics)));
-        let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget));
+        let reachability = Arc::new(Reachability::new(Arc::clone(&node), budget.share()));
         let caches = FairBudget::new((series_bytes_max / 2).max(settings.bytes_in_flight_max), "half of ingest.series_bytes_max");
-        let (inline_pause, parsers) = Default::default();
-        let context = Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause, parsers, caches });
+        let context =
+            Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: InlinePause::default() });
+        let targets = FairBudget::new(settings.discovery_bytes_max.saturating_mul(TARGETS_FACTOR), "the memory for targets");
+        let quotas = Arc::new(Quotas::new(budget, caches, targets));
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,
             settings: settings.clone(),
             cluster_targets: ClusterTargets::default(),
             pools: ArcSwap::default(),
-            owned_targets: Mutex::new(OwnTargets::new(Arc::clone(&context))),
+            owned_targets: Mutex::new(OwnTargets::new(Arc::clone(&context), Arc::clone(&quotas))),
+            quotas,
             context,
             configuration: watch::Sender::default(),
             in_force: Mutex::default(),
@@ -121,7 +129,7 @@ impl Scraper {
     /// Reassigns the targets whenever one of the [`Inputs`] changes.
     async fn sync_targets(&self) {
         let mut meta = self.node.watch_meta();
-        let (mut known, mut updates) = (None, PoolUpdates::new(Arc::clone(&self.context.metrics)));
+        let (mut known, mut updates) = (None, PoolUpdates::new(Arc::clone(&self.quotas), Arc::clone(&self.context.metrics)));
         loop {
             self.follow_configuration().await;
             let configuration = self.configuration.borrow().0;
@@ -284,11 +292,13 @@ impl Scraper {
     pub fn write_metrics(&self, page: &mut Page) {
         let pools = self.pools();
         let owned_targets = self.owned_targets.lock();
+        let counts = owned_targets.counts();
         let stats = pools.iter().map(|(job, pool)| PoolStats {
             job: job.clone(),
             targets: pool.active.len(),
             discovered: pool.discovered_count(),
-            owned: owned_targets.count(job),
+            owned: counts.get(job.as_str()).copied().unwrap_or(0),
+            skipped: pool.skipped_count,
         });
         let stats: Vec<_> = stats.collect();
         drop(owned_targets);

@@ -1,6 +1,7 @@
 //! A light client is served beside heavy ones, also where a node needs another node's replica.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -8,9 +9,10 @@ use serde_json::json;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
 use tern_jepsen::wait;
+use tokio::io::AsyncWriteExt;
 
 use crate::rules::LIMIT;
-use crate::scraping::{self, Configuration};
+use crate::scraping::{self, Configuration, Target};
 use crate::support::*;
 
 const ONE_REPLICA: [&str; 2] = ["--cluster-replication-factor", "1"];
@@ -53,9 +55,7 @@ async fn a_change_overtakes_the_large_ones_of_another_client() -> TestResult {
 
 #[tokio::test]
 async fn targets_that_are_down_share_their_writes() -> TestResult {
-    let targets = Vec::from_iter((0..1000).map(|number| json!({"targets": ["127.0.0.1:1"], "labels": {"n": number.to_string()}})));
-    let jobs = json!([{"job_name": "down", "static_configs": targets}]);
-    let configuration = Configuration::new(&json!({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs}).to_string())?;
+    let configuration = Configuration::new(&json!({"scrape_configs": [job("down", "1s", "127.0.0.1:1", 1000)]}).to_string())?;
     let cluster = scraping::cluster(1, &configuration.path()).await?;
     let client = cluster.client(1);
     let count = || async {
@@ -66,6 +66,54 @@ async fn targets_that_are_down_share_their_writes() -> TestResult {
     let page = client.get("/metrics", &[]).await?.text();
     let writes: f64 = page.lines().find_map(|line| line.strip_prefix("tern_ingest_requests_total ")).unwrap_or_default().parse()?;
     assert!(writes < scrapes / 2.0, "{writes} writes for {scrapes} scrapes");
+    cluster.finish()
+}
+
+fn job(name: &str, interval: &str, address: &str, count: usize) -> serde_json::Value {
+    let targets = Vec::from_iter((0..count).map(|number| json!({"targets": [address], "labels": {"n": number.to_string()}})));
+    json!({"job_name": name, "scrape_interval": interval, "static_configs": targets})
+}
+
+#[tokio::test]
+async fn targets_that_stall_in_their_pages_leave_memory_to_another_job() -> TestResult {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let healthy = Target::start(|_, _| scraping::text(&series("m", 50, 1000))).await?;
+    let jobs = [job("stalling", "5s", &listener.local_addr()?.to_string(), 600), job("healthy", "1s", &healthy.address, 1)];
+    let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
+    let path = configuration.path().display().to_string();
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &path, "--scraping-bytes-in-flight-max", "16MiB"]).await?;
+    let beginning = format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n\r\n{}", "\n".repeat(50_000));
+    let mut open = VecDeque::new();
+    for _ in 0..1800 {
+        let (mut stream, _) = listener.accept().await?;
+        if stream.readable().await.is_ok() && stream.write_all(beginning.as_bytes()).await.is_ok() {
+            open.push_front(stream);
+            open.truncate(600);
+        }
+    }
+    let requests = healthy.requests.load(Ordering::Relaxed);
+    drop((healthy, open));
+    // The last one may have been under way.
+    scraping::expect_now(&cluster.client(1), &format!("max(count_over_time(m[1h])) >= bool {requests} - 1"), Some(1.0)).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_target_that_drops_some_connections_moves_no_targets() -> TestResult {
+    static IS_FLAKY: AtomicBool = AtomicBool::new(false);
+    let drops = |_, _: &str| if IS_FLAKY.load(Ordering::Relaxed) && rand::random() { Some(String::new()) } else { scraping::text("") };
+    let (flaky, healthy) = (Target::start(drops).await?, Target::start(scraping::good).await?);
+    let jobs = [job("flaky", "500ms", &flaky.address, 2), job("healthy", "2s", &healthy.address, 90)];
+    let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
+    let cluster = scraping::cluster(3, &configuration.path()).await?;
+    let owners = scraping::wait_three_scrapers(&cluster).await?;
+    wait::pace(Duration::from_secs(4)).await;
+    IS_FLAKY.store(true, Ordering::Relaxed);
+    for _ in 0..15 {
+        wait::pace(Duration::from_secs(1)).await;
+        let targets = scraping::active_targets(&cluster.client(1)).await?;
+        assert_eq!(Vec::from_iter(targets.iter().filter_map(|target| target["scraper"].as_u64())), owners);
+    }
     cluster.finish()
 }
 

@@ -33,7 +33,7 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
     let pools = app.scraper.pools();
     let cluster_health = if shows_active { Some(app.scraper.cluster_health().await) } else { None };
     let is_shown = move |(job, _): &(&String, &Arc<Pool>)| wanted.is_empty() || **job == wanted;
-    let values = pools.iter().filter(&is_shown).map(|(_, pool)| pool.active.len() + pool.dropped.len()).sum::<usize>() * TARGET_VALUES;
+    let values = pools.iter().filter(&is_shown).map(|(_, pool)| pool.active.len() + pool.dropped_count).sum::<usize>() * TARGET_VALUES;
     let write = move |out: &mut dyn Write| {
         let shown = || pools.iter().filter(&is_shown);
         let (app, health) = (&*app, cluster_health.as_ref());
@@ -41,7 +41,7 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
         out.write_all(b"{\"activeTargets\":")?;
         envelope::write_array(out, scraped.map_while(|(job, target)| Some(active(app, job, target, health?))))?;
         let dropped =
-            shown().filter(|_| shows_dropped).flat_map(|(job, pool)| pool.dropped.iter().map(move |labels| dropped_target(job, labels)));
+            shown().filter(|_| shows_dropped).flat_map(|(job, pool)| pool.dropped().map(move |labels| dropped_target(job, &labels)));
         out.write_all(b",\"droppedTargets\":")?;
         envelope::write_array(out, dropped)?;
         let counted = pools.iter().filter(|_| shows_dropped);

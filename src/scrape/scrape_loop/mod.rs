@@ -3,10 +3,12 @@
 pub mod keys;
 pub mod staging;
 mod left_out;
+mod parsers;
+pub mod quota;
 pub mod outbox;
 pub mod request;
 pub mod reachability;
 pub mod failure_log;
-mod parsers;
 mod cache;
+mod schedule;
 pub mod target_loop;

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
-use futures::future::OptionFuture;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use super::quota::{Quota, TIMESTAMPED_WRITES_MAX};
 use super::staging::{WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
 use crate::fairness::{Client, FairBudget, FairSemaphore, Lease};
@@ -31,8 +31,8 @@ use crate::system::mutex::Mutex;
 const BATCH_WINDOW: Duration = Duration::from_millis(400);
 /// The same after a failed scrape. Not zero, because thousands of targets can be down at once.
 const FAILURE_WINDOW: Duration = Duration::from_millis(10);
-/// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
-const TIMESTAMPED_WRITES_MAX: usize = 8;
+/// The memory of a task that holds one scrape while it waits.
+const TASK_BYTES: usize = 6 << 10;
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -42,13 +42,24 @@ const STOPPED: &str = "the node stopped before these samples were acknowledged";
 /// Conflicts further apart than this count as unrelated.
 const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
 
-/// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see [`Outbox::record_conflicts`].
-const SAMPLES: WriteRules =
-    WriteRules { conflicts: ConflictPolicy::Reject, reports_conflicts: false, may_be_ha_pair: false, has_linear_cost: false };
-/// If the target sets timestamps, a conflict is its own fault and is reported.
-const TIMESTAMPED: WriteRules = WriteRules { reports_conflicts: true, ..SAMPLES };
-/// A stale marker is never written before a newer sample.
-const MARKERS: WriteRules = WriteRules { conflicts: ConflictPolicy::OnlyNewest, ..SAMPLES };
+/// What a write holds.
+#[derive(Clone, Copy)]
+enum Kind<'q> {
+    /// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see
+    /// [`Outbox::record_conflicts`].
+    Samples,
+    /// If the target sets timestamps, a conflict is its own fault and is reported.
+    Timestamped(&'q Quota),
+    /// A stale marker is never written before a newer sample.
+    Markers,
+}
+
+impl Kind<'_> {
+    fn rules(self) -> WriteRules {
+        let conflicts = if matches!(self, Kind::Markers) { ConflictPolicy::OnlyNewest } else { ConflictPolicy::Reject };
+        WriteRules { conflicts, reports_conflicts: matches!(self, Kind::Timestamped(_)), may_be_ha_pair: false, has_linear_cost: false }
+    }
+}
 
 /// Samples and their origin. Stale markers have none, because a rejected marker is not a loss.
 type Part = (Arc<SampleColumns>, Option<Arc<Origin>>);
@@ -60,7 +71,7 @@ pub struct Outbox {
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
     batch: Mutex<Batch>,
-    /// Shared fairly among targets; see [`target_id`].
+    /// Shared fairly among quotas. One of them cannot take all.
     timestamped_writes: Arc<FairSemaphore<usize>>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
@@ -75,8 +86,8 @@ pub struct Outbox {
 /// The samples of one scrape.
 pub struct PendingScrape {
     pub origin: Arc<Origin>,
-    /// Whether the target set timestamps. Such a scrape is written alone, so that conflicts can be attributed to it.
-    pub has_timestamps: bool,
+    /// The target's quota, if it sets timestamps; see `OwnTimes`. Such a scrape is written alone, so that conflicts can be attributed to it.
+    pub timestamped: Option<Arc<Quota>>,
     /// The generated series, such as `up`, come first.
     pub samples: Vec<SampleColumns>,
     /// Written after the samples. An old marker that was written first would interrupt a series that continues.
@@ -107,11 +118,13 @@ impl PendingScrape {
     /// Reserves memory for the columns and `more` bytes. If that fails, only the generated series are kept, and the error has the number of
     /// dropped samples.
     fn hold(&mut self, more: usize) -> Result<(), (usize, String)> {
+        let more = more + self.timestamped.as_ref().map_or(0, |_| TASK_BYTES);
         let Err(refusal) = self.held.resize(more + self.columns().map(SampleColumns::bytes).sum::<usize>()) else { return Ok(()) };
         let count = |samples: &[SampleColumns]| samples.iter().map(SampleColumns::sample_count).sum::<usize>();
         let before = count(&self.samples);
         self.samples.truncate(1);
         self.markers.clear();
+        self.timestamped = None;
         if self.held.resize(self.columns().map(SampleColumns::bytes).sum()).is_err() {
             self.samples.clear();
         }
@@ -127,7 +140,7 @@ fn target_id(origin: &Arc<Origin>) -> usize {
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
         let (tasks, stopped, retrying) = (TaskTracker::new(), CancellationToken::new(), AtomicUsize::new(0));
-        let timestamped_writes = FairSemaphore::new(TIMESTAMPED_WRITES_MAX, usize::MAX);
+        let timestamped_writes = FairSemaphore::new(2 * TIMESTAMPED_WRITES_MAX, usize::MAX);
         Outbox {
             writer,
             budget,
@@ -194,7 +207,7 @@ impl Outbox {
             self.lose(&pending.origin, RefusalCause::TooLarge, samples, &reason);
         }
         let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
-        if own_weight >= WRITE_WEIGHT || pending.has_timestamps {
+        if own_weight >= WRITE_WEIGHT || pending.timestamped.is_some() {
             self.tasks.spawn(async move { outbox.deliver_alone(pending).await });
             return;
         }
@@ -234,12 +247,12 @@ impl Outbox {
     async fn deliver_together(&self, scrapes: Vec<PendingScrape>) {
         let (samples, markers, _held) = self.open(scrapes);
         // Writing samples again is harmless.
-        let reports = match self.write(&samples, SAMPLES).await {
+        let reports = match self.write(&samples, Kind::Samples).await {
             Ok(report) => vec![report],
-            Err(_) => self.write_each(&samples, SAMPLES).await,
+            Err(_) => self.write_each(&samples, Kind::Samples).await,
         };
-        if self.write(&markers, MARKERS).await.is_err() {
-            self.write_each(&markers, MARKERS).await;
+        if self.write(&markers, Kind::Markers).await.is_err() {
+            self.write_each(&markers, Kind::Markers).await;
         }
         self.record_conflicts(&samples, &reports).await;
     }
@@ -250,7 +263,7 @@ impl Outbox {
         let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
         let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
         let generated: Vec<Part> = generated.map(|(columns, _)| (Arc::clone(columns), None)).collect();
-        if self.try_write(&generated, SAMPLES).await.is_ok_and(|again| again.unreported_conflicts == 0) && self.conflicts_persist() {
+        if self.try_write(&generated, Kind::Samples).await.is_ok_and(|again| again.unreported_conflicts == 0) && self.conflicts_persist() {
             let origin = Origin::new(Protocol::Scrape, Client::Node, "targets that share a series".to_owned());
             let conflicts = reports.iter().map(|report| report.unreported_conflicts).sum();
             self.refusals().record_samples(
@@ -271,12 +284,13 @@ impl Outbox {
     }
 
     async fn deliver_alone(&self, pending: PendingScrape) {
-        let rules = if pending.has_timestamps { TIMESTAMPED } else { SAMPLES };
+        let quota = pending.timestamped.clone();
+        let kind = quota.as_deref().map_or(Kind::Samples, Kind::Timestamped);
         let (samples, markers, _held) = self.open(vec![pending]);
         let (generated, exposed) = samples.split_at(samples.len().min(1));
-        self.write_each(generated, SAMPLES).await;
-        let reports = self.write_each(exposed, rules).await;
-        self.write_each(&markers, MARKERS).await;
+        self.write_each(generated, Kind::Samples).await;
+        let reports = self.write_each(exposed, kind).await;
+        self.write_each(&markers, Kind::Markers).await;
         self.record_conflicts(generated, &reports).await;
     }
 
@@ -284,7 +298,8 @@ impl Outbox {
     fn open(&self, scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
         for mut pending in scrapes {
-            if self.is_backed_up() || (pending.has_timestamps && self.timestamped_writes.has_requests_of(&target_id(&pending.origin))) {
+            let is_waiting = |quota: &Quota| quota.timestamped_writes.has_requests_of(&target_id(&pending.origin));
+            if self.is_backed_up() || pending.timestamped.as_deref().is_some_and(is_waiting) {
                 self.hold_with_labels(&mut pending);
             }
             samples.extend(pending.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
@@ -295,10 +310,10 @@ impl Outbox {
     }
 
     /// Returns the reports of the writes that have succeeded.
-    async fn write_each(&self, columns: &[Part], rules: WriteRules) -> Vec<WriteReport> {
+    async fn write_each(&self, columns: &[Part], kind: Kind<'_>) -> Vec<WriteReport> {
         let mut reports = Vec::new();
         for one in columns.chunks(1) {
-            match (self.write(one, rules).await, &one[0]) {
+            match (self.write(one, kind).await, &one[0]) {
                 // The writer has recorded it.
                 (Err(WriteFailure::Decode(_)), _) => self.metrics.scrapes_lost.add(1),
                 (Err(error), (columns, Some(origin))) => {
@@ -311,8 +326,8 @@ impl Outbox {
     }
 
     /// Retries a write until its shards are available. Fails if it is rejected.
-    async fn write(&self, columns: &[Part], rules: WriteRules) -> Result<WriteReport, WriteFailure> {
-        let mut written = self.try_write(columns, rules).await;
+    async fn write(&self, columns: &[Part], kind: Kind<'_>) -> Result<WriteReport, WriteFailure> {
+        let mut written = self.try_write(columns, kind).await;
         if !matches!(written, Err(WriteFailure::Unavailable(_))) {
             return written;
         }
@@ -322,13 +337,13 @@ impl Outbox {
             // With jitter.
             let _ = tokio::time::timeout(pause.mul_f64(rand::random_range(0.5..1.0)), self.stopped.cancelled()).await;
             pause = (pause * 2).min(BACKOFF_MAX);
-            written = self.try_write(columns, rules).await;
+            written = self.try_write(columns, kind).await;
         }
         self.retrying.fetch_sub(1, Ordering::Relaxed);
         written
     }
 
-    async fn try_write(&self, columns: &[Part], rules: WriteRules) -> Result<WriteReport, WriteFailure> {
+    async fn try_write(&self, columns: &[Part], kind: Kind<'_>) -> Result<WriteReport, WriteFailure> {
         if columns.is_empty() {
             return Ok(WriteReport::default());
         }
@@ -342,10 +357,16 @@ impl Outbox {
             columns.iter().try_for_each(|(columns, _)| into.append(columns))?;
             Ok(body)
         };
-        let timestamped_target = origins.all().first().filter(|_| rules.reports_conflicts).map(target_id);
+        let target = origins.all().first().map_or(0, target_id);
         let writing = async {
-            let _turn = OptionFuture::from(timestamped_target.map(|target| self.timestamped_writes.acquire(target))).await;
-            self.writer.write(origins, RawBody::staged(bytes), rules, parse).await
+            let _turns = match kind {
+                Kind::Timestamped(Quota { timestamped_writes: own, .. }) => {
+                    Some((own.acquire(target).await, self.timestamped_writes.acquire(Arc::as_ptr(own).addr()).await))
+                }
+                _ => None,
+            };
+            // Boxed, so that a scrape that waits is small.
+            Box::pin(self.writer.write(origins, RawBody::staged(bytes), kind.rules(), parse)).await
         };
         self.stopped.run_until_cancelled(writing).await.unwrap_or_else(|| Err(WriteFailure::Internal(STOPPED.to_owned())))
     }

@@ -4,8 +4,8 @@
 //! Pages queue by their target's recent parse times (a multilevel feedback queue): each level has its own parsers and a time limit, and a
 //! page that exceeds it starts again on the next.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use crate::fairness::FairSemaphore;
@@ -19,9 +19,17 @@ const LEVELS: [Option<Duration>; 3] = [Some(Duration::from_millis(10)), Some(Dur
 /// A target returns to the previous level after this many pages that were quick enough for it.
 const PAGES_PER_LEVEL: usize = 16;
 
-/// Shared out by target; one whose page took long gives way to the others. Pages that have just exceeded the previous level count as one
-/// target, `None`: if many become slow at once, the level's own targets do not wait for all of them.
-pub struct Parsers([Arc<FairSemaphore<Option<u64>>>; LEVELS.len()]);
+/// The parsers of a node, shared out by [`Parsers`].
+#[derive(Clone)]
+pub struct NodeParsers([Arc<FairSemaphore<usize>>; LEVELS.len()]);
+
+/// The parsers of one job or namespace.
+pub struct Parsers {
+    /// Shared out by target; one whose page took long gives way to the others. Pages that have just exceeded the previous level count as
+    /// one target, `None`: if many become slow at once, the level's own targets do not wait for all of them.
+    own: [Arc<FairSemaphore<Option<u64>>>; LEVELS.len()],
+    node: NodeParsers,
+}
 
 /// Where a target's next page starts, in units of 1/[`PAGES_PER_LEVEL`].
 #[derive(Default)]
@@ -32,10 +40,18 @@ pub fn page_bytes_max(time_max: Duration) -> usize {
     usize::try_from(time_max.as_nanos() / 20).unwrap_or(usize::MAX).max(1 << 20)
 }
 
-impl Default for Parsers {
-    fn default() -> Parsers {
-        let permits = std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN);
-        Parsers(LEVELS.map(|_| FairSemaphore::new(permits, usize::MAX)))
+static PERMITS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN));
+
+impl Default for NodeParsers {
+    /// As many as one job can use, with its reserved ones.
+    fn default() -> NodeParsers {
+        NodeParsers(LEVELS.map(|_| FairSemaphore::new(*PERMITS + PERMITS.div_ceil(4), usize::MAX)))
+    }
+}
+
+impl NodeParsers {
+    pub fn share(&self) -> Parsers {
+        Parsers { own: LEVELS.map(|_| FairSemaphore::new(*PERMITS, usize::MAX)), node: self.clone() }
     }
 }
 
@@ -50,11 +66,13 @@ impl Parsers {
         let before = start.0.load(Ordering::Relaxed);
         for (level, time_max) in LEVELS.into_iter().enumerate().skip(before / PAGES_PER_LEVEL) {
             let has_exceeded = level > before / PAGES_PER_LEVEL;
-            let permit =
-                self.0[level].acquire((!has_exceeded).then_some(target)).await.map_err(|_| "too many scrapes wait to be parsed")?;
+            let (own, full) = (&self.own[level], |_| "too many scrapes wait to be parsed");
+            let permit = own.acquire((!has_exceeded).then_some(target)).await.map_err(full)?;
+            let of_node = self.node.0[level].acquire(Arc::as_ptr(own).addr()).await.map_err(full)?;
             let parsing = spawn_blocking(move || {
                 let timer = CpuTimer::start();
                 let (parsed, took) = (parse(time_max), timer.elapsed());
+                drop(of_node);
                 permit.charge(if has_exceeded { Duration::ZERO } else { took });
                 (parsed, took, parse)
             });
@@ -81,12 +99,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_target_waits_for_other_slow_ones_and_a_quick_one_does_not() {
-        let (parsers, quick, slow) = (Parsers::default(), Level::default(), Level::default());
+        let (parsers, quick, slow) = (NodeParsers::default().share(), Level::default(), Level::default());
         let its_limit = |time_max| Ok(Some(time_max));
         assert_eq!(parsers.run(1, &slow, |time_max| Ok(time_max.is_none().then_some(7))).await, Ok(7));
-        let taken = Vec::from_iter((10..).map_while(|target| parsers.0[2].acquire(Some(target)).now_or_never()));
+        let taken = Vec::from_iter((10..).map_while(|target| parsers.own[2].acquire(Some(target)).now_or_never()));
         let mut waiting = pin!(parsers.run(1, &slow, its_limit));
-        assert!(waiting.as_mut().now_or_never().is_none() && parsers.0[2].is_awaited());
+        assert!(waiting.as_mut().now_or_never().is_none() && parsers.own[2].is_awaited());
         assert_eq!(parsers.run(2, &quick, its_limit).await, Ok(LEVELS[0]));
         drop(taken);
         assert_eq!(waiting.await, Ok(None));
@@ -97,16 +115,29 @@ mod tests {
 
     #[tokio::test]
     async fn a_target_does_not_wait_for_all_that_have_just_become_slow() {
-        let (parsers, begun) = (Parsers::default(), Arc::new(AtomicUsize::new(0)));
+        let (parsers, begun) = (NodeParsers::default().share(), Arc::new(AtomicUsize::new(0)));
         let page = || {
             let begun = Arc::clone(&begun);
             move |time_max| Ok((time_max != LEVELS[0]).then(|| begun.fetch_add(1, Ordering::Relaxed)))
         };
-        let mut taken = Vec::from_iter((100..).map_while(|target| parsers.0[1].acquire(Some(target)).now_or_never()));
+        let mut taken = Vec::from_iter((100..).map_while(|target| parsers.own[1].acquire(Some(target)).now_or_never()));
         let (levels, own) = ([(); 20].map(|()| Level::default()), Level(PAGES_PER_LEVEL.into()));
         let mut slow = pin!(futures::future::join_all((1..).zip(&levels).map(|(target, level)| parsers.run(target, level, page()))));
         assert!(tokio::time::timeout(Duration::from_millis(200), &mut slow).await.is_err());
         let (place, (), _) = tokio::join!(parsers.run(0, &own, page()), async { drop(taken.pop()) }, slow);
         assert!(matches!(place, Ok(0 | 1)), "{place:?}");
+    }
+
+    #[tokio::test]
+    async fn a_job_does_not_wait_for_the_pages_of_another() {
+        let (node, level, held) = (NodeParsers::default(), Level::default(), Arc::new(tokio::sync::RwLock::new(1)));
+        let (busy, other, _holding) = (node.share(), node.share(), held.write().await);
+        let endless = |target| {
+            let held = Arc::clone(&held);
+            busy.run(target, &level, move |_| Ok(Some(*held.blocking_read())))
+        };
+        let mut waiting = Vec::from_iter((0..2 * *PERMITS as u64).map(|target| Box::pin(endless(target))));
+        assert!(waiting.iter_mut().all(|page| page.now_or_never().is_none()));
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), other.run(0, &level, |_| Ok(Some(7)))).await, Ok(Ok(7)));
     }
 }

@@ -1,21 +1,24 @@
 //! Distinguishes a target that is down from a node that cannot reach it.
 //!
 //! A node can be connected to the cluster but cut off from the targets, and must not report them as down. So if a target does not respond,
-//! and no other target has responded meanwhile, the node asks its peers to try. If one of them succeeds, the node gives up all its targets
-//! until it reaches that target again.
+//! and no other target has responded meanwhile, the node asks its peers to try. If one of them succeeds, the node tries a few targets
+//! that responded before. Unless most of these respond, it gives up all its targets until it reaches the first one again.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use proto::scrape as wire;
 use proto::scrape::scrape_client::ScrapeClient;
 use raft::{Node, NodeId};
+use rand::seq::SliceRandom;
 use scraping::scrape_target::{Failure, Target};
 
 use super::request::{Job, RawResponse, ScrapeError};
-use crate::fairness::{FairBudget, Lease};
+use crate::fairness::{Lease, Share};
 use crate::system::mutex::Mutex;
 
 /// Peers are asked after this time, well before the scrape timeout, so that the targets can move before their next scrape.
@@ -24,13 +27,21 @@ const PEER_CHECK_DELAY: Duration = Duration::from_millis(1500);
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between checks whether the target is reachable again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How many targets that responded are remembered, and how many of them a check tries.
+const REMEMBERED_MAX: usize = 64;
+const TRIED_MAX: usize = 5;
 
 /// Tracks whether this node reaches its targets.
 pub struct Reachability {
     node: Arc<Node>,
-    budget: Arc<FairBudget>,
+    /// The memory of all checks.
+    share: Arc<Share>,
     /// When any target last responded.
     answered: Mutex<Option<Instant>>,
+    /// Distinct targets that have responded quickly.
+    responsive: Mutex<VecDeque<(Weak<Job>, Weak<Target>)>>,
+    /// When the last check of those began, and its result. Locked during a check.
+    last_check: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
 
 /// Whether the target sent no response. An error status or an invalid body is a response.
@@ -39,8 +50,8 @@ pub fn is_unreachable(answer: &Result<RawResponse, ScrapeError>) -> bool {
 }
 
 impl Reachability {
-    pub fn new(node: Arc<Node>, budget: Arc<FairBudget>) -> Reachability {
-        Reachability { node, budget, answered: Mutex::default() }
+    pub fn new(node: Arc<Node>, share: Arc<Share>) -> Reachability {
+        Reachability { node, share, answered: Mutex::default(), responsive: Mutex::default(), last_check: tokio::sync::Mutex::default() }
     }
 
     /// Like [`Job::ask`], but asks the peers while the target does not respond.
@@ -57,14 +68,47 @@ impl Reachability {
         };
         if !is_unreachable(&answer) {
             *self.answered.lock() = Some(Instant::now());
+            if began.elapsed() < CHECK_TIMEOUT / 2 {
+                self.remember(job, target);
+            }
         }
         answer
     }
 
-    /// Whether a target that has not responded since `began` is really down. Waits up to twice [`CHECK_TIMEOUT`] for the peers.
+    fn remember(&self, job: &Arc<Job>, target: &Arc<Target>) {
+        let mut responsive = self.responsive.lock();
+        responsive.retain(|(_, known)| known.as_ptr() != Arc::as_ptr(target));
+        responsive.push_front((Arc::downgrade(job), Arc::downgrade(target)));
+        responsive.truncate(REMEMBERED_MAX);
+    }
+
+    /// Whether most of a few targets that responded before do so now. Not just any: a node that is cut off still reaches its own machine.
+    /// Concurrent callers share a check.
+    async fn reaches_most(&self) -> bool {
+        let called = Instant::now();
+        let mut last_check = self.last_check.lock().await;
+        match *last_check {
+            Some((began, is_reached)) if began >= called => return is_reached,
+            Some((began, _)) => tokio::time::sleep_until((began + RECHECK_INTERVAL).into()).await,
+            None => {}
+        }
+        let mut targets = Vec::from_iter(self.responsive.lock().iter().filter_map(|(job, target)| job.upgrade().zip(target.upgrade())));
+        targets.shuffle(&mut rand::rng());
+        let began = Instant::now();
+        let answers = join_all(targets.iter().take(TRIED_MAX).map(|(job, target)| self.reaches(job, target))).await;
+        let is_reached = 2 * answers.iter().filter(|is_reached| **is_reached).count() > answers.len();
+        *last_check = Some((began, is_reached));
+        is_reached
+    }
+
+    /// Whether a target that has not responded since `began` is really down. It may take about two seconds.
     pub async fn is_target_down(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
         if reaches_other_targets(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
             return true;
+        }
+        if self.reaches_most().await {
+            // Unless the network has recovered since, the fault is with this target.
+            return !self.reaches(job, target).await;
         }
         if !self.node.probes().work_status(|work| std::mem::replace(&mut work.targets_unreachable, true)) {
             tracing::warn!(url = target.url, "no target responds, but another node reaches this one; handing over all targets");
@@ -82,7 +126,7 @@ impl Reachability {
 
     /// Whether a target sends this node any response quickly.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
-        let mut held = self.budget.share().lease();
+        let mut held = self.share.lease();
         let asking = tokio::time::timeout(CHECK_TIMEOUT, job.ask(target, &mut held));
         asking.await.is_ok_and(|answer| !is_unreachable(&answer))
     }

@@ -1,6 +1,7 @@
 //! Converts the result of a scrape to the columns of the write path.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use formats::columns::SampleColumns;
 use formats::decode_error::DecodeError;
@@ -53,6 +54,21 @@ impl Writes {
     fn finish(mut self) -> Vec<SampleColumns> {
         self.close();
         self.full
+    }
+}
+
+/// The latest timestamp that a target has set itself.
+#[derive(Default)]
+pub struct OwnTimes(AtomicI64);
+
+impl OwnTimes {
+    /// Whether the scrape at `time_ms` may have to be compared with stored samples: it sets timestamps, or an earlier one set future ones.
+    pub fn may_meet_stored(&self, batch: &Batch<u32>, time_ms: i64) -> bool {
+        if batch.has_timestamps {
+            let times = batch.floats.iter().map(|sample| sample.1).chain(batch.histograms.iter().map(|sample| sample.1));
+            self.0.fetch_max(times.max().unwrap_or(0), Ordering::Relaxed);
+        }
+        batch.has_timestamps || time_ms <= self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -177,5 +193,13 @@ mod tests {
         assert_eq!(writes[0].timestamps, [10_000]);
         assert_eq!(writes.iter().map(SampleColumns::sample_count).sum::<usize>(), 10_001);
         assert!(writes.iter().all(|columns| columns.spelled_kept_bytes() < 33 << 20), "100 MB of labels are not one write");
+    }
+
+    #[test]
+    fn a_target_counts_as_timestamped_until_its_samples_are_past() {
+        let (own, mut ahead) = (OwnTimes::default(), Batch::default());
+        (ahead.floats, ahead.has_timestamps) = (vec![(0, 50, 1.0)], true);
+        assert!(!own.may_meet_stored(&Batch::default(), 10) && own.may_meet_stored(&ahead, 20));
+        assert_eq!([30, 50, 51].map(|time_ms| own.may_meet_stored(&Batch::default(), time_ms)), [true, true, false]);
     }
 }

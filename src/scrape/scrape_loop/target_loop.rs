@@ -13,13 +13,15 @@ use super::cache::ScrapeCache;
 use super::failure_log;
 use super::left_out;
 use super::outbox::{Outbox, PendingScrape};
-use super::parsers::{Level, Parsers, page_bytes_max};
+use super::parsers::{Level, page_bytes_max};
+use super::quota::Quota;
 use super::reachability::{Reachability, is_unreachable};
 use super::request::{Job, RawResponse, ScrapeError};
+use super::schedule::{hand_over_ms, interval_ms, next_scrape_time, sleep_until};
 use super::staging;
 use crate::clock;
 use crate::coordination::contact::Contact;
-use crate::fairness::{BudgetExceeded, Client, FairBudget, Lease, Share};
+use crate::fairness::{BudgetExceeded, Client, Lease, Share};
 use crate::ingest::origin::{Origin, Protocol};
 use crate::ingest::refusals::RefusalCause;
 use crate::scrape::metrics::ScrapeMetrics;
@@ -38,9 +40,6 @@ const EXEMPLAR_BYTES: usize = 11;
 /// The number of scrapes whose stale markers are kept while this node has no contact with the leader.
 const WITHHELD_MAX: usize = 4;
 
-/// A new owner also does a scrape that was due this recently, because the previous owner may have stopped just before it.
-const HAND_OVER_MS: i64 = 1000;
-
 /// If the timer fires more than this before a scrape's time, the scrape is rescheduled.
 const EARLY_MS_MAX: i64 = 1000;
 
@@ -56,9 +55,6 @@ pub struct LoopContext {
     pub contact: Contact,
     pub metrics: Arc<ScrapeMetrics>,
     pub inline_pause: InlinePause,
-    pub parsers: Parsers,
-    /// The memory of all scrape caches.
-    pub caches: Arc<FairBudget>,
 }
 
 /// What a loop should do. A closed channel means that the target has moved or the node is stopping: the loop ends without stale markers.
@@ -90,6 +86,7 @@ pub struct Outcome {
 /// The scrape loop of one target.
 pub struct TargetLoop {
     context: Arc<LoopContext>,
+    quota: Arc<Quota>,
     origin: Arc<Origin>,
     /// How long a rejection is shown as a warning. The last scrape may not be written yet.
     warns_for: Duration,
@@ -99,6 +96,7 @@ pub struct TargetLoop {
     cache: Mutex<ScrapeCache>,
     cache_lease: Mutex<Lease>,
     parser_level: Level,
+    own_times: staging::OwnTimes,
     /// The cache's metadata, for the API: the cache is locked for a whole parse, which may take many seconds.
     metadata: Mutex<Arc<[Metadata]>>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
@@ -117,15 +115,17 @@ struct ParsedScrape {
 }
 
 impl TargetLoop {
-    pub fn new(context: Arc<LoopContext>, first: &Assignment) -> TargetLoop {
+    pub fn new(context: Arc<LoopContext>, quota: Arc<Quota>, first: &Assignment) -> TargetLoop {
         let name = format!("{:.1000} of job {}", first.target.url, first.job.config.job_name);
         TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
-            share: context.outbox.budget().share(),
-            cache_lease: Mutex::new(context.caches.share().lease()),
+            share: quota.in_flight.member(),
+            cache_lease: Mutex::new(quota.caches.member().lease()),
             context,
+            quota,
             parser_level: Level::default(),
+            own_times: staging::OwnTimes::default(),
             outcome: Mutex::default(),
             cache: Mutex::new(ScrapeCache::new(&first.job, &first.target)),
             metadata: Mutex::default(),
@@ -350,7 +350,7 @@ impl TargetLoop {
             let failure = || Failure::Refused(format!("parsing the answer takes more than {time_max:?} of CPU time; {cure}")).into();
             if parsed.is_some() || attempt.is_some() { Ok(parsed) } else { parse(Err(failure()), Duration::MAX) }
         };
-        self.context.parsers.run(hash, &self.parser_level, parse).await
+        self.quota.parsers.run(hash, &self.parser_level, parse).await
     }
 
     /// Parses the response, stages its samples and moves `held` into the result. `None` if that takes longer than `time_max`.
@@ -418,14 +418,14 @@ impl TargetLoop {
         if let Err(refusal) =
             lease.resize(keys.bytes() + state.heap_bytes() + state.metadata_bytes() + exemplars.capacity() * EXEMPLAR_BYTES)
         {
-            (*cache, *lease) = (ScrapeCache::new(&assignment.job, &assignment.target), self.context.caches.share().lease());
+            (*cache, *lease) = (ScrapeCache::new(&assignment.job, &assignment.target), self.quota.caches.member().lease());
             let warning = format!("the scrape cache is not kept, so series that disappear get no stale markers: {}", too_large(&refusal));
             self.context.outbox.refusals().record_request(&self.origin, RefusalCause::Warning, &warning);
         }
         *self.metadata.lock() = Arc::clone(cache.state.metadata());
         let held = std::mem::replace(held, self.share.lease());
-        let pending =
-            PendingScrape { origin: Arc::clone(&self.origin), has_timestamps: batch.has_timestamps, samples, markers, held, written: None };
+        let timestamped = self.own_times.may_meet_stored(&batch, time_ms).then(|| Arc::clone(&self.quota));
+        let pending = PendingScrape { origin: Arc::clone(&self.origin), timestamped, samples, markers, held, written: None };
         Ok(Some(ParsedScrape { report, pending, over_budget }))
     }
 
@@ -453,7 +453,7 @@ impl TargetLoop {
         match staging::stale_markers(&batch, keys) {
             Ok(markers) => {
                 let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
-                self.context.outbox.send(PendingScrape { origin, has_timestamps: false, samples: Vec::new(), markers, held, written: None })
+                self.context.outbox.send(PendingScrape { origin, timestamped: None, samples: Vec::new(), markers, held, written: None })
             }
             Err(error) => self.context.outbox.lose(&self.origin, error.cause(), 0, &error.to_string()),
         }
@@ -470,40 +470,9 @@ fn is_own(commands: &watch::Receiver<Command>) -> bool {
     commands.has_changed().is_ok() && matches!(&*commands.borrow(), Command::Scrape(_))
 }
 
-/// The next scheduled time. The latest missed scrape is due at once; for a new loop, only if it was missed just now.
-fn next_scrape_time(target: &Target, last_ms: Option<i64>, now_ms: i64) -> i64 {
-    let coming_ms = target.next_scrape_ms(now_ms);
-    let interval_ms = interval_ms(target);
-    match last_ms {
-        Some(last_ms) if last_ms < coming_ms - interval_ms => coming_ms - interval_ms,
-        None if now_ms - (coming_ms - interval_ms) < hand_over_ms(target) => coming_ms - interval_ms,
-        // If the timer fired early, the last scheduled time is still ahead.
-        Some(last_ms) if last_ms == coming_ms => coming_ms + interval_ms,
-        _ => coming_ms,
-    }
-}
-
-/// For this long after a scheduled time, a new owner repeats the scrape. Both scrapes must then have the same timestamp.
-fn hand_over_ms(target: &Target) -> i64 {
-    HAND_OVER_MS.min(interval_ms(target) / 5)
-}
-
-fn interval_ms(target: &Target) -> i64 {
-    i64::try_from(target.interval.as_millis()).unwrap_or(i64::MAX)
-}
-
-async fn sleep_until(time_ms: i64) {
-    let pause = u64::try_from(time_ms.saturating_sub(clock::now_ms())).unwrap_or(0);
-    tokio::time::sleep(Duration::from_millis(pause)).await;
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use scraping::prometheus_config::setting::Context;
-    use scraping::prometheus_config::{Global, ScrapeConfig};
-    use scraping::scrape_target::targets_of;
-    use scraping::target_group::TargetGroup;
 
     #[test]
     fn a_waiting_loop_is_small() {
@@ -511,21 +480,5 @@ mod tests {
             size_of::<F>()
         }
         assert!(future_bytes(TargetLoop::follow) < 2 << 10);
-    }
-
-    #[test]
-    fn one_missed_moment_is_made_up_for() {
-        let config = yaml::parse("{job_name: j, scrape_interval: 10s}").expect("valid YAML");
-        let job = ScrapeConfig::read_effective(&config, &Global::default(), &Context::default()).expect("a valid job");
-        let groups = [TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() }];
-        let target = targets_of(&job, &groups).active.remove(0);
-        let first = target.next_scrape_ms(1_000_000);
-        assert_eq!(next_scrape_time(&target, None, first - 10), first);
-        assert_eq!(next_scrape_time(&target, None, first + 900), first, "the owner before may have missed it");
-        assert_eq!(next_scrape_time(&target, None, first + 1100), first + 10_000);
-        assert_eq!(next_scrape_time(&target, Some(first), first + 50), first + 10_000);
-        assert_eq!(next_scrape_time(&target, Some(first), first - 1), first + 10_000, "the timer was early");
-        assert_eq!(next_scrape_time(&target, Some(first), first + 10_500), first + 10_000, "the scrape took longer than planned");
-        assert_eq!(next_scrape_time(&target, Some(first), first + 35_000), first + 30_000);
     }
 }

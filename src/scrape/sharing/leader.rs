@@ -217,6 +217,11 @@ impl Discovery<'_> {
         let (all, before, bytes_max) = (found.clone(), Arc::clone(&known), self.discovery_bytes_max.saturating_mul(LIST_FACTOR));
         let packing = spawn_blocking(move || pack_what_fits(&all, &before.found, bytes_max).map_err(|error| error.to_string()));
         let (bytes, fitting, left_out) = packing.await.map_err(|error| error.to_string())??;
+        let has_lost = |key: &_| found.get(key).zip(fitting.get(key)).is_some_and(|(all, kept)| all.len() > kept.len());
+        sections(&self.jobs)
+            .iter()
+            .filter(|(key, _)| has_lost(key))
+            .for_each(|(_, provider)| self.metrics.discovery_failed(provider.kind()));
         if !left_out.is_empty() && self.size_warnings.is_due() {
             tracing::warn!(
                 count = left_out.len(),

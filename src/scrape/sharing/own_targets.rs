@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::pools::{Pool, Pools};
 use crate::coordination::members::Members;
+use crate::scrape::scrape_loop::quota::Quotas;
 use crate::scrape::scrape_loop::target_loop::{Assignment, Command, LoopContext, TargetLoop};
 
 /// Identifies a target in the cluster by its job and its hash.
@@ -23,6 +24,7 @@ const LOOP_BYTES: usize = 2 << 10;
 /// The scrape loops of this node.
 pub struct OwnTargets {
     context: Arc<LoopContext>,
+    quotas: Arc<Quotas>,
     loops: HashMap<TargetId, Running>,
 }
 
@@ -34,17 +36,19 @@ struct Running {
 }
 
 impl OwnTargets {
-    pub fn new(context: Arc<LoopContext>) -> OwnTargets {
-        OwnTargets { context, loops: HashMap::new() }
+    pub fn new(context: Arc<LoopContext>, quotas: Arc<Quotas>) -> OwnTargets {
+        OwnTargets { context, quotas, loops: HashMap::new() }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&TargetId, &Arc<TargetLoop>)> {
         self.loops.iter().map(|(id, running)| (id, &running.target_loop))
     }
 
-    /// The number of loops of a job.
-    pub fn count(&self, job: &str) -> usize {
-        self.loops.keys().filter(|(name, _)| name == job).count()
+    /// The number of loops of each job that has any.
+    pub fn counts(&self) -> HashMap<&str, usize> {
+        let mut counts = HashMap::new();
+        self.loops.keys().for_each(|(job, _)| *counts.entry(job.as_str()).or_default() += 1);
+        counts
     }
 
     /// Stops all loops without stale markers, because other nodes take the targets over.
@@ -83,6 +87,7 @@ impl OwnTargets {
             // Without stale markers: its series end with the lookback delta.
             self.loops.remove(&id);
         }
+        self.quotas.remove_unused();
     }
 
     fn start_or_update(&mut self, id: TargetId, pool: &Pool, place: usize) {
@@ -90,7 +95,7 @@ impl OwnTargets {
         let assignment = Assignment {
             job: Arc::clone(&pool.job),
             target: Arc::clone(target),
-            over_limit: pool.exceeds_limit.then_some(pool.active.len()),
+            over_limit: pool.exceeds_limit.then_some(pool.active.len() + pool.skipped_count),
         };
         let is_same = |command: &Command| match command {
             Command::Scrape(known) => {
@@ -106,7 +111,7 @@ impl OwnTargets {
             }
             return;
         }
-        let target_loop = Arc::new(TargetLoop::new(Arc::clone(&self.context), &assignment));
+        let target_loop = Arc::new(TargetLoop::new(Arc::clone(&self.context), self.quotas.of(&pool.job.config, target), &assignment));
         let (commands, received) = watch::channel(Command::Scrape(Arc::new(assignment)));
         tokio::spawn(Arc::clone(&target_loop).run(received));
         self.loops.insert(id, Running { commands, target_loop, target: Arc::clone(target) });

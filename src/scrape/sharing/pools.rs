@@ -1,24 +1,31 @@
-//! The scrape pools of all jobs, computed from the configuration and the discovered targets. Every node computes the same pools.
+//! The scrape pools of all jobs, computed from the configuration and the discovered targets. Every node computes the same pools,
+//! as long as all targets fit into memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::labels::LabelSet;
 use scraping::prometheus_config::Config;
-use scraping::scrape_target::{Target, targets_of};
-use scraping::target_group::TargetGroup;
+use scraping::scrape_target::{Target, TargetsBuilder, discovered_labels};
+use scraping::target_group::{TARGET_BYTES, TargetGroup};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::target_list::FoundGroups;
-use crate::fairness::FairSemaphore;
-use crate::scrape::discovery::{Provider, providers};
+use crate::fairness::Lease;
 use crate::scrape::metrics::ScrapeMetrics;
+use crate::scrape::scrape_loop::quota::{Quota, Quotas};
 use crate::scrape::scrape_loop::request::Job;
 use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
 
 /// The pause before a pool is computed again after a panic.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// Jobs take turns of this length on this many threads.
+const TURN: Duration = Duration::from_millis(20);
+const THREADS: usize = 2;
 
 /// A job and its targets.
 pub struct Pool {
@@ -26,13 +33,45 @@ pub struct Pool {
     /// The discovered groups, by the index of their section.
     found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
     pub active: Vec<Arc<Target>>,
-    /// Discovered labels of the targets that relabeling dropped, at most `keep_dropped_targets`.
-    pub dropped: Vec<LabelSet>,
+    /// See `Targets::dropped`.
+    dropped: Vec<(usize, usize)>,
     pub dropped_count: usize,
     /// Targets with invalid labels or addresses.
     pub failed_count: usize,
     /// `target_limit` is exceeded, so no target is scraped.
     pub exceeds_limit: bool,
+    /// Targets that did not fit into memory.
+    pub skipped_count: usize,
+    /// What all pools held when this one was done. With less, skipped targets may fit.
+    node_bytes: usize,
+    /// The job's next pool takes it over, so that no other job can take it in between.
+    memory: Mutex<PoolMemory>,
+}
+
+/// The memory of a pool's active targets, by the address of their quota.
+#[derive(Default)]
+struct PoolMemory(HashMap<usize, Held>);
+
+struct Held {
+    _quota: Arc<Quota>,
+    lease: Lease,
+    /// For the targets that were admitted since [`PoolMemory::finish`].
+    bytes: usize,
+}
+
+impl PoolMemory {
+    fn admit(&mut self, quota: Arc<Quota>, target: &Target) -> bool {
+        let held =
+            self.0.entry(Arc::as_ptr(&quota).addr()).or_insert_with(|| Held { lease: quota.targets.lease(), _quota: quota, bytes: 0 });
+        // Twice, because the next pool is computed beside this one.
+        let bytes = held.bytes + TARGET_BYTES + 2 * (target.discovered.bytes() + target.labels.bytes() + target.url.len());
+        held.lease.resize(bytes.max(held.lease.bytes())).map(|()| held.bytes = bytes).is_ok()
+    }
+
+    /// Releases what only the previous pool needed.
+    fn finish(&mut self) {
+        self.0.retain(|_, held| held.bytes > 0 && held.lease.resize(std::mem::take(&mut held.bytes)).is_ok());
+    }
 }
 
 /// All jobs by name.
@@ -54,18 +93,19 @@ pub struct PoolUpdates {
     tasks: JoinSet<(String, Option<Pool>)>,
     /// The jobs that have a task.
     running: BTreeSet<String>,
-    /// Shared fairly among the kinds of discovery: many jobs may have the same slow source.
-    threads: Arc<FairSemaphore<Option<&'static str>>>,
+    threads: Arc<Semaphore>,
+    quotas: Arc<Quotas>,
     metrics: Arc<ScrapeMetrics>,
 }
 
 impl PoolUpdates {
-    pub fn new(metrics: Arc<ScrapeMetrics>) -> PoolUpdates {
+    pub fn new(quotas: Arc<Quotas>, metrics: Arc<ScrapeMetrics>) -> PoolUpdates {
         PoolUpdates {
             pools: Pools::new(),
             tasks: JoinSet::new(),
             running: BTreeSet::new(),
-            threads: FairSemaphore::new(1, usize::MAX),
+            threads: Arc::new(Semaphore::new(THREADS)),
+            quotas,
             metrics,
         }
     }
@@ -81,6 +121,10 @@ impl PoolUpdates {
         };
         let _ = tokio::time::timeout(wait, waiting).await;
         let names = BTreeSet::from_iter(jobs.iter().map(|job| &job.config.job_name));
+        for (_, removed) in self.pools.iter().filter(|(name, _)| !names.contains(name)) {
+            // Readers may keep the pool for a while.
+            *removed.memory.lock() = PoolMemory::default();
+        }
         self.pools.retain(|name, _| names.contains(name));
         // A task with older inputs may have ended meanwhile.
         started.len() + self.start_outdated(jobs, found).len()
@@ -102,20 +146,24 @@ impl PoolUpdates {
             let found: Vec<_> = of_job.map(|((_, section), groups)| (*section, Arc::clone(groups))).collect();
             let is_same = |pool: &Arc<Pool>| {
                 let same_groups = |(one, other): (&(u32, Arc<_>), &(u32, Arc<_>))| one.0 == other.0 && Arc::ptr_eq(&one.1, &other.1);
-                Arc::ptr_eq(&pool.job, job) && pool.found.len() == found.len() && pool.found.iter().zip(&found).all(same_groups)
+                let may_grow = pool.skipped_count > 0 && self.quotas.targets.used() < pool.node_bytes;
+                !may_grow
+                    && Arc::ptr_eq(&pool.job, job)
+                    && pool.found.len() == found.len()
+                    && pool.found.iter().zip(&found).all(same_groups)
             };
             let before = self.pools.get(&name).cloned();
             if before.as_ref().is_some_and(is_same) || !self.running.insert(name.clone()) {
                 continue;
             }
             started.insert(name.clone());
-            let kind = providers(&job.config.service_discovery).first().map(Provider::kind);
-            let (job, threads, metrics) = (Arc::clone(job), Arc::clone(&self.threads), Arc::clone(&self.metrics));
+            let memory = before.as_ref().map(|pool| std::mem::take(&mut *pool.memory.lock())).unwrap_or_default();
+            let (job, quotas, targets) = (Arc::clone(job), Arc::clone(&self.quotas), TargetsBuilder::default());
+            let builder = PoolBuilder { job, found, before, quotas, memory, targets };
+            let (threads, metrics) = (Arc::clone(&self.threads), Arc::clone(&self.metrics));
             self.tasks.spawn(async move {
-                let (permit, begin) = (threads.acquire(kind).await, Instant::now());
-                let pool = spawn_blocking(move || Pool::new(&job, found, before.as_deref())).await.ok();
+                let (begin, pool) = (Instant::now(), builder.run(&threads).await);
                 metrics.pools_computing.observe_since(begin);
-                drop(permit);
                 if pool.is_none() {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -126,35 +174,89 @@ impl PoolUpdates {
     }
 }
 
-impl Pool {
-    fn new(job: &Arc<Job>, found: Vec<(u32, Arc<Vec<TargetGroup>>)>, before: Option<&Pool>) -> Pool {
-        let discovered = found.iter().flat_map(|(_, groups)| groups.iter());
-        let targets = targets_of(&job.config, job.config.service_discovery.static_configs.iter().chain(discovered));
-        if let Some((labels, failure)) = targets.failed.first() {
-            let (job, failed, address) = (&job.config.job_name, targets.failed.len(), format!("{:.200}", labels.get("__address__")));
-            tracing::warn!(job, failed, address, %failure, "some targets are invalid and are not scraped; the first is shown");
+fn groups<'g>(job: &'g Job, found: &'g [(u32, Arc<Vec<TargetGroup>>)]) -> impl Iterator<Item = &'g TargetGroup> {
+    job.config.service_discovery.static_configs.iter().chain(found.iter().flat_map(|(_, groups)| groups.iter()))
+}
+
+/// A pool that is being computed.
+struct PoolBuilder {
+    job: Arc<Job>,
+    found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
+    before: Option<Arc<Pool>>,
+    quotas: Arc<Quotas>,
+    memory: PoolMemory,
+    targets: TargetsBuilder,
+}
+
+impl PoolBuilder {
+    /// `None` after a panic.
+    async fn run(mut self, threads: &Semaphore) -> Option<Pool> {
+        loop {
+            let _turn = threads.acquire().await;
+            match spawn_blocking(move || self.take_turn()).await.ok()? {
+                ControlFlow::Continue(unfinished) => self = unfinished,
+                ControlFlow::Break(pool) => return Some(pool),
+            }
+        }
+    }
+
+    fn take_turn(mut self) -> ControlFlow<Pool, PoolBuilder> {
+        let (config, began) = (&self.job.config, Instant::now());
+        // Jobs with only static targets have no limit.
+        let admit = |target: &Target| self.found.is_empty() || self.memory.admit(self.quotas.of(config, target), target);
+        match self.targets.advance(config, groups(&self.job, &self.found), admit, || began.elapsed() > TURN) {
+            true => ControlFlow::Break(self.finish()),
+            false => ControlFlow::Continue(self),
+        }
+    }
+
+    fn finish(self) -> Pool {
+        let PoolBuilder { job, found, before, quotas, mut memory, targets } = self;
+        let targets = targets.finish(&job.config);
+        memory.finish();
+        let (name, failed, skipped) = (&job.config.job_name, targets.failed_count, targets.skipped_count);
+        if let Some((address, failure)) = &targets.first_failure {
+            tracing::warn!(job = name, failed, address, %failure, "some targets are invalid and are not scraped; the first is shown");
+        }
+        if skipped > 0 {
+            tracing::warn!(
+                job = name,
+                skipped,
+                "too many targets, so some are not scraped; drop some or raise scraping.discovery_bytes_max"
+            );
         }
         let exceeds_limit = targets.exceed_limit(&job.config);
         let known: BTreeMap<u64, &Arc<Target>> =
-            before.map(|pool| pool.active.iter().map(|target| (target.hash, target)).collect()).unwrap_or_default();
+            before.as_ref().map(|pool| pool.active.iter().map(|target| (target.hash, target)).collect()).unwrap_or_default();
         let shared = |target: Target| match known.get(&target.hash) {
             Some(known) if ***known == target => Arc::clone(known),
             _ => Arc::new(target),
         };
         Pool {
-            job: Arc::clone(job),
+            job,
             found,
             active: targets.active.into_iter().map(shared).collect(),
             dropped: targets.dropped,
             dropped_count: targets.dropped_count,
-            failed_count: targets.failed.len(),
+            failed_count: failed,
             exceeds_limit,
+            skipped_count: skipped,
+            node_bytes: quotas.targets.used(),
+            memory: Mutex::new(memory),
         }
+    }
+}
+
+impl Pool {
+    /// Discovered labels of the targets that relabeling dropped, at most `keep_dropped_targets`.
+    pub fn dropped(&self) -> impl Iterator<Item = LabelSet> {
+        let groups = Vec::from_iter(groups(&self.job, &self.found));
+        self.dropped.iter().map(move |&(group, at)| discovered_labels(&self.job.config, &groups[group].labels, &groups[group].targets[at]))
     }
 
     /// Targets before relabelling.
     pub fn discovered_count(&self) -> usize {
-        self.active.len() + self.dropped_count + self.failed_count
+        self.active.len() + self.dropped_count + self.failed_count + self.skipped_count
     }
 }
 
@@ -166,33 +268,39 @@ mod tests {
 
     use super::*;
 
+    /// With memory for about 800 targets.
+    fn new_updates() -> PoolUpdates {
+        let budget = || crate::fairness::FairBudget::new(8 << 20, "test");
+        PoolUpdates::new(Arc::new(Quotas::new(budget(), budget(), budget())), Arc::default())
+    }
+
     fn config(text: &str) -> Config {
         Config::parse(Path::new("p.yml"), text, &Disk).expect("valid")
     }
 
     async fn compute(jobs: &[Arc<Job>], found: &FoundGroups, before: &Pools) -> (Pools, usize) {
-        let mut updates = PoolUpdates { pools: before.clone(), ..PoolUpdates::new(Arc::default()) };
+        let mut updates = PoolUpdates { pools: before.clone(), ..new_updates() };
         let computed = updates.update(jobs, found, Duration::from_secs(600)).await;
         (updates.pools, computed)
     }
 
     #[tokio::test]
     async fn a_slow_job_delays_no_other_and_ends_with_its_newest_targets() {
-        let jobs = jobs(&config("scrape_configs: [{job_name: a, http_sd_configs: [{url: 'http://h'}]}, {job_name: b}]"), &[]);
-        let mut updates = PoolUpdates::new(Arc::default());
-        let slow = updates.threads.acquire(Some("http")).await;
-        updates.update(&jobs, &FoundGroups::new(), Duration::ZERO).await;
-        if updates.pools.is_empty() {
-            updates.next_done().await;
-        }
-        let group = TargetGroup { targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() };
-        let newer = FoundGroups::from([(("a".to_owned(), 0), Arc::new(vec![group]))]);
+        let jobs = jobs(&config("scrape_configs: [{job_name: a}, {job_name: b}]"), &[]);
+        let found = |count| {
+            let group = TargetGroup { targets: vec![TargetGroup::target("h:1"); count], ..TargetGroup::default() };
+            FoundGroups::from([(("a".to_owned(), 0), Arc::new(vec![group]))])
+        };
+        let (mut updates, newer) = (new_updates(), found(1));
+        updates.threads.forget_permits(THREADS - 1);
+        updates.start_outdated(&jobs, &found(100_000));
+        updates.next_done().await;
         updates.update(&jobs, &newer, Duration::from_secs(600)).await;
         assert_eq!(Vec::from_iter(updates.pools.keys()), ["b"]);
-        drop(slow);
         updates.next_done().await;
+        assert_eq!(updates.pools["a"].found[0].1[0].targets.len(), 100_000);
         updates.update(&jobs[..1], &newer, Duration::from_secs(600)).await;
-        assert_eq!((updates.pools.len(), updates.pools["a"].active.len()), (1, 1));
+        assert_eq!((updates.pools.len(), updates.pools["a"].found[0].1[0].targets.len()), (1, 1));
     }
 
     #[tokio::test]
@@ -211,5 +319,48 @@ mod tests {
         assert!(Arc::ptr_eq(&first[0], &second[0]) && !Arc::ptr_eq(&first[1], &second[1]));
         let (last, computed) = compute(&second, &groups, &next).await;
         assert!(computed == 1 && last["b"].exceeds_limit && !last["a"].exceeds_limit);
+    }
+
+    #[tokio::test]
+    async fn a_namespace_has_one_limit_in_all_jobs_and_dropped_targets_do_not_count() {
+        let job = |name| {
+            format!(
+                "{{job_name: {name}, kubernetes_sd_configs: [{{role: pod}}], relabel_configs: [{{source_labels: [job], regex: c, action: drop}}]}}"
+            )
+        };
+        let jobs = jobs(&config(&format!("scrape_configs: [{}]", ["a", "b", "c"].map(job).join(","))), &[]);
+        let found = || {
+            let groups = Arc::new(Vec::from([("heavy", 500), ("light", 20)].map(|(namespace, count)| TargetGroup {
+                labels: [("__meta_kubernetes_namespace", namespace)].into_iter().collect(),
+                targets: (0..count).map(|port| TargetGroup::target(format!("{namespace}:{port}"))).collect(),
+                ..TargetGroup::default()
+            })));
+            FoundGroups::from(["a", "b", "c"].map(|job| ((job.to_owned(), 0), Arc::clone(&groups))))
+        };
+        let (mut updates, lists) = (new_updates(), [found(), found()]);
+        for found in &lists {
+            updates.update(&jobs, found, Duration::from_secs(600)).await;
+            let count = |host| updates.pools.values().flat_map(|pool| &pool.active).filter(|target| target.url.contains(host)).count();
+            assert!((540..700).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
+            assert!(updates.pools.values().all(|pool| pool.discovered_count() == 520));
+            assert_eq!(updates.pools["c"].dropped().nth(501).expect("dropped").get("__address__"), "light:1");
+        }
+        let short = Vec::from_iter(updates.pools.values().find(|pool| pool.skipped_count > 0).map(|pool| Arc::clone(&pool.job)));
+        assert_eq!(updates.update(&short, &lists[1], Duration::from_secs(600)).await, 1, "the other job has left room");
+        updates.next_done().await;
+        assert_eq!(Vec::from_iter(updates.pools.values().map(|pool| pool.active.len())), [520]);
+    }
+
+    #[test]
+    fn pauses_change_no_target() {
+        let groups = "[{targets: [a, b, c/]}, {targets: []}, {targets: [a, d, b]}]";
+        let rules = "[{source_labels: [__address__], regex: b, action: drop}]";
+        let job = config(&format!("scrape_configs: [{{job_name: a, static_configs: {groups}, relabel_configs: {rules}}}]"))
+            .scrape_configs
+            .remove(0);
+        let mut builder = TargetsBuilder::default();
+        let pauses = (0..100).take_while(|_| !builder.advance(&job, &job.service_discovery.static_configs, |_| true, || true)).count();
+        let targets = builder.finish(&job);
+        assert_eq!((pauses, targets.active.len(), targets.failed_count, targets.dropped), (6, 2, 1, vec![(0, 1), (2, 2)]));
     }
 }

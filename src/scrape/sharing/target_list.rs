@@ -1,6 +1,6 @@
 //! The discovered targets, as the leader of the meta group sends them to all nodes: one compressed, versioned message.
 
-use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -8,6 +8,8 @@ use bytes::Bytes;
 use model::labels::LabelSet;
 use prost::Message;
 use proto::scrape::{self as wire, ListVersion};
+use scraping::discovery::fair_groups::FairGroups;
+use scraping::discovery::limits::DiscoveryBudget;
 use scraping::target_group::TargetGroup;
 
 /// The key of each entry of `FoundTargets.sections` in protobuf.
@@ -37,15 +39,17 @@ pub fn fit(found: &FoundGroups, bytes_max: usize) -> (FoundGroups, Vec<String>) 
             None => sections.push((groups, vec![key])),
         }
     }
-    let mut by_owner = HashMap::<_, Vec<_>>::new();
+    let budget = DiscoveryBudget::new(bytes_max);
+    let (mut admitted, mut excess) = (FairGroups::new(budget, budget.for_one_namespace()), HashSet::new());
     for (section, (groups, keys)) in sections.iter().enumerate() {
+        // No namespace has such a name.
+        let section_name = format!("section {section}");
         for (at, group) in groups.iter().enumerate() {
-            let owner = group.labels.find("__meta_kubernetes_namespace").ok_or(section);
+            let owner = group.labels.find("__meta_kubernetes_namespace").unwrap_or(&section_name);
             let bytes = group.targets.iter().map(LabelSet::bytes).sum::<usize>() + group.targets.len().max(1) * group.labels.bytes();
-            by_owner.entry(owner).or_default().push((bytes.saturating_mul(keys.len()), (section, at)));
+            excess.extend(admitted.add_sized(owner, bytes.saturating_mul(keys.len()), (section, at)));
         }
     }
-    let excess = largest_beyond(by_owner.into_values(), bytes_max);
     let (mut fitting, mut left_out) = (FoundGroups::new(), Vec::new());
     for (section, (groups, keys)) in sections.into_iter().enumerate() {
         let (lost, kept): (Vec<_>, Vec<_>) = (0..groups.len()).partition(|at| excess.contains(&(section, *at)));
@@ -54,26 +58,6 @@ pub fn fit(found: &FoundGroups, bytes_max: usize) -> (FoundGroups, Vec<String>) 
         fitting.extend(keys.into_iter().map(|key| (key.clone(), Arc::clone(&kept))));
     }
     (fitting, left_out)
-}
-
-/// The indexes of a section, and of a group in it.
-type GroupAt = (usize, usize);
-
-/// The groups that [`fit`] leaves out, from the sizes of each owner's groups.
-fn largest_beyond(owners: impl Iterator<Item = Vec<(usize, GroupAt)>>, bytes_max: usize) -> HashSet<GroupAt> {
-    let mut owners = BinaryHeap::from_iter(owners.map(|mut groups| {
-        groups.sort_unstable();
-        (groups.iter().map(|(bytes, _)| bytes).sum::<usize>(), groups)
-    }));
-    let (mut total, mut excess) = (owners.iter().map(|(bytes, _)| bytes).sum::<usize>(), HashSet::new());
-    while let Some((most, mut groups)) = owners.pop().filter(|(most, _)| total > bytes_max || *most > bytes_max / 2)
-        && let Some((bytes, group)) = groups.pop()
-    {
-        total -= bytes;
-        excess.insert(group);
-        owners.push((most - bytes, groups));
-    }
-    excess
 }
 
 /// Encodes and compresses the groups as one `FoundTargets`, a section at a time. Errors: `FileTooLarge` beyond [`MESSAGE_BYTES_MAX`].

@@ -14,27 +14,36 @@ struct Owner {
     groups: BinaryHeap<(usize, usize)>,
 }
 
-pub struct FairGroups {
+/// `G` is a group, or whatever identifies one.
+pub struct FairGroups<G = TargetGroup> {
     budget: DiscoveryBudget,
     owner_budget: DiscoveryBudget,
     bytes: usize,
     /// The groups, numbered in the order in which they were added.
-    groups: BTreeMap<usize, TargetGroup>,
+    groups: BTreeMap<usize, G>,
     added: usize,
     owners: HashMap<String, Owner>,
     by_bytes: BTreeSet<(usize, String)>,
 }
 
 impl FairGroups {
-    /// All groups must fit into `budget`, and those of one owner into `owner_budget`.
-    pub fn new(budget: DiscoveryBudget, owner_budget: DiscoveryBudget) -> FairGroups {
-        FairGroups { budget, owner_budget, bytes: 0, groups: BTreeMap::new(), added: 0, owners: HashMap::new(), by_bytes: BTreeSet::new() }
-    }
-
     /// Adds a group. Returns the sources of the groups that are left out to make room, which may include this one.
     #[must_use]
     pub fn add(&mut self, owner: &str, group: TargetGroup) -> Vec<String> {
-        let (bytes, number) = (group.expanded_bytes(), self.added);
+        self.add_sized(owner, group.expanded_bytes(), group).into_iter().map(|group| group.source).collect()
+    }
+}
+
+impl<G> FairGroups<G> {
+    /// All groups must fit into `budget`, and those of one owner into `owner_budget`.
+    pub fn new(budget: DiscoveryBudget, owner_budget: DiscoveryBudget) -> Self {
+        FairGroups { budget, owner_budget, bytes: 0, groups: BTreeMap::new(), added: 0, owners: HashMap::new(), by_bytes: BTreeSet::new() }
+    }
+
+    /// Adds a group that counts as `bytes`, and returns the groups that are left out.
+    #[must_use]
+    pub fn add_sized(&mut self, owner: &str, bytes: usize, group: G) -> Vec<G> {
+        let number = self.added;
         self.added += 1;
         self.groups.insert(number, group);
         self.change(owner, |owner| {
@@ -47,13 +56,13 @@ impl FairGroups {
             && !(self.budget.fits(self.bytes) && self.owner_budget.fits(*most))
         {
             let largest = self.change(&owner.clone(), |owner| owner.groups.pop().inspect(|(bytes, _)| owner.bytes -= bytes));
-            left_out.extend(largest.and_then(|(_, number)| self.groups.remove(&number)).map(|group| group.source));
+            left_out.extend(largest.and_then(|(_, number)| self.groups.remove(&number)));
         }
         left_out
     }
 
     /// The groups that fit, in the order in which they were added.
-    pub fn finish(self) -> Vec<TargetGroup> {
+    pub fn finish(self) -> Vec<G> {
         self.groups.into_values().collect()
     }
 

@@ -27,7 +27,7 @@ mod budget;
 mod state;
 
 pub use outcome::{Batch, Failure, Report};
-pub use populate::{TargetFailure, Targets, targets_of};
+pub use populate::{TargetFailure, Targets, TargetsBuilder, discovered_labels, targets_of};
 pub use sample_labels::{LabelError, stored_labels};
 pub use state::{Scrape, ScrapeResponse, ScrapeState};
 pub use target::Target;

@@ -91,40 +91,82 @@ impl fmt::Display for TargetFailure {
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
     pub active: Vec<Target>,
-    /// Discovered labels of those that relabelling dropped, at most `keep_dropped_targets`.
-    pub dropped: Vec<LabelSet>,
+    /// Those that relabelling dropped, at most `keep_dropped_targets`: the indexes of a group, and of a target in it. See [`discovered_labels`].
+    pub dropped: Vec<(usize, usize)>,
     pub dropped_count: usize,
-    /// Discovered labels and the reason.
-    pub failed: Vec<(LabelSet, TargetFailure)>,
+    /// The beginning of the address, and the reason, of the first target that failed.
+    pub first_failure: Option<(String, TargetFailure)>,
+    pub failed_count: usize,
+    /// Valid targets that were not admitted.
+    pub skipped_count: usize,
 }
 
 impl Targets {
     /// Whether `target_limit` fails the whole job: then no request is made and `up` is 0 for every target.
     pub fn exceed_limit(&self, job: &ScrapeConfig) -> bool {
-        job.target_limit > 0 && self.active.len() as u64 > job.target_limit
+        job.target_limit > 0 && (self.active.len() + self.skipped_count) as u64 > job.target_limit
+    }
+
+    fn fail(&mut self, discovered: &LabelSet, failure: TargetFailure) {
+        self.failed_count += 1;
+        self.first_failure.get_or_insert_with(|| (format!("{:.QUOTED_CHARS_MAX$}", discovered.get(ADDRESS)), failure));
     }
 }
 
 /// Makes the targets of a job. Of targets with equal labels and URL, the first is kept.
 pub fn targets_of<'g>(job: &ScrapeConfig, groups: impl IntoIterator<Item = &'g TargetGroup>) -> Targets {
-    let (mut targets, mut seen) = (Targets::default(), HashSet::new());
-    for (group, target) in groups.into_iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {
-        let discovered = discovered_labels(job, &group.labels, target);
-        match populate(job, discovered.clone()) {
-            Ok(Some(target)) if seen.insert(target.hash) => targets.active.push(target),
-            Ok(Some(_)) => {}
-            Ok(None) => {
-                targets.dropped_count += 1;
-                let limit = job.keep_dropped_targets as usize;
-                if limit == 0 || targets.dropped.len() < limit {
-                    targets.dropped.push(discovered);
+    let mut builder = TargetsBuilder::default();
+    builder.advance(job, groups, |_| true, || false);
+    builder.finish(job)
+}
+
+/// [`targets_of`] in steps, for jobs whose relabelling takes long.
+#[derive(Default)]
+pub struct TargetsBuilder {
+    targets: Targets,
+    seen: HashSet<u64>,
+    /// The next group, and the next target in it.
+    next: (usize, usize),
+}
+
+impl TargetsBuilder {
+    /// Goes on until `must_pause` is true after a target, and returns whether all are done. Each call must get the same job and groups.
+    /// Targets that `admit` refuses are skipped; only admitted ones keep memory for their labels.
+    pub fn advance<'g>(
+        &mut self,
+        job: &ScrapeConfig,
+        groups: impl IntoIterator<Item = &'g TargetGroup>,
+        mut admit: impl FnMut(&Target) -> bool,
+        must_pause: impl Fn() -> bool,
+    ) -> bool {
+        let TargetsBuilder { targets, seen, next } = self;
+        for group in groups.into_iter().skip(next.0) {
+            while let Some(own_labels) = group.targets.get(next.1) {
+                match populate(job, &group.labels, own_labels) {
+                    Ok(Some(target)) if !seen.insert(target.hash) => {}
+                    Ok(Some(target)) if admit(&target) => targets.active.push(target),
+                    Ok(Some(_)) => targets.skipped_count += 1,
+                    Ok(None) => {
+                        let limit = job.keep_dropped_targets as usize;
+                        targets.dropped.extend((limit == 0 || targets.dropped_count < limit).then_some(*next));
+                        targets.dropped_count += 1;
+                    }
+                    Err(failure) => targets.fail(own_labels, failure),
+                }
+                next.1 += 1;
+                if must_pause() {
+                    return false;
                 }
             }
-            Err(failure) => targets.failed.push((discovered, failure)),
+            *next = (next.0 + 1, 0);
         }
+        true
     }
-    limit_short_intervals(job, &mut targets);
-    targets
+
+    pub fn finish(mut self, job: &ScrapeConfig) -> Targets {
+        limit_short_intervals(job, &mut self.targets);
+        self.targets
+    }
 }
 
 /// Fails the targets with the shortest intervals until the others keep to [`SHORT_SCRAPES_MAX`].
@@ -137,13 +179,14 @@ fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
         scrapes <= SHORT_SCRAPES_MAX
     });
     let beyond: HashSet<u64> = beyond.map(|target| target.hash).collect();
-    let failed = targets.active.extract_if(.., |target| beyond.contains(&target.hash));
-    targets.failed.extend(failed.map(|target| (target.discovered, TargetFailure::TooOften)));
+    for target in Vec::from_iter(targets.active.extract_if(.., |target| beyond.contains(&target.hash))) {
+        targets.fail(&target.discovered, TargetFailure::TooOften);
+    }
 }
 
 /// The labels of a target before relabelling: its own, those of its group, and the job's settings where
 /// neither says otherwise.
-fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> LabelSet {
+pub fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> LabelSet {
     let mut labels = LabelSet::new();
     labels.extend(group.iter().chain(target.iter()).filter(|(_, value)| !value.is_empty()));
     let switch = |value: Option<bool>| value.unwrap_or_default().to_string();
@@ -172,8 +215,8 @@ fn discovered_labels(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) ->
 }
 
 /// `None`: dropped by relabelling.
-fn populate(job: &ScrapeConfig, discovered: LabelSet) -> Result<Option<Target>, TargetFailure> {
-    let mut labels = discovered.clone();
+fn populate(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> Result<Option<Target>, TargetFailure> {
+    let mut labels = discovered_labels(job, group, target);
     if !try_relabel(&job.relabel_configs, &mut labels).map_err(TargetFailure::Relabelling)? {
         return Ok(None);
     }
@@ -204,6 +247,7 @@ fn populate(job: &ScrapeConfig, discovered: LabelSet) -> Result<Option<Target>, 
         return Err(TargetFailure::TooLarge);
     }
     let histograms = HistogramOptions { native, classic_too, classic_to_custom_buckets };
+    let discovered = discovered_labels(job, group, target);
     Ok(Some(Target { labels, discovered, url, unix_socket, interval, timeout, histograms, hash }))
 }
 

@@ -316,7 +316,7 @@ fn a_target_that_no_request_or_series_could_hold_fails() {
     let job = Bench::new("").job;
     let failures = |labels: Vec<(String, String)>| {
         let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        targets_of(&job, &[TargetGroup { targets: vec![TargetGroup::target("h:1")], labels, ..TargetGroup::default() }]).failed.len()
+        targets_of(&job, &[TargetGroup { targets: vec![TargetGroup::target("h:1")], labels, ..TargetGroup::default() }]).failed_count
     };
     let many = |count| (0..count).map(|number| (format!("l{number}"), "v".to_owned())).collect();
     assert_eq!([failures(many(253)), failures(many(254))], [0, 1]);
@@ -352,7 +352,8 @@ fn discovery_cannot_have_a_job_scraped_far_more_often_than_configured() {
         let labels = [("__scrape_interval__", interval)].into_iter().collect();
         let targets = (0..1000).map(|port| TargetGroup::target(format!("h:{port}"))).collect();
         let found = targets_of(&job, &[TargetGroup { targets, labels, ..TargetGroup::default() }]);
-        (found.active.len(), found.failed.iter().filter(|(_, failure)| *failure == TargetFailure::TooOften).count())
+        assert!(found.first_failure.is_none_or(|(_, failure)| failure == TargetFailure::TooOften));
+        (found.active.len(), found.failed_count)
     };
     assert_eq!([counts("1m", "1s"), counts("1m", "250ms"), counts("250ms", "250ms")], [(1000, 0), (250, 750), (1000, 0)]);
 }
@@ -363,7 +364,7 @@ fn discovery_cannot_make_every_scrape_copy_long_labels() {
         let (job, value) = (Bench::new("scrape_timeout: 1ms").job, "x".repeat(bytes));
         let labels = [("__scrape_interval__", interval), (name, value.as_str())].into_iter().collect();
         let group = TargetGroup { targets: vec![TargetGroup::target("h:1")], labels, ..TargetGroup::default() };
-        targets_of(&job, &[group]).failed.pop().map(|(_, failure)| failure)
+        targets_of(&job, &[group]).first_failure.map(|(_, failure)| failure)
     };
     assert_eq!([failure("a", 100, "2ms"), failure("a", 16_000, "1s"), failure("__meta_a", 100_000, "1s")], [None, None, None]);
     assert_eq!(failure("a", 16_000, "2ms"), Some(TargetFailure::TooOften));

@@ -21,7 +21,7 @@ fn discovered_targets_become_what_prometheus_scrapes() {
         let common = case.get("group").map(labels).unwrap_or_default();
         let group = TargetGroup { labels: common, targets: vec![labels(case.get("target").unwrap())], ..TargetGroup::default() };
         let targets = targets_of(&job(case.get("config").unwrap()), &[group]);
-        if let Some((_, failure)) = targets.failed.first() {
+        if let Some((_, failure)) = &targets.first_failure {
             let reason = failure.to_string();
             return if case.get("failed").is_some() { Ok(()) } else { Err(reason) };
         }

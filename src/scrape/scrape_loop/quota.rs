@@ -1,0 +1,74 @@
+//! Memory, parsers and slow writes are shared out by job first, and then by target: whoever can add one target can usually add thousands.
+//!
+//! In Kubernetes one job often serves many teams, so there the namespace takes the place of the job.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use scraping::prometheus_config::ScrapeConfig;
+use scraping::scrape_target::Target;
+
+use super::parsers::{NodeParsers, Parsers};
+use crate::fairness::{FairBudget, FairSemaphore, Share};
+use crate::system::mutex::Mutex;
+
+/// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
+pub const TIMESTAMPED_WRITES_MAX: usize = 8;
+
+/// What the targets of one job or namespace have together on this node.
+pub struct Quota {
+    /// Of `scraping.bytes_in_flight_max`.
+    pub in_flight: Arc<Share>,
+    /// Of the memory for scrape caches.
+    pub caches: Arc<Share>,
+    /// Of the memory for the targets themselves, and their loops.
+    pub targets: Arc<Share>,
+    pub parsers: Parsers,
+    /// Shared fairly among its targets.
+    pub timestamped_writes: Arc<FairSemaphore<usize>>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+enum Holder {
+    Job(String),
+    Namespace(String),
+}
+
+/// The quotas of a node.
+pub struct Quotas {
+    in_flight: Arc<FairBudget>,
+    caches: Arc<FairBudget>,
+    pub targets: Arc<FairBudget>,
+    parsers: NodeParsers,
+    by_holder: Mutex<HashMap<Holder, Arc<Quota>>>,
+}
+
+impl Quotas {
+    pub fn new(in_flight: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
+        Quotas { in_flight, caches, targets, parsers: NodeParsers::default(), by_holder: Mutex::default() }
+    }
+
+    pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
+        // Other sources could invent a namespace for each target.
+        let is_kubernetes = !job.service_discovery.kubernetes_sd_configs.is_empty();
+        let holder = match target.discovered.find("__meta_kubernetes_namespace").filter(|_| is_kubernetes) {
+            Some(namespace) => Holder::Namespace(namespace.to_owned()),
+            None => Holder::Job(job.job_name.clone()),
+        };
+        let new = || {
+            Arc::new(Quota {
+                in_flight: self.in_flight.share(),
+                caches: self.caches.share(),
+                targets: self.targets.share(),
+                parsers: self.parsers.share(),
+                timestamped_writes: FairSemaphore::new(TIMESTAMPED_WRITES_MAX, usize::MAX),
+            })
+        };
+        Arc::clone(self.by_holder.lock().entry(holder).or_insert_with(new))
+    }
+
+    /// Forgets the quotas that no pool or loop has.
+    pub fn remove_unused(&self) {
+        self.by_holder.lock().retain(|_, quota| Arc::strong_count(quota) > 1);
+    }
+}
