@@ -3,6 +3,7 @@
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
+Then a new node is flooded by each kind of source in sources.py. There a healthy job must also keep its scrapes, and find a new target.
 With --nodes 5 the flooded node lacks replicas of two shards, and memory and health are watched on all nodes.
 It also times the disk, and as root counts stalls of the machine itself. They explain slow answers, but do not excuse them.
 """
@@ -16,14 +17,17 @@ import itertools
 import json
 import multiprocessing
 import os
+import resource
 import socket
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+from urllib.parse import quote
 
 import generate as make
+import sources
 import yaml
 
 LATENCY_MAX = 0.2
@@ -41,6 +45,13 @@ LIMITS = {
 # Above the node's memory at rest: seven queries (four, one reserved, two attempts) with their patterns, the three budgets, three parsers
 # and their pool, three heads that are being sealed, and what the alert manager may hold.
 GROWTH_MAX_MIB = 7 * (32 + 32) + 64 + 128 + 128 + 4 * 64 + 3 * 2 * 16 + 256
+SCRAPE_LIMITS = {"scraping-bytes-in-flight-max": "64MiB", "scraping-discovery-bytes-max": "32MiB", "ingest-series-bytes-max": "256MiB"}
+# For a flood of targets: pages, series and their scrape caches, writes, heads. Discovery may take as much, although six sections of
+# Kubernetes are allowed more.
+SCRAPE_GROWTH_MAX_MIB = 64 + 256 + 128 + 128 + 4 * 64 + 3 * 2 * 16
+DISCOVERY_SECONDS_MAX = 10
+WAYS = ["rights", "expensive", "unread", "growing", "holding", "failing", "filling"]
+SOURCES = [*sources.ANSWERS, *sources.TARGETS]
 ROLES = ["none", "read", "write", "admin"]
 ATTACKER, WORKERS, OPEN_MAX = "127.0.0.3", 24, 600
 PROBES = ["/-/healthy", "/-/ready"]
@@ -59,21 +70,36 @@ def write_accounts(binary, path):
     path.write_text(json.dumps({"tokens": tokens, "users": users}))
 
 
-def start_cluster(binary, folder, size):
-    write_accounts(binary, folder / "accounts")
-    with contextlib.ExitStack() as held:
-        free_port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-        ports = {number: (free_port(), free_port()) for number in range(1, size + 1)}
-    return [Node(binary, folder, number, ports) for number in ports]
+@contextlib.contextmanager
+def cluster(arguments, failures, scrape_configs=None):
+    """Starts the nodes, and kills them at the end. Their panics are added to `failures`."""
+    with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
+        binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), {}
+        write_accounts(binary, folder / "accounts")
+        if scrape_configs:
+            (folder / "prometheus.yml").write_text(json.dumps({"scrape_configs": scrape_configs}))
+            flags = {"prometheus-config": folder / "prometheus.yml", **SCRAPE_LIMITS}
+        with contextlib.ExitStack() as held:
+            free_port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
+            ports = {number: (free_port(), free_port()) for number in range(1, arguments.nodes + 1)}
+        nodes = [Node(binary, folder, number, ports, flags) for number in ports]
+        try:
+            nodes[0].wait_until_ready()
+            yield nodes
+        finally:
+            for node in nodes:
+                node.process.kill()
+                node.process.wait()
+                failures += [line for line in node.log.read_text().splitlines() if "panicked" in line][:5]
 
 
 class Node:
-    def __init__(self, binary, folder, number, ports):
+    def __init__(self, binary, folder, number, ports, more_flags):
         (self.port, grpc), self.log = ports[number], folder / f"log{number}"
         flags = {"data-dir": folder / f"data{number}", "http": f"127.0.0.1:{self.port}", "grpc": f"127.0.0.1:{grpc}", "auth-file": folder / "accounts"}
         if len(ports) > 1:
             flags |= {"node-id": number, "peers": ",".join(f"{peer}=127.0.0.1:{grpc}/127.0.0.1:{port}" for peer, (port, grpc) in ports.items())}
-        arguments = [f"--{name}={value}" for name, value in {**flags, **LIMITS, "features": "search-api"}.items()]
+        arguments = [f"--{name}={value}" for name, value in {**flags, **LIMITS, **more_flags, "features": "search-api"}.items()]
         self.process = subprocess.Popen([binary, "server", *arguments], stderr=self.log.open("w"))
 
     def ask(self, method, path, body=None, role="other", address="127.0.0.2", **headers):
@@ -88,11 +114,13 @@ class Node:
         finally:
             connection.close()
 
-    def seed(self):
+    def wait_until_ready(self):
         for _ in range(200):
             if all(self.ask("GET", path)[0] == 200 for path in ["/-/ready", "/api/v2/status"]):
                 break
             time.sleep(0.1)
+
+    def seed(self):
         series = "".join(f'seeded{{instance="machine-{k}.example:9100",job="seeded"}} {k}\n' for k in range(20_000))
         calls = [("POST", "/api/v1/import/prometheus", series + f'{SECRET.decode().replace("-", "_")}{{tenant="{SECRET.decode()}"}} 1\n')]
         calls += [("POST", "/api/v2/alerts", make.alerts(k * 1000, 1000, "the machine is down", endsAt=make.FAR)) for k in range(20)]
@@ -253,6 +281,29 @@ class Attack:
         self.failures += [f"another client's alert: {status} {text[:150]}"] if status != 200 else []
         for connection in self.open:
             connection.close()
+        read = " ".join(f"{status}:{count}" for status, count in sorted(self.statuses.items()) if status != "-")
+        return self.statuses.total(), read, sorted(set(self.failures))
+
+
+async def serve_sources(node, server, listener, seconds):
+    """Like `Attack.run`, returns the number of requests, a remark, and the failures."""
+    serving = await asyncio.start_server(server.serve, sock=listener, backlog=4096)
+    await asyncio.sleep(seconds)
+    server.is_extended, listed_at = True, time.monotonic()
+    while not server.found_at and time.monotonic() < listed_at + DISCOVERY_SECONDS_MAX:
+        await asyncio.sleep(0.1)
+    due = int(seconds) - 4
+    await asyncio.sleep(2)
+    query = f'count_over_time(healthy{{t="old",n=~"0+"}}[{due}s] offset 2s)'
+    status, text = await asyncio.to_thread(node.ask, "GET", f"/api/v1/query?query={quote(query)}")
+    # Connections that were just accepted must have their tasks before the loop ends.
+    asyncio.get_running_loop().remove_reader(listener)
+    await asyncio.sleep(0.3)
+    serving.close()
+    stored = sum(int(series["value"][1]) for series in json.loads(text)["data"]["result"]) if status == 200 else 0
+    found = f"after {server.found_at - listed_at:.0f} s" if server.found_at else "not found"
+    remark = f"healthy job: {stored} of {due} scrapes, new target {found}"
+    return server.requests, remark, [remark] * (stored < due or not server.found_at) + ["no source was asked"] * (not server.requests)
 
 
 def find_roles(node, operation):
@@ -266,7 +317,27 @@ def find_roles(node, operation):
     return [role for role in ROLES if is_let_in(role)]
 
 
-def flood(nodes, arguments):
+def watched(nodes, arguments, way, role, memory_max, attack):
+    """Runs the coroutine `attack` beside the other client, prints a line, and returns the failures."""
+    stop, results = multiprocessing.Event(), multiprocessing.Queue()
+    multiprocessing.Process(target=watch, args=(nodes, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
+    stalls, disk = multiprocessing.Value("i"), multiprocessing.Value("d")
+    multiprocessing.Process(target=watch_disk, args=(nodes[0].log.parent, stop, disk), daemon=True).start()
+    for core in os.sched_getaffinity(0):
+        multiprocessing.Process(target=watch_core, args=(core, stop, stalls), daemon=True).start()
+    requests, remark, failures = asyncio.run(attack)
+    stop.set()
+    for node in nodes:
+        if node.process.poll() is not None:
+            sys.exit(f"{way}, {role}: a node has ended: {node.log.read_text()[-2000:]}")
+    slowest, refused, peak = results.get(timeout=120)
+    times = " ".join(f"{time * 1000:6.0f}" for time in [*slowest.values(), disk.value])
+    print(f"{way:11} {role:6} {requests:8} {peak:5}  {times} {stalls.value:6}  {remark}", flush=True)
+    failures += refused + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
+    return [f"{way}, {role}: {failure}" for failure in failures + [f"{peak} MiB"] * (peak > memory_max)]
+
+
+def flood_routes(nodes, arguments, ways):
     node = nodes[0]
     node.seed()
     operations = make.operations(yaml.safe_load(node.ask("GET", "/api/v1/openapi.yaml?openapi_version=3.2")[1]))
@@ -274,28 +345,17 @@ def flood(nodes, arguments):
         operation.roles = find_roles(node, operation)
     bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
     at_rest = max(map(Node.memory_mib, nodes))
-    memory_max, failures = at_rest + GROWTH_MAX_MIB, []
-    print(f"{len(operations)} operations; {at_rest} MiB at rest, {memory_max} MiB allowed. The slowest answers in ms:")
-    print(f"{'way':10} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'disk':>6} {'stalls':>6}  statuses that were read")
-    for way, role in itertools.product(arguments.ways, arguments.roles):
-        stop, results = multiprocessing.Event(), multiprocessing.Queue()
-        multiprocessing.Process(target=watch, args=(nodes, ATTACKER if arguments.same_address else "127.0.0.2", stop, results), daemon=True).start()
-        stalls, disk = multiprocessing.Value("i"), multiprocessing.Value("d")
-        multiprocessing.Process(target=watch_disk, args=(node.log.parent, stop, disk), daemon=True).start()
-        for core in os.sched_getaffinity(0):
-            multiprocessing.Process(target=watch_core, args=(core, stop, stalls), daemon=True).start()
-        attack = Attack(node, role, bodies)
-        asyncio.run(attack.run(way, operations, arguments.seconds))
-        stop.set()
-        if ended := [node for node in nodes if node.process.poll() is not None]:
-            return [f"{way}, {role}: a node has ended: {node.log.read_text()[-2000:]}" for node in ended]
-        slowest, refused, peak = results.get(timeout=120)
-        read = " ".join(f"{status}:{count}" for status, count in sorted(attack.statuses.items()) if status != "-")
-        times = " ".join(f"{time * 1000:6.0f}" for time in [*slowest.values(), disk.value])
-        print(f"{way:10} {role:6} {attack.statuses.total():8} {peak:5}  {times} {stalls.value:6}  {read}", flush=True)
-        found = refused + sorted(set(attack.failures)) + [f"{name} took {time:.2f} s" for name, time in slowest.items() if time > LATENCY_MAX]
-        failures += [f"{way}, {role}: {failure}" for failure in found + [f"{peak} MiB"] * (peak > memory_max)]
-    return failures + [line for node in nodes for line in node.log.read_text().splitlines() if "panicked" in line][:5]
+    memory_max = at_rest + GROWTH_MAX_MIB
+    print(f"{len(operations)} operations; {at_rest} MiB at rest, {memory_max} MiB allowed")
+    for way, role in itertools.product(ways, arguments.roles):
+        yield from watched(nodes, arguments, way, role, memory_max, Attack(node, role, bodies).run(way, operations, arguments.seconds))
+
+
+def flood_from_source(kind, arguments, failures):
+    server, listener = sources.Server(kind, arguments.seed), socket.create_server(("127.0.0.1", 0), backlog=4096)
+    with listener, cluster(arguments, failures, sources.scrape_configs(kind, listener.getsockname()[1])) as nodes:
+        memory_max = max(map(Node.memory_mib, nodes)) + SCRAPE_GROWTH_MAX_MIB
+        failures += watched(nodes, arguments, kind, "-", memory_max, serve_sources(nodes[0], server, listener, max(arguments.seconds, 8)))
 
 
 def main():
@@ -303,18 +363,18 @@ def main():
     parser.add_argument("tern", help="the binary")
     parser.add_argument("--nodes", type=int, default=1, help="of the cluster; the first one is flooded")
     parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
-    parser.add_argument("--ways", nargs="+", default=["rights", "expensive", "unread", "growing", "holding", "failing", "filling"])
+    parser.add_argument("--ways", nargs="+", choices=WAYS + SOURCES, default=WAYS + SOURCES)
+    parser.add_argument("--seed", type=int, default=0, help="for the answers of service discovery")
     parser.add_argument("--roles", nargs="+", default=ROLES)
     parser.add_argument("--same-address", action="store_true", help="the other client has the attacker's address, as behind a proxy")
-    arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
-        nodes = start_cluster(os.path.abspath(arguments.tern), Path(folder), arguments.nodes)
-        try:
-            failures = flood(nodes, arguments)
-        finally:
-            for node in nodes:
-                node.process.kill()
-                node.process.wait()
+    arguments, failures = parser.parse_args(), []
+    resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    print(f"{'way':11} {'role':6} {'requests':>8} {'MiB':>5} {'healthy':>7} {'write':>6} {'query':>6} {'disk':>6} {'stalls':>6}  (the slowest, in ms)")
+    if ways := [way for way in arguments.ways if way in WAYS]:
+        with cluster(arguments, failures) as nodes:
+            failures += flood_routes(nodes, arguments, ways)
+    for kind in filter(SOURCES.__contains__, arguments.ways):
+        flood_from_source(kind, arguments, failures)
     print("\n".join(failures) or "All within bounds.")
     sys.exit(1 if failures else 0)
 
