@@ -308,16 +308,20 @@ bulk_read:
 # ---- Scraping. The targets are set by prometheus_config and scrape ----
 scraping:
   # Memory for scrape responses, decompressed and parsed, and for scraped samples that wait for a shard without a leader. One target may use
-  # three quarters of it. A scrape that does not fit fails, and is counted in tern_scrapes_lost_total.
+  # three quarters of it, and one job or Kubernetes namespace about five sixths. A scrape that does not fit fails, and is counted in
+  # tern_scrapes_lost_total.
   bytes_in_flight_max: 256MiB
   # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
   # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets,
   # as long as they fit beside the others.
   # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
   # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
-  # this setting is skipped. While objects are listed again, the old ones are kept too.
+  # this setting is skipped, and so are those beyond a namespace's three quarters. While objects are listed again, the old
+  # ones are kept too.
   # The labels of all jobs' targets may take eight times this setting, and those of one namespace or other section half of that. A section
   # counts once for each job that has it. Beyond that the largest groups are skipped.
+  # The targets that relabelling keeps may also take eight times this setting: 8 KiB each, plus twice their labels. One job or namespace
+  # gets three quarters of that. Further targets are counted in tern_scrape_skipped_targets.
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:

@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the queries through {{ $labels.instance }} end with an error."
       - alert: TernScrapesLost
-        expr: increase(tern_scrapes_lost_total[10m]) > 0
+        expr: increase(tern_scrapes_lost_total[10m]) > 0 or tern_scrape_skipped_targets > 0
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.instance }} lost scrapes for want of memory."
