@@ -58,9 +58,11 @@ impl Proposals {
     pub async fn propose_here(&self, group: GroupId, proposal: Proposal, without_lookups: bool) -> Result<Applied, Rejected> {
         // First, because the sender does not ask again in a retry.
         if without_lookups && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) {
-            let payload = proposal.payload.clone();
-            // It can wait for `apply`, and this thread may carry heartbeats.
-            if runtime::blocking(move || replica.reader().needs_lookups(&payload)).await.unwrap_or(true) {
+            let (payload, is_small) = (proposal.payload.clone(), proposal.payload.len() <= SMALL_BATCH_BYTES);
+            let check = move || replica.reader().needs_lookups(&payload);
+            // This thread may carry heartbeats.
+            let needs_lookups = if is_small { check() } else { runtime::blocking(check).await.unwrap_or(true) };
+            if needs_lookups {
                 return Err(Rejected::NeedsLookups);
             }
         }
