@@ -97,7 +97,13 @@ impl<'a> Filter<'a> {
     pub fn only_newest(mut self) -> Result<Vec<bool>> {
         let mut kept = vec![true; self.columns.len()];
         for at in self.by_series(|_| true) {
-            self.read(self.columns.targets[at], self.columns.timestamps[at]..=i64::MAX)?;
+            let (series, time_ms) = (self.columns.targets[at], self.columns.timestamps[at]);
+            // There may be millions of later samples. The newest is enough, unless it was deleted.
+            let newest_ms = self.state.head.time_max(series).max(time_ms);
+            self.read(series, newest_ms..=i64::MAX)?;
+            if self.timestamps.is_empty() && newest_ms > time_ms {
+                self.read(series, time_ms..=i64::MAX)?;
+            }
             kept[at] = self.timestamps.is_empty();
         }
         Ok(kept)
