@@ -8,9 +8,9 @@ use formats::columns::{RefusalCause, SampleColumns};
 use futures::StreamExt;
 use raft::RateLimitedLog;
 use raft::meta::kv::{Kv, KvChange, KvEntry};
+use storage::labels::HashKey;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::body::shown;
 use super::failure::PushFailure;
@@ -109,6 +109,7 @@ struct Round {
     bytes: usize,
     /// Hashes of the series so far. Where two groups have the same series, the later push wins, and the other is recorded as a conflict.
     written: HashSet<u128>,
+    hash_key: HashKey,
 }
 
 /// One write of a round.
@@ -127,7 +128,7 @@ impl Round {
         due.sort_by_key(|(head, ..)| (!head.is_expired(at_ms), head.changed_ms));
         let bytes = due.iter().map(|(head, ..)| head.bytes as usize).sum();
         let groups = due.into_iter().map(|(_, key, entry)| (key.to_owned(), Arc::clone(entry))).collect();
-        Round { at_ms, groups, bytes, written: HashSet::new() }
+        Round { at_ms, groups, bytes, written: HashSet::new(), hash_key: HashKey(rand::random()) }
     }
 
     fn next_part(&mut self) -> Part {
@@ -155,7 +156,7 @@ impl Round {
             group.end_all();
         }
         for (labels, series) in &group.series {
-            if self.written.insert(xxh3_128(labels)) {
+            if self.written.insert(storage::labels::hash(&self.hash_key, labels)) {
                 series.stage(labels, self.at_ms, columns)?;
             } else if !series.has_ended {
                 columns.refuse(RefusalCause::Conflict, 1, || {

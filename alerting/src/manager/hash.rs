@@ -1,7 +1,7 @@
 //! Hashes. SHA-256 identifies groups and notifications and signs requests; only this file uses the library that computes it.
 
 use model::hex;
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256, digest};
 use ring::hmac;
 use serde::Serialize;
 
@@ -21,6 +21,13 @@ pub fn json_id(value: &impl Serialize) -> String {
 /// HMAC with SHA-256 (RFC 2104).
 pub fn hmac_sha256(key: &[u8], text: &[u8]) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text).as_ref().to_vec()
+}
+
+/// Like [`fnv`], but by SHA-256: nobody can construct texts with the hash of given ones.
+pub fn secure_hash<'a>(texts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut context = Context::new(&SHA256);
+    texts.into_iter().flat_map(|text| [text, &[0xff]]).for_each(|part| context.update(part));
+    context.finish().as_ref()[..8].iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
 /// FNV-1a (64 bit) over texts, each followed by the byte 0xFF.

@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Included};
 use model::labels::LabelSet;
 
 use super::config::route::InhibitRule;
-use super::hash::fnv;
+use super::hash::secure_hash;
 use super::matcher::{TooMuchWork, Work, all_match_within};
 
 /// The steps of finding a label by its name.
@@ -36,7 +36,7 @@ pub fn roles(rules: &[InhibitRule], labels: &LabelSet, steps: &mut u64) -> Resul
                 // A label that is missing on both sides is equal.
                 let equal = rule.equal.iter().map(|name| labels.get(name).as_bytes());
                 equal.clone().try_for_each(|value| work.spend(NAME_STEPS + value.len()))?;
-                roles.push(Role { scope: (number, fnv(equal)), is_source, is_target });
+                roles.push(Role { scope: (number, secure_hash(equal)), is_source, is_target });
             }
         }
         if roles.len() > ROLES_MAX { Err(TooMuchWork) } else { Ok(roles) }

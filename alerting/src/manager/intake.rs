@@ -7,7 +7,6 @@ use super::alert::{Alert, PostedAlert};
 use super::documents::{AlertRecord, Key, ROLE_BYTES, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::{Role, roles};
-use super::labels::fingerprint;
 use super::matcher::TooMuchWork;
 use super::quota::Sender;
 use super::state::{ALERTS_BYTES_MAX, Manager};
@@ -112,12 +111,11 @@ impl Manager {
     fn take_one(&mut self, sender: Sender, posted: PostedAlert, now_ms: i64) -> Result<(), String> {
         let alert = Alert::receive(posted, self.config().global.resolve_timeout.0, now_ms)?;
         *(if alert.is_resolved(now_ms) { &mut self.increments.resolved } else { &mut self.increments.firing }) += 1;
-        let (fingerprint, bytes) = (fingerprint(&alert.labels), alert.bytes());
+        let labels_of = |fingerprint| self.current.alerts.get(&fingerprint).map(|record| &record.alert.labels);
+        let (fingerprint, bytes) = (self.substitutes.find(&alert.labels, labels_of), alert.bytes());
         self.steps += bytes as u64 * STEPS_PER_BYTE;
         match self.current.alerts.get(&fingerprint).cloned() {
             Some(old) if alert.is_older_than(&old.alert, now_ms) => Ok(()),
-            // Labels can be crafted to collide with another alert's fingerprint, and would inherit its routes and silences.
-            Some(old) if old.alert.labels != alert.labels => Err("another alert has the same fingerprint; change a label".to_owned()),
             Some(old) => {
                 let alert = Arc::new(old.alert.update(alert, now_ms));
                 self.update(fingerprint, &old, AlertRecord { alert, sender, bytes, ..AlertRecord::clone(&old) }, now_ms)
@@ -167,8 +165,9 @@ impl Manager {
         if !self.add_roles_and_routes(&mut record, roles.unwrap_or_default(), &routes.unwrap_or_else(|TooMuchWork| vec![0]), 0) {
             return Err(QUOTA_EXCEEDED.to_owned());
         }
-        let opening_bytes = self.opening_bytes(&record);
+        let (opening_bytes, alert) = (self.opening_bytes(&record), Arc::clone(&record.alert));
         self.admit(fingerprint, record, opening_bytes, now_ms)?;
+        self.substitutes.insert(&alert.labels, fingerprint);
         if self.current.alerts.len() == 1 {
             self.changed.insert(Key::Clock);
         }

@@ -1,14 +1,49 @@
 //! Label sets of alerts: their identity and their order.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use model::labels::LabelSet;
 
-use super::hash::fnv;
+use super::hash::{fnv, secure_hash};
 
 /// FNV-1a (64 bit) over `name 0xFF value 0xFF` in the order of the names, as Prometheus' `model.LabelSet.Fingerprint`.
 pub fn fingerprint(labels: &LabelSet) -> u64 {
     fnv(labels.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
+}
+
+/// The alerts that have a substitute for their [`fingerprint`], because another alert had it first. Whoever can write a series can construct
+/// such a collision, and must not keep another's alert out with it.
+#[derive(Clone, Debug, Default)]
+pub struct Substitutes(HashMap<u64, u64>);
+
+impl Substitutes {
+    /// The fingerprint that the alert with these labels has, or else a free one. `labels_of` looks a fingerprint up.
+    pub fn find<'a>(&self, labels: &LabelSet, labels_of: impl Fn(u64) -> Option<&'a LabelSet>) -> u64 {
+        let known = if self.0.is_empty() { None } else { self.0.get(&Self::hash(labels, 0)) };
+        let mut candidate = known.copied().unwrap_or_else(|| fingerprint(labels));
+        while labels_of(candidate).is_some_and(|other| other != labels) {
+            candidate = Self::hash(labels, candidate);
+        }
+        candidate
+    }
+
+    /// Call when an alert is added under the fingerprint `given`.
+    pub fn insert(&mut self, labels: &LabelSet, given: u64) {
+        if given != fingerprint(labels) {
+            self.0.insert(Self::hash(labels, 0), given);
+        }
+    }
+
+    pub fn remove(&mut self, labels: &LabelSet) {
+        if !self.0.is_empty() {
+            self.0.remove(&Self::hash(labels, 0));
+        }
+    }
+
+    fn hash(labels: &LabelSet, seed: u64) -> u64 {
+        secure_hash(labels.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).chain([&seed.to_le_bytes()[..]]))
+    }
 }
 
 /// An upper bound on the length of a string in JSON.

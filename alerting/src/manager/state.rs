@@ -7,6 +7,7 @@ use super::alert::Alert;
 use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
+use super::labels::Substitutes;
 use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::quota::Quota;
@@ -35,6 +36,7 @@ pub struct Manager {
     /// Those of `current`, shared with the notifications in flight.
     pub(super) templates: CurrentTemplates,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
+    pub(super) substitutes: Substitutes,
     pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
     pub(super) is_partly_routed: bool,
@@ -59,6 +61,7 @@ impl Manager {
             templates: CurrentTemplates::new(Arc::clone(&setup.templates)),
             current: Snapshot::new(setup),
             groups: BTreeMap::new(),
+            substitutes: Substitutes::default(),
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
             silence_quota: Quota::new(SILENCES_BYTES_MAX),
@@ -99,6 +102,7 @@ impl Manager {
                 Arc::make_mut(&mut record.alert).ends_ms += away_ms;
                 manager.changed.insert(Key::Alert(fingerprint));
             }
+            manager.substitutes.insert(&record.alert.labels, fingerprint);
             manager.current.alerts.insert(fingerprint, Arc::new(record));
         }
         // Recorded at once: if the next leader took over before the first maintenance, it would count our term as time without a leader.
@@ -260,6 +264,7 @@ impl Manager {
         let Some(record) = self.current.alerts.remove(&fingerprint) else { return };
         Arc::make_mut(&mut self.current.inhibition).remove(fingerprint, &record.roles, record.alert.ends_ms);
         self.alert_quota.remove(&fingerprint);
+        self.substitutes.remove(&record.alert.labels);
         self.changed.insert(Key::Alert(fingerprint));
     }
 

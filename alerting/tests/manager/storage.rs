@@ -97,3 +97,27 @@ receivers: [{{name: r, webhook_configs: [{webhooks}]}}]"
         assert!(world.received.len() > 5);
     }
 }
+
+/// The collision is made in the store: alert 0 is moved to the key of alert 1.
+#[test]
+fn an_alert_whose_fingerprint_is_taken_gets_another_and_keeps_it() {
+    let alerts = |world: &World| Vec::from_iter(world.store.clone().into_iter().filter(|(key, _)| key.starts_with("alert/")));
+    let [(_, first), (taken, _)] = [0, 1].map(|number| {
+        let mut world = World::new(CONFIG);
+        post(&mut world, number..number + 1, FIRES);
+        alerts(&world).remove(0)
+    });
+    let mut world = World::new(CONFIG);
+    world.store.insert(taken.clone(), first);
+    world.fail_over();
+    post(&mut world, 1..2, FIRES);
+    world.run_until(START_MS + 1500);
+    assert_eq!(alerts(&world).len(), 2);
+    post(&mut world, 0..1, IS_OVER);
+    world.run_until(START_MS + 30 * 60_000);
+    for _ in 0..2 {
+        post(&mut world, 1..2, FIRES);
+        assert!(matches!(&alerts(&world)[..], [(key, _)] if *key != taken));
+        world.fail_over();
+    }
+}

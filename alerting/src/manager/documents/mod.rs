@@ -16,7 +16,7 @@ use super::alert::Alert;
 use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
-use super::labels::{fingerprint, json_bytes, pairs_bytes};
+use super::labels::{json_bytes, pairs_bytes};
 use super::matcher::UNUSABLE;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
@@ -189,10 +189,10 @@ impl Loaded {
             serde_json::from_slice(value).map_err(|error| error.to_string())
         }
         match key.split_once('/') {
-            Some(("alert", _)) => {
+            Some(("alert", fingerprint)) => {
                 let mut record: AlertRecord = read(value)?;
                 (record.stored_ends_ms, record.bytes) = (record.alert.ends_ms, record.alert.bytes());
-                self.alerts.insert(fingerprint(&record.alert.labels), record);
+                self.alerts.insert(u64::from_str_radix(fingerprint, 16).map_err(|error| error.to_string())?, record);
             }
             Some(("silence", _)) => match read(value) {
                 // Earlier versions had wider limits on patterns. The silence is dropped, because failing to load would stop all
