@@ -104,7 +104,8 @@ impl OwnTargets {
             }
             Command::Gone => false,
         };
-        if let Some(running) = self.loops.get_mut(&id).filter(|running| !running.commands.is_closed()) {
+        // Another target with the same hash must not inherit the loop, whose cache has the labels.
+        if let Some(running) = self.loops.get_mut(&id).filter(|running| !running.commands.is_closed() && running.target.is_same(target)) {
             running.target = Arc::clone(target);
             if !is_same(&running.commands.borrow()) {
                 running.commands.send_replace(Command::Scrape(Arc::new(assignment)));

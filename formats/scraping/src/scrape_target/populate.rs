@@ -1,7 +1,7 @@
 //! From discovered labels to a target: defaults of the job, relabelling, checks.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -107,6 +107,21 @@ impl Targets {
         job.target_limit > 0 && (self.active.len() + self.skipped_count) as u64 > job.target_limit
     }
 
+    fn add(&mut self, mut target: Target, seen: &mut HashMap<u64, usize>, admit: impl FnOnce(&Target) -> bool) {
+        while let Some(&at) = seen.get(&target.hash) {
+            if self.active[at].is_same(&target) {
+                return;
+            }
+            target.rehash();
+        }
+        if admit(&target) {
+            seen.insert(target.hash, self.active.len());
+            self.active.push(target);
+        } else {
+            self.skipped_count += 1;
+        }
+    }
+
     fn fail(&mut self, discovered: &LabelSet, failure: TargetFailure) {
         self.failed_count += 1;
         self.first_failure.get_or_insert_with(|| (format!("{:.QUOTED_CHARS_MAX$}", discovered.get(ADDRESS)), failure));
@@ -124,7 +139,8 @@ pub fn targets_of<'g>(job: &ScrapeConfig, groups: impl IntoIterator<Item = &'g T
 #[derive(Default)]
 pub struct TargetsBuilder {
     targets: Targets,
-    seen: HashSet<u64>,
+    /// The index of each active target, by its hash.
+    seen: HashMap<u64, usize>,
     /// The next group, and the next target in it.
     next: (usize, usize),
 }
@@ -143,9 +159,7 @@ impl TargetsBuilder {
         for group in groups.into_iter().skip(next.0) {
             while let Some(own_labels) = group.targets.get(next.1) {
                 match populate(job, &group.labels, own_labels) {
-                    Ok(Some(target)) if !seen.insert(target.hash) => {}
-                    Ok(Some(target)) if admit(&target) => targets.active.push(target),
-                    Ok(Some(_)) => targets.skipped_count += 1,
+                    Ok(Some(target)) => targets.add(target, seen, &mut admit),
                     Ok(None) => {
                         let limit = job.keep_dropped_targets as usize;
                         targets.dropped.extend((limit == 0 || targets.dropped_count < limit).then_some(*next));
@@ -276,5 +290,21 @@ fn switch_of(labels: &LabelSet, name: &'static str) -> Result<bool, TargetFailur
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
         other => Err(TargetFailure::BadSwitch(name, format!("{other:.QUOTED_CHARS_MAX$}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn different_targets_with_one_hash_are_all_kept() {
+        let job = ScrapeConfig { scrape_interval: SHORT_INTERVAL, scrape_timeout: SHORT_INTERVAL, ..ScrapeConfig::default() };
+        let (mut targets, mut seen) = (Targets::default(), HashMap::new());
+        for address in ["a", "b", "c", "b", "a"] {
+            let target = populate(&job, &LabelSet::new(), &TargetGroup::target(address)).unwrap().unwrap();
+            targets.add(Target { hash: 7, ..target }, &mut seen, |_| true);
+        }
+        assert_eq!((targets.active.len(), seen.len(), targets.active[0].hash), (3, 3, 7));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use md5::{Digest, Md5};
 use model::labels::LabelSet;
 
 use crate::exposition::HistogramOptions;
@@ -33,6 +34,22 @@ impl Target {
     pub(super) fn hash_of(labels: &LabelSet, url: &str) -> u64 {
         let text = format!("{:016}{url}", labels.stable_hash());
         text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    }
+
+    /// Replaces a hash that another target has. Collisions of [`Self::hash_of`] can be constructed, but it must not change: nodes of
+    /// different versions must agree on each target's owner.
+    pub(super) fn rehash(&mut self) {
+        let mut digest = Md5::new_with_prefix(self.hash.to_le_bytes());
+        for text in self.labels.iter().flat_map(<[&str; 2]>::from).chain([self.url.as_str()]) {
+            digest.update(text);
+            digest.update([0xff]);
+        }
+        self.hash = u128::from_le_bytes(digest.finalize().into()) as u64;
+    }
+
+    /// Whether both ask the same address and write the same series.
+    pub fn is_same(&self, other: &Target) -> bool {
+        self.url == other.url && self.labels == other.labels
     }
 
     fn interval_ms(&self) -> i64 {
