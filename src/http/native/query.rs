@@ -26,6 +26,7 @@ use crate::http::prometheus::envelope;
 use crate::http::prometheus::query as prometheus_query;
 use crate::http::request;
 use crate::query::runner::{Query, QueryResult, Times};
+use crate::system::blocking::spawn_blocking;
 
 /// Without `start=`: the last hour.
 const RANGE_DEFAULT_MS: i64 = 3_600_000;
@@ -101,8 +102,14 @@ async fn run(
         client: None,
     };
     let answer = app.queries.run(query, read.admitted.clone()).await.map_err(Failure::from)?;
-    let annotations = prometheus_query::annotations(&answer.warnings, &answer.output.annotations, &text, false);
-    Ok((answer, annotations.warnings))
+    let (is_quick, admitted) = (answer.output.annotations.is_empty(), read.admitted.clone());
+    let finish = move || {
+        let _held = admitted;
+        let annotations = prometheus_query::annotations(&answer.warnings, &answer.output.annotations, &text, false);
+        (answer, annotations.warnings)
+    };
+    // This handler may be on an async worker.
+    Ok(if is_quick { finish() } else { spawn_blocking(finish).await.map_err(Failure::internal)? })
 }
 
 fn one_number(headers: &HeaderMap, value: f64, time_ms: i64, warnings: &[String]) -> Response {
