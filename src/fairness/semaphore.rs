@@ -108,11 +108,6 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         self.state.lock().clients.get(client).is_some_and(|queue| queue.held > 0)
     }
 
-    /// Whether the client holds a permit or waits for one.
-    pub fn has_requests_of(&self, client: &K) -> bool {
-        self.state.lock().clients.contains_key(client)
-    }
-
     /// Whether a client that holds no permit waits for one.
     pub fn is_awaited(&self) -> bool {
         self.state.lock().clients.values().any(|queue| queue.held == 0)

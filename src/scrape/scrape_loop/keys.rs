@@ -2,12 +2,14 @@
 //!
 //! Nearly all series have the target's labels, so these are stored once.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use formats::columns::{KeptLabels, SampleColumns};
 use formats::decode_error::DecodeError;
 use model::labels::LabelSet;
 use scraping::scrape_target::ScrapeState;
+
+use crate::fairness::{BudgetExceeded, Lease, Share};
 
 /// Unused keys are compacted once they exceed the used ones by this much.
 const UNUSED_MIN: usize = 256;
@@ -18,18 +20,47 @@ const UNUSED_BYTES_MIN: usize = 1 << 20;
 pub struct SeriesKeys {
     /// Shared with writes in flight.
     labels: Arc<KeptLabels>,
+    /// See [`Self::lease`].
+    lease: Weak<Lease>,
     /// The size of the keys after the last compaction.
     tidy_bytes: usize,
 }
 
 impl SeriesKeys {
     pub fn new(target: &LabelSet) -> SeriesKeys {
-        SeriesKeys { labels: Arc::new(KeptLabels::new(target.iter())), tidy_bytes: 0 }
+        SeriesKeys::of(KeptLabels::new(target.iter()))
+    }
+
+    fn of(labels: KeptLabels) -> SeriesKeys {
+        SeriesKeys { tidy_bytes: labels.bytes(), labels: Arc::new(labels), lease: Weak::new() }
+    }
+
+    /// Only these series, with the indexes 0, 1, and so on.
+    pub fn subset(&self, series: impl Iterator<Item = u32>) -> SeriesKeys {
+        let mut labels = self.labels.without_series();
+        for series in series {
+            labels.add_from(&self.labels, series);
+        }
+        SeriesKeys::of(labels)
+    }
+
+    /// What columns must hold until they are written: they keep all current labels alive, and one new series makes a copy.
+    /// Scrapes with the same labels share one lease.
+    pub fn lease(&mut self, share: &Arc<Share>) -> Result<Arc<Lease>, BudgetExceeded> {
+        if let Some(lease) = self.lease.upgrade() {
+            return Ok(lease);
+        }
+        let mut lease = share.lease();
+        lease.grow(self.bytes())?;
+        let lease = Arc::new(lease);
+        self.lease = Arc::downgrade(&lease);
+        Ok(lease)
     }
 
     /// Adds a series and returns its index.
     pub fn add(&mut self, target: &LabelSet, labels: &LabelSet) -> u32 {
         let has_common = target.iter().all(|(name, value)| labels.get(name) == value);
+        self.lease = Weak::new();
         Arc::make_mut(&mut self.labels).add(labels.iter().filter(|(name, _)| !has_common || !target.contains(name)), has_common)
     }
 
@@ -55,7 +86,7 @@ impl SeriesKeys {
         }
         let mut labels = self.labels.without_series();
         state.rename(|series| labels.add_from(&self.labels, series));
-        *self = SeriesKeys { tidy_bytes: labels.bytes(), labels: Arc::new(labels) };
+        *self = SeriesKeys::of(labels);
     }
 }
 

@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::quota::{Quota, TIMESTAMPED_WRITES_MAX};
-use super::staging::{WRITE_WEIGHT, weight};
+use super::staging::{Staged, WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
 use crate::fairness::{Client, FairBudget, FairSemaphore, Lease};
 use crate::ingest::origin::{Origin, Origins, Protocol};
@@ -33,6 +33,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 const FAILURE_WINDOW: Duration = Duration::from_millis(10);
 /// The memory of a task that holds one scrape while it waits.
 const TASK_BYTES: usize = 6 << 10;
+/// The key of all stale markers in [`Outbox::slow_writes`].
+const MARKERS: usize = 0;
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -71,8 +73,8 @@ pub struct Outbox {
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
     batch: Mutex<Batch>,
-    /// Shared fairly among quotas. One of them cannot take all.
-    timestamped_writes: Arc<FairSemaphore<usize>>,
+    /// Writes that are compared with stored samples. Shared fairly among quotas and [`MARKERS`].
+    slow_writes: Arc<FairSemaphore<usize>>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
     /// The first and the last of the recent conflicts.
@@ -88,10 +90,7 @@ pub struct PendingScrape {
     pub origin: Arc<Origin>,
     /// The target's quota, if it sets timestamps; see `OwnTimes`. Such a scrape is written alone, so that conflicts can be attributed to it.
     pub timestamped: Option<Arc<Quota>>,
-    /// The generated series, such as `up`, come first.
-    pub samples: Vec<SampleColumns>,
-    /// Written after the samples. An old marker that was written first would interrupt a series that continues.
-    pub markers: Vec<SampleColumns>,
+    pub staged: Staged,
     /// Part of the target's share of the memory.
     pub held: Lease,
     /// Dropped when the scrape is written.
@@ -99,7 +98,7 @@ pub struct PendingScrape {
 }
 
 /// What a scrape holds until it is written.
-type Kept = (Lease, Option<oneshot::Sender<()>>);
+type Kept = (Lease, Vec<Arc<Lease>>, Option<oneshot::Sender<()>>);
 
 /// The batch that is being collected.
 #[derive(Default)]
@@ -112,23 +111,22 @@ struct Batch {
 
 impl PendingScrape {
     fn columns(&self) -> impl Iterator<Item = &SampleColumns> {
-        self.samples.iter().chain(&self.markers)
+        self.staged.samples.iter().chain(&self.staged.markers)
     }
 
     /// Reserves memory for the columns and `more` bytes. If that fails, only the generated series are kept, and the error has the number of
     /// dropped samples.
     fn hold(&mut self, more: usize) -> Result<(), (usize, String)> {
-        let more = more + self.timestamped.as_ref().map_or(0, |_| TASK_BYTES);
         let Err(refusal) = self.held.resize(more + self.columns().map(SampleColumns::bytes).sum::<usize>()) else { return Ok(()) };
         let count = |samples: &[SampleColumns]| samples.iter().map(SampleColumns::sample_count).sum::<usize>();
-        let before = count(&self.samples);
-        self.samples.truncate(1);
-        self.markers.clear();
+        let before = count(&self.staged.samples);
+        self.staged.samples.truncate(1);
+        self.staged.markers.clear();
         self.timestamped = None;
         if self.held.resize(self.columns().map(SampleColumns::bytes).sum()).is_err() {
-            self.samples.clear();
+            self.staged.samples.clear();
         }
-        Err((before - count(&self.samples), refusal.to_string()))
+        Err((before - count(&self.staged.samples), refusal.to_string()))
     }
 }
 
@@ -140,18 +138,8 @@ fn target_id(origin: &Arc<Origin>) -> usize {
 impl Outbox {
     pub fn new(writer: Arc<Writer>, budget: Arc<FairBudget>, metrics: Arc<ScrapeMetrics>) -> Outbox {
         let (tasks, stopped, retrying) = (TaskTracker::new(), CancellationToken::new(), AtomicUsize::new(0));
-        let timestamped_writes = FairSemaphore::new(2 * TIMESTAMPED_WRITES_MAX, usize::MAX);
-        Outbox {
-            writer,
-            budget,
-            metrics,
-            batch: Mutex::default(),
-            timestamped_writes,
-            retrying,
-            conflicts: Mutex::default(),
-            tasks,
-            stopped,
-        }
+        let slow_writes = FairSemaphore::new(2 * TIMESTAMPED_WRITES_MAX, usize::MAX);
+        Outbox { writer, budget, metrics, batch: Mutex::default(), slow_writes, retrying, conflicts: Mutex::default(), tasks, stopped }
     }
 
     pub fn budget(&self) -> &Arc<FairBudget> {
@@ -175,7 +163,7 @@ impl Outbox {
 
     /// Buffers a scrape until the cluster has confirmed the clock of its timestamp. Returns false if it is lost, which is recorded.
     pub async fn hold_until_confirmed(&self, pending: &mut PendingScrape, reading: Unconfirmed) -> bool {
-        self.hold_with_labels(pending);
+        self.hold(pending, TASK_BYTES);
         if pending.columns().next().is_none() {
             return false;
         }
@@ -183,7 +171,7 @@ impl Outbox {
         let _task = self.tasks.token();
         let confirmed = self.stopped.run_until_cancelled(reading.confirm()).await;
         self.retrying.fetch_sub(1, Ordering::Relaxed);
-        let samples = pending.samples.iter().map(SampleColumns::sample_count).sum::<usize>();
+        let samples = pending.staged.samples.iter().map(SampleColumns::sample_count).sum::<usize>();
         match confirmed {
             Some(Ok(())) => return true,
             Some(Err(wrong)) => {
@@ -195,16 +183,19 @@ impl Outbox {
         false
     }
 
-    /// Also reserves memory for the labels: if the target's series change while this scrape waits, only it keeps the old ones.
-    fn hold_with_labels(&self, pending: &mut PendingScrape) {
-        if let Err((samples, reason)) = pending.hold(pending.columns().map(SampleColumns::kept_bytes).max().unwrap_or(0)) {
+    /// [`PendingScrape::hold`], which records what is lost.
+    fn hold(&self, pending: &mut PendingScrape, more: usize) {
+        let unstaged = pending.staged.lost.take().map(|(samples, refusal)| (samples, refusal.to_string()));
+        for (samples, reason) in unstaged.into_iter().chain(pending.hold(more).err()) {
             self.lose(&pending.origin, RefusalCause::TooLarge, samples, &reason);
         }
     }
 
     fn enqueue(self: &Arc<Self>, mut pending: PendingScrape, pause: Duration) {
-        if let Err((samples, reason)) = pending.hold(0) {
-            self.lose(&pending.origin, RefusalCause::TooLarge, samples, &reason);
+        let more = pending.timestamped.as_ref().map_or(0, |_| TASK_BYTES);
+        self.hold(&mut pending, more);
+        if pending.columns().next().is_none() {
+            return;
         }
         let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
         if own_weight >= WRITE_WEIGHT || pending.timestamped.is_some() {
@@ -245,7 +236,7 @@ impl Outbox {
     }
 
     async fn deliver_together(&self, scrapes: Vec<PendingScrape>) {
-        let (samples, markers, _held) = self.open(scrapes);
+        let (samples, markers, _held) = Self::open(scrapes);
         // Writing samples again is harmless.
         let reports = match self.write(&samples, Kind::Samples).await {
             Ok(report) => vec![report],
@@ -286,7 +277,7 @@ impl Outbox {
     async fn deliver_alone(&self, pending: PendingScrape) {
         let quota = pending.timestamped.clone();
         let kind = quota.as_deref().map_or(Kind::Samples, Kind::Timestamped);
-        let (samples, markers, _held) = self.open(vec![pending]);
+        let (samples, markers, _held) = Self::open(vec![pending]);
         let (generated, exposed) = samples.split_at(samples.len().min(1));
         self.write_each(generated, Kind::Samples).await;
         let reports = self.write_each(exposed, kind).await;
@@ -295,16 +286,12 @@ impl Outbox {
     }
 
     /// Splits scrapes into samples, stale markers and leases.
-    fn open(&self, scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
+    fn open(scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
-        for mut pending in scrapes {
-            let is_waiting = |quota: &Quota| quota.timestamped_writes.has_requests_of(&target_id(&pending.origin));
-            if self.is_backed_up() || pending.timestamped.as_deref().is_some_and(is_waiting) {
-                self.hold_with_labels(&mut pending);
-            }
-            samples.extend(pending.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
-            markers.extend(pending.markers.into_iter().map(|columns| (Arc::new(columns), None)));
-            held.push((pending.held, pending.written));
+        for pending in scrapes {
+            samples.extend(pending.staged.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
+            markers.extend(pending.staged.markers.into_iter().map(|columns| (Arc::new(columns), None)));
+            held.push((pending.held, pending.staged.leases, pending.written));
         }
         (samples, markers, held)
     }
@@ -361,9 +348,10 @@ impl Outbox {
         let writing = async {
             let _turns = match kind {
                 Kind::Timestamped(Quota { timestamped_writes: own, .. }) => {
-                    Some((own.acquire(target).await, self.timestamped_writes.acquire(Arc::as_ptr(own).addr()).await))
+                    (Some(own.acquire(target).await), Some(self.slow_writes.acquire(Arc::as_ptr(own).addr()).await))
                 }
-                _ => None,
+                Kind::Markers => (None, Some(self.slow_writes.acquire(MARKERS).await)),
+                Kind::Samples => (None, None),
             };
             // Boxed, so that a scrape that waits is small.
             Box::pin(self.writer.write(origins, RawBody::staged(bytes), kind.rules(), parse)).await

@@ -1,6 +1,7 @@
 //! Converts the result of a scrape to the columns of the write path.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use formats::columns::SampleColumns;
@@ -13,6 +14,7 @@ use storage::Metadata;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::keys::SeriesKeys;
+use crate::fairness::{BudgetExceeded, Lease, Share};
 
 /// The maximum [`weight`] of one write.
 pub const WRITE_WEIGHT: usize = 4 << 20;
@@ -84,9 +86,45 @@ pub fn keep_new_exemplars(batch: &mut Batch<u32>, known: &mut HashSet<u64>) {
     });
 }
 
+/// The columns of one scrape.
+#[derive(Default)]
+pub struct Staged {
+    /// The generated series, such as `up`, come first.
+    pub samples: Vec<SampleColumns>,
+    /// Written after the samples. An old marker that was written first would interrupt a series that continues.
+    pub markers: Vec<SampleColumns>,
+    /// For the labels that they refer to.
+    pub leases: Vec<Arc<Lease>>,
+    /// The number of samples for which there was no memory.
+    pub lost: Option<(usize, BudgetExceeded)>,
+}
+
+/// Stages a scrape; `held` shrinks to its columns. Without memory for the target's labels, only the generated series are staged.
+pub fn stage(
+    batch: &Batch<u32>,
+    keys: &mut SeriesKeys,
+    families: &[Metadata],
+    share: &Arc<Share>,
+    held: &mut Lease,
+) -> Result<Staged, DecodeError> {
+    let (all, markers) = (samples(batch, keys, families)?, stale_markers(batch, keys)?);
+    // The outbox reserves what is missing.
+    let _ = held.resize(all.iter().chain(&markers).map(SampleColumns::bytes).sum::<usize>().min(held.bytes()));
+    let refusal = match keys.lease(share) {
+        Ok(lease) => return Ok(Staged { samples: all, markers, leases: vec![lease], lost: None }),
+        Err(refusal) => refusal,
+    };
+    let (count, generated) = (batch.floats.len() + batch.histograms.len(), &batch.floats[batch.floats.len() - batch.own_floats..]);
+    let mut keys = keys.subset(generated.iter().map(|(series, ..)| *series));
+    let Ok(lease) = keys.lease(share) else { return Ok(Staged { lost: Some((count, refusal)), ..Staged::default() }) };
+    let floats = generated.iter().zip(0..).map(|(&(_, time_ms, value), series)| (series, time_ms, value)).collect();
+    let samples = samples(&Batch { floats, own_floats: generated.len(), ..Batch::default() }, &keys, &[])?;
+    Ok(Staged { samples, markers: Vec::new(), leases: vec![lease], lost: Some((count - generated.len(), refusal)) })
+}
+
 /// Stages samples, exemplars and metadata. The generated series come first, in their own write, so that `up` is written even if the rest is
 /// rejected.
-pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<Vec<SampleColumns>, DecodeError> {
+fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> Result<Vec<SampleColumns>, DecodeError> {
     let mut writes = Writes::default();
     let mut exemplars: HashMap<u32, Vec<&ExposedExemplar>> = HashMap::new();
     for (series, exemplar) in &batch.exemplars {
@@ -126,7 +164,7 @@ pub fn samples(batch: &Batch<u32>, keys: &SeriesKeys, families: &[Metadata]) -> 
 }
 
 /// Stages stale markers for the series that have disappeared.
-pub fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<SampleColumns>, DecodeError> {
+fn stale_markers(batch: &Batch<u32>, keys: &SeriesKeys) -> Result<Vec<SampleColumns>, DecodeError> {
     let mut writes = Writes::default();
     for &(series, is_histogram) in &batch.stale {
         let columns = writes.next();
@@ -201,5 +239,26 @@ mod tests {
         (ahead.floats, ahead.has_timestamps) = (vec![(0, 50, 1.0)], true);
         assert!(!own.may_meet_stored(&Batch::default(), 10) && own.may_meet_stored(&ahead, 20));
         assert_eq!([30, 50, 51].map(|time_ms| own.may_meet_stored(&Batch::default(), time_ms)), [true, true, false]);
+    }
+
+    #[test]
+    fn each_copy_of_the_labels_that_waiting_scrapes_keep_is_charged_once() {
+        let (budget, target) = (crate::fairness::FairBudget::new(1 << 20, "test"), LabelSet::new());
+        let (share, mut keys) = (budget.share(), SeriesKeys::new(&target));
+        let named = |name: &str| LabelSet::from_iter([("__name__", name)]);
+        let floats = Vec::from(["x".repeat(100_000).as_str(), "up"].map(|name| (keys.add(&target, &named(name)), 5, 1.0)));
+        let batch = Batch { floats, own_floats: 1, ..Batch::default() };
+        let mut scrape = |has_new_series: bool| {
+            has_new_series.then(|| keys.add(&target, &named("new")));
+            stage(&batch, &mut keys, &[], &share, &mut share.lease()).expect("few")
+        };
+        let unchanged = [false; 30].map(&mut scrape);
+        assert!(unchanged.iter().all(|staged| staged.lost.is_none()) && budget.used() < 110_000);
+        drop(unchanged);
+        let changed = [true; 30].map(scrape);
+        assert_eq!(changed.iter().map(|staged| staged.samples[0].kept_bytes()).sum::<usize>(), budget.used());
+        let (last, mut pairs) = (&changed[29], Vec::new());
+        last.samples[0].labels(&[], 0, &mut pairs).expect("valid");
+        assert_eq!((pairs, last.samples.len(), last.lost.map(|(count, _)| count)), (vec![("__name__", "up")], 1, Some(1)));
     }
 }

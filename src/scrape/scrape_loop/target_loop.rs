@@ -101,7 +101,7 @@ pub struct TargetLoop {
     metadata: Mutex<Arc<[Metadata]>>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
-    withheld: Mutex<Vec<Vec<SampleColumns>>>,
+    withheld: Mutex<Vec<(Vec<SampleColumns>, Lease)>>,
     /// Resolves when the stale markers of the last failed scrape are written. After newer samples they would be rejected.
     markers_written: Mutex<Option<oneshot::Receiver<()>>>,
 }
@@ -278,7 +278,7 @@ impl TargetLoop {
     ) {
         let this = Arc::clone(self);
         this.context.metrics.scrapes_lost.add(parsed.over_budget.is_some().into());
-        if has_failed && parsed.pending.markers.is_empty() {
+        if has_failed && parsed.pending.staged.markers.is_empty() {
             return self.submit(parsed, true, false, &commands);
         }
         tokio::spawn(async move {
@@ -290,7 +290,7 @@ impl TargetLoop {
 
     /// Waits up to half an interval for the previous scrape's stale markers, and makes the next scrape wait for those of this one.
     async fn keep_order(&self, pending: &mut PendingScrape, has_failed: bool, interval: Duration) {
-        let (written, next) = (has_failed && !pending.markers.is_empty()).then(oneshot::channel).unzip();
+        let (written, next) = (has_failed && !pending.staged.markers.is_empty()).then(oneshot::channel).unzip();
         pending.written = written;
         let before = std::mem::replace(&mut *self.markers_written.lock(), next);
         if let Some(before) = before.filter(|_| !has_failed) {
@@ -304,18 +304,23 @@ impl TargetLoop {
         let may_report_failure = is_sure && contact.is_fresh() && is_own(commands);
         let mut pending = parsed.pending;
         if may_report_failure {
-            pending.markers.splice(..0, std::mem::take(&mut *self.withheld.lock()).into_iter().flatten());
+            for (markers, lease) in self.withheld.lock().drain(..).rev() {
+                pending.staged.markers.splice(..0, markers);
+                pending.staged.leases.push(Arc::new(lease));
+            }
             return if has_failed { outbox.send_soon(pending) } else { outbox.send(pending) };
         }
-        let markers = std::mem::take(&mut pending.markers);
+        let markers = std::mem::take(&mut pending.staged.markers);
         if has_failed {
             metrics.failures_withheld.add(1);
         } else {
             outbox.send(pending);
         }
-        let mut withheld = self.withheld.lock();
-        if !markers.is_empty() && withheld.len() < WITHHELD_MAX {
-            withheld.push(markers);
+        let Some(label_bytes) = markers.first().map(SampleColumns::kept_bytes) else { return };
+        // They count as cache. In the memory for scrapes they could keep out the scrape that would release them.
+        let (mut withheld, mut lease) = (self.withheld.lock(), self.quota.caches.lease());
+        if withheld.len() < WITHHELD_MAX && lease.grow(label_bytes + markers.iter().map(SampleColumns::bytes).sum::<usize>()).is_ok() {
+            withheld.push((markers, lease));
         }
     }
 
@@ -408,9 +413,8 @@ impl TargetLoop {
         if report.failure.is_none() || report.malformed > 0 {
             staging::keep_new_exemplars(&mut batch, exemplars);
         }
-        let samples = staging::samples(&batch, keys, metadata).map_err(|error| error.to_string())?;
-        let markers = staging::stale_markers(&batch, keys).map_err(|error| error.to_string())?;
-        if !is_metadata_current {
+        let staged = staging::stage(&batch, keys, metadata, &self.share, held).map_err(|error| error.to_string())?;
+        if !is_metadata_current && staged.lost.is_none() {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
@@ -425,7 +429,7 @@ impl TargetLoop {
         *self.metadata.lock() = Arc::clone(cache.state.metadata());
         let held = std::mem::replace(held, self.share.lease());
         let timestamped = self.own_times.may_meet_stored(&batch, time_ms).then(|| Arc::clone(&self.quota));
-        let pending = PendingScrape { origin: Arc::clone(&self.origin), timestamped, samples, markers, held, written: None };
+        let pending = PendingScrape { origin: Arc::clone(&self.origin), timestamped, staged, held, written: None };
         Ok(Some(ParsedScrape { report, pending, over_budget }))
     }
 
@@ -450,11 +454,9 @@ impl TargetLoop {
         let ScrapeCache { state, keys, .. } = &mut *cache;
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
-        match staging::stale_markers(&batch, keys) {
-            Ok(markers) => {
-                let (origin, held) = (Arc::clone(&self.origin), self.share.lease());
-                self.context.outbox.send(PendingScrape { origin, timestamped: None, samples: Vec::new(), markers, held, written: None })
-            }
+        let (origin, mut held) = (Arc::clone(&self.origin), self.share.lease());
+        match staging::stage(&batch, keys, &[], &self.share, &mut held) {
+            Ok(staged) => self.context.outbox.send(PendingScrape { origin, timestamped: None, staged, held, written: None }),
             Err(error) => self.context.outbox.lose(&self.origin, error.cause(), 0, &error.to_string()),
         }
         true
