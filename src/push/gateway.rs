@@ -304,6 +304,9 @@ impl Change {
         let request = &self.request;
         let stored = self.kv.get(&self.key).map(|entry| Group::decode(&entry.value));
         let mut group = stored.transpose()?.unwrap_or_default();
+        if group.belongs_to_another(&request.grouping) {
+            return Err(PushFailure::Invalid("another group's key has the same hash; shorten or change a grouping label".to_owned()));
+        }
         group.head.changed_ms = self.at_ms;
         if group.head.is_expired(self.at_ms) || request.method == Method::Delete {
             group.end_all();

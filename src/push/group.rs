@@ -157,6 +157,11 @@ impl Group {
         self.series.values().all(|series| series.has_ended)
     }
 
+    /// Whether it has the series of another grouping key. Two long keys can be made to have the same key in the store.
+    pub fn belongs_to_another(&self, grouping: &Grouping) -> bool {
+        !self.is_gone() && !self.series.contains_key(&grouping.push_time)
+    }
+
     pub fn has_ended_series(&self) -> bool {
         self.series.values().any(|series| series.has_ended)
     }
@@ -254,5 +259,15 @@ mod tests {
         let problem = |count: usize| Grouping::new((0..count).map(|number| (format!("l{number}"), String::new()))).err();
         assert_eq!(problem(label_forms::LABELS_MAX), None);
         assert_eq!(problem(label_forms::LABELS_MAX + 1), Some(LabelProblem::TooManyLabels));
+    }
+
+    #[test]
+    fn a_group_belongs_to_its_grouping_key_until_it_is_deleted() {
+        let [own, other] = ["a", "b"].map(|job| Grouping::new([("job".to_owned(), job.to_owned())]).expect("valid"));
+        let mut group = Group::default();
+        group.add(&own, &BTreeMap::new(), Err(&too_large()));
+        assert!(group.belongs_to_another(&other) && !group.belongs_to_another(&own));
+        group.end_all();
+        assert!(!group.belongs_to_another(&other));
     }
 }

@@ -24,7 +24,7 @@ const AHEAD_MS_MAX: i64 = 60_000;
 /// A client may use this multiple of the free bytes, as in [`crate::fairness::Shares`]. There is no minimum share, because groups persist.
 const FREE_MULTIPLE: u64 = 3;
 
-/// The hash is seeded with the cluster's secret, so that collisions cannot be constructed.
+/// Despite the cluster's secret, collisions of long keys can be constructed; see `Group::belongs_to_another`.
 pub fn key_of(grouping: &Grouping, secret: &[u8]) -> String {
     format!("{GROUPS}{:032x}", xxh3_128(&[secret, grouping.identity()].concat()))
 }
