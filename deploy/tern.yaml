@@ -316,8 +316,8 @@ scraping:
   # as long as they fit beside the others.
   # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
   # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
-  # this setting is skipped, and so are those beyond a namespace's three quarters. While objects are listed again, the old
-  # ones are kept too.
+  # this setting is skipped, and so are those of a namespace beyond four times this setting, in all sections together.
+  # While objects are listed again, the old ones are kept too.
   # The labels of all jobs' targets may take eight times this setting, and those of one namespace or other section half of that. A section
   # counts once for each job that has it. Beyond that the largest groups are skipped.
   # The targets that relabelling keeps may also take eight times this setting: 8 KiB each, plus twice their labels. One job or namespace

@@ -1,13 +1,13 @@
 //! `kubernetes_sd_configs`: lists the objects of a cluster, then watches them.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::RateLimitedLog;
-use scraping::discovery::kubernetes::{Change, Cluster, Kind, kinds_needed};
+use scraping::discovery::kubernetes::{Change, Cluster, Kind, NamespaceMemory, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
@@ -36,6 +36,8 @@ const SMALL_LIST_BYTES: usize = 1 << 20;
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// How many skipped objects a warning names.
 const NAMED_MAX: usize = 20;
+
+static NAMESPACE_MEMORY: LazyLock<NamespaceMemory> = LazyLock::new(NamespaceMemory::default);
 
 /// What all watches of one section share.
 struct Shared {
@@ -76,7 +78,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        cluster: AsyncMutex::new(Cluster::new(results.budget)),
+        cluster: AsyncMutex::new(Cluster::beside_others(results.budget, NAMESPACE_MEMORY.clone())),
         list_bytes_max: results.budget.answer_bytes_max(),
         large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
         changed: Notify::new(),

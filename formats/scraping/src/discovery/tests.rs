@@ -376,6 +376,17 @@ fn the_objects_of_one_namespace_leave_room_for_those_of_another() {
     let (found, skipped) = found_and_skipped(&listed, KubernetesRole::Pod, ample());
     assert!(found.contains(&"pod/shop/cart-7f".to_owned()) && (70..90).contains(&skipped.len()), "{found:?}");
     assert_eq!(found_and_skipped(&watched, KubernetesRole::Pod, ample()), (found, skipped));
+
+    let all_sections = super::kubernetes::NamespaceMemory::default();
+    let section = || Cluster::beside_others(DiscoveryBudget::new(4 << 20), all_sections.clone());
+    let (mut first, mut second) = (section(), section());
+    let kept = |cluster: &mut Cluster| {
+        cluster.replace(Kind::Pod, None, &list_of(&pods[90..].join(","))).unwrap();
+        11 - found_and_skipped(cluster, KubernetesRole::Pod, ample()).1.len()
+    };
+    assert!(matches!([kept(&mut first), kept(&mut second), kept(&mut first)], [11, 1..6, 11]), "all sections count together");
+    drop(first);
+    assert_eq!(kept(&mut second), 11);
 }
 
 #[test]

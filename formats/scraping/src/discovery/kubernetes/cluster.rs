@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Map, Value, json};
 
@@ -85,7 +86,7 @@ const UNUSED_FIELDS: [&str; 15] = [
 ];
 
 /// All objects, by kind and `NAMESPACE/NAME`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Cluster {
     objects: BTreeMap<(Kind, String), Object>,
     /// The memory that the objects take, and its limit.
@@ -126,41 +127,73 @@ impl Object {
     }
 }
 
-/// The memory of objects, in all and by namespace.
+/// The memory of each namespace's objects in all sections together. Every section keeps its own copy. Clones share the counts.
 #[derive(Clone, Debug, Default)]
+pub struct NamespaceMemory(Arc<Mutex<HashMap<String, usize>>>);
+
+impl NamespaceMemory {
+    /// Returns the new sum.
+    fn add(&self, namespace: &str, bytes: isize) -> usize {
+        add_bytes(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), namespace, bytes)
+    }
+}
+
+/// Returns the new sum, and keeps no entry for 0.
+fn add_bytes(sums: &mut HashMap<String, usize>, namespace: &str, bytes: isize) -> usize {
+    let sum = sums.remove(namespace).unwrap_or(0).saturating_add_signed(bytes);
+    sums.extend((sum > 0).then(|| (namespace.to_owned(), sum)));
+    sum
+}
+
+/// The memory of a section's objects, in all and by namespace.
+#[derive(Debug)]
 struct Usage {
     bytes: usize,
     by_namespace: HashMap<String, usize>,
+    all_sections: NamespaceMemory,
 }
 
 impl Usage {
-    fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Usage {
-        let mut usage = Usage::default();
-        objects.for_each(|object| usage.add(object));
-        usage
+    /// Counts only these objects from now on.
+    fn reset<'o>(&mut self, objects: impl IntoIterator<Item = &'o Object>) {
+        for (namespace, bytes) in self.by_namespace.clone() {
+            self.change(&namespace, -bytes.cast_signed());
+        }
+        objects.into_iter().for_each(|object| self.add(object));
     }
 
-    /// The object as it may be kept in place of `replaced_bytes`: skipped, if its namespace would leave too little to the others.
-    fn fit(&self, mut object: Object, replaced_bytes: usize, budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
-        let of_namespace = self.by_namespace.get(object.metadata("namespace")).unwrap_or(&0) + object.bytes;
-        let budget = budget.without(self.bytes - replaced_bytes);
-        if object.bytes > replaced_bytes && !budget.fits(object.bytes + of_namespace / NAMESPACE_MULTIPLE) {
+    /// Counts an object that will replace `replaced_bytes`. It is skipped if its namespace would take too much.
+    fn admit(&mut self, mut object: Object, replaced_bytes: usize, budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
+        let (namespace, left) = (object.metadata("namespace"), budget.without(self.bytes - replaced_bytes));
+        let here = self.by_namespace.get(namespace).unwrap_or(&0) + object.bytes;
+        let everywhere = self.all_sections.add(namespace, 0) + object.bytes;
+        let fits = left.fits(object.bytes + here / NAMESPACE_MULTIPLE) && budget.for_one_namespace().fits(everywhere);
+        if !fits && object.bytes > replaced_bytes {
             object = Object::skipped(|name| object.metadata(name).to_owned());
         }
-        budget.check_bytes(object.bytes).map(|()| object)
+        left.check_bytes(object.bytes)?;
+        self.add(&object);
+        Ok(object)
     }
 
     fn add(&mut self, object: &Object) {
-        self.bytes += object.bytes;
-        *self.by_namespace.entry(object.metadata("namespace").to_owned()).or_default() += object.bytes;
+        self.change(object.metadata("namespace"), object.bytes.cast_signed());
     }
 
     fn remove(&mut self, object: &Object) {
-        self.bytes -= object.bytes;
-        match self.by_namespace.get_mut(object.metadata("namespace")) {
-            Some(bytes) if *bytes > object.bytes => *bytes -= object.bytes,
-            _ => drop(self.by_namespace.remove(object.metadata("namespace"))),
-        }
+        self.change(object.metadata("namespace"), -object.bytes.cast_signed());
+    }
+
+    fn change(&mut self, namespace: &str, bytes: isize) {
+        self.bytes = self.bytes.saturating_add_signed(bytes);
+        add_bytes(&mut self.by_namespace, namespace, bytes);
+        self.all_sections.add(namespace, bytes);
+    }
+}
+
+impl Drop for Usage {
+    fn drop(&mut self) {
+        self.reset([]);
     }
 }
 
@@ -204,7 +237,13 @@ pub fn namespaced(namespace: &str, name: &str) -> String {
 impl Cluster {
     /// The objects must fit into `budget`.
     pub fn new(budget: DiscoveryBudget) -> Cluster {
-        Cluster { objects: BTreeMap::new(), usage: Usage::default(), budget, joined_bytes: Cell::new(0) }
+        Cluster::beside_others(budget, NamespaceMemory::default())
+    }
+
+    /// Like [`Self::new`], for one of several sections. In all of them together, a namespace may take its share of one `budget`.
+    pub fn beside_others(budget: DiscoveryBudget, all_sections: NamespaceMemory) -> Cluster {
+        let usage = Usage { bytes: 0, by_namespace: HashMap::new(), all_sections };
+        Cluster { objects: BTreeMap::new(), usage, budget, joined_bytes: Cell::new(0) }
     }
 
     /// Replaces all objects of the kind, within `namespace` if given, with those of a list response. Returns the resource version to watch
@@ -217,16 +256,13 @@ impl Cluster {
         let is_covered =
             |key: &str| namespace.is_none_or(|namespace| key.split_once('/').is_some_and(|(key_namespace, _)| key_namespace == namespace));
         let stays = |(other, key): &(Kind, String)| *other != kind || !is_covered(key);
-        let mut usage = Usage::of(self.objects.iter().filter(|(place, _)| stays(place)).map(|(_, object)| object));
-        let mut listed = Vec::new();
-        for item in items {
-            let object = usage.fit(Object::read(item, self.budget)?, 0, self.budget)?;
-            usage.add(&object);
-            listed.push(((kind, key(&object.value)), object));
-        }
+        self.objects.iter().filter(|(place, _)| !stays(place)).for_each(|(_, object)| self.usage.remove(object));
+        let listed: Result<Vec<_>, _> = items.map(|item| self.usage.admit(Object::read(item, self.budget)?, 0, self.budget)).collect();
+        let listed = listed.inspect_err(|_| self.usage.reset(self.objects.values()))?;
         self.objects.retain(|place, _| stays(place));
-        self.objects.extend(listed);
-        self.usage = Usage::of(self.objects.values());
+        for object in listed {
+            self.objects.insert((kind, key(&object.value)), object).iter().for_each(|old| self.usage.remove(old));
+        }
         Ok(raw_text(body, &["metadata", "resourceVersion"]))
     }
 
@@ -238,8 +274,7 @@ impl Cluster {
         let place = (kind, key.clone());
         let change = match raw_text(line, &["type"]).as_str() {
             "ADDED" | "MODIFIED" => {
-                let object = self.usage.fit(object, self.objects.get(&place).map_or(0, |old| old.bytes), self.budget)?;
-                self.usage.add(&object);
+                let object = self.usage.admit(object, self.objects.get(&place).map_or(0, |old| old.bytes), self.budget)?;
                 self.objects.insert(place, object).iter().for_each(|old| self.usage.remove(old));
                 Change::Changed(key)
             }

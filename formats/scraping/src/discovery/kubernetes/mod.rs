@@ -13,5 +13,5 @@ mod endpoints;
 mod endpoint_slice;
 mod groups;
 
-pub use cluster::{Change, Cluster, Kind};
+pub use cluster::{Change, Cluster, Kind, NamespaceMemory};
 pub use groups::kinds_needed;
