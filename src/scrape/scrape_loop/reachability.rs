@@ -16,6 +16,7 @@ use proto::scrape::scrape_client::ScrapeClient;
 use raft::{Node, NodeId};
 use rand::seq::SliceRandom;
 use scraping::scrape_target::{Failure, Target};
+use tokio::sync::Semaphore;
 
 use super::request::{Job, RawResponse, ScrapeError};
 use crate::fairness::{Lease, Share};
@@ -27,6 +28,10 @@ const PEER_CHECK_DELAY: Duration = Duration::from_millis(1500);
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between checks whether the target is reachable again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Peers are asked about this many targets at once, and each question keeps its slot a little longer. Tens of thousands of targets can be
+/// down, and peers answer on the threads that carry heartbeats.
+const QUESTIONS_MAX: usize = 16;
+const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// How many targets that responded are remembered, and how many of them a check tries.
 const REMEMBERED_MAX: usize = 64;
 const TRIED_MAX: usize = 5;
@@ -38,6 +43,9 @@ pub struct Reachability {
     share: Arc<Share>,
     /// When any target last responded.
     answered: Mutex<Option<Instant>>,
+    questions: Arc<Semaphore>,
+    /// When a peer last reached a target that this node did not.
+    contradicted: Mutex<Option<Instant>>,
     /// Distinct targets that have responded quickly.
     responsive: Mutex<VecDeque<(Weak<Job>, Weak<Target>)>>,
     /// When the last check of those began, and its result. Locked during a check.
@@ -51,7 +59,15 @@ pub fn is_unreachable(answer: &Result<RawResponse, ScrapeError>) -> bool {
 
 impl Reachability {
     pub fn new(node: Arc<Node>, share: Arc<Share>) -> Reachability {
-        Reachability { node, share, answered: Mutex::default(), responsive: Mutex::default(), last_check: tokio::sync::Mutex::default() }
+        Reachability {
+            node,
+            share,
+            answered: Mutex::default(),
+            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            contradicted: Mutex::default(),
+            responsive: Mutex::default(),
+            last_check: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Like [`Job::ask`], but asks the peers while the target does not respond.
@@ -101,11 +117,24 @@ impl Reachability {
         is_reached
     }
 
-    /// Whether a target that has not responded since `began` is really down. It may take about two seconds.
+    /// Whether a target that has not responded since `began` is really down. It may take a few seconds.
     pub async fn is_target_down(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, began: Instant) -> bool {
-        if reaches_other_targets(*self.answered.lock(), began, Instant::now()) || !self.others_reach(job, target).await {
+        if reaches_other_targets(*self.answered.lock(), began, Instant::now()) || self.node.meta().members.len() == 1 {
             return true;
         }
+        let Ok(Ok(slot)) = tokio::time::timeout(PEER_CHECK_DELAY, Arc::clone(&self.questions).acquire_owned()).await else {
+            // The answers about other targets stand for this one.
+            return self.contradicted.lock().is_none_or(|at| at < began);
+        };
+        let is_reached = self.others_reach(job, target).await;
+        tokio::spawn(async move {
+            tokio::time::sleep(QUESTION_PAUSE).await;
+            drop(slot);
+        });
+        if !is_reached {
+            return true;
+        }
+        *self.contradicted.lock() = Some(Instant::now());
         if self.reaches_most().await {
             // Unless the network has recovered since, the fault is with this target.
             return !self.reaches(job, target).await;
