@@ -129,7 +129,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
             tracing::warn!(
                 count,
                 first,
-                "Kubernetes objects are too large and are skipped; shrink them or raise scraping.discovery_bytes_max"
+                "Kubernetes objects are too large or unreadable, and are skipped; shrink them or raise scraping.discovery_bytes_max"
             );
         }
         results.found(Refresh { groups, unanswered });

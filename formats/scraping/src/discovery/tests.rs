@@ -334,15 +334,17 @@ fn pods_with_large_annotations_take_no_other_pods_along() {
 }
 
 #[test]
-fn an_object_too_large_to_parse_is_skipped_by_itself() {
+fn an_object_that_cannot_be_parsed_is_skipped_by_itself() {
     let budget = DiscoveryBudget::new(1 << 20);
-    let bad = POD.replace("cart-7f", "bad").replace(r#""uid": "u""#, &format!(r#""x": [{}0]"#, r#"{"": 0},"#.repeat(5000)));
-    let expected = (vec!["pod/shop/cart-7f".to_owned()], vec!["shop/bad".to_owned()]);
-    let mut cluster = Cluster::new(budget);
-    cluster.replace(Kind::Pod, None, &list_of(&format!("{bad},{POD}"))).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
-    cluster.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {bad}}}"#).as_bytes()).unwrap();
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
+    for field in [r#"{"": 0},"#.repeat(5000) + "0", "[".repeat(130) + &"]".repeat(130), "1e999".to_owned()] {
+        let bad = POD.replace("cart-7f", "bad").replace(r#""uid": "u""#, &format!(r#""x": [{field}]"#));
+        let expected = (vec!["pod/shop/cart-7f".to_owned()], vec!["shop/bad".to_owned()]);
+        let mut cluster = Cluster::new(budget);
+        cluster.replace(Kind::Pod, None, &list_of(&format!("{bad},{POD}"))).unwrap();
+        assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
+        cluster.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {bad}}}"#).as_bytes()).unwrap();
+        assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
+    }
 }
 
 #[test]

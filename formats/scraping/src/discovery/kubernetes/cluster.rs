@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Map, Value, json};
 
-use crate::discovery::json::{DiscoveryError, MetaLabels, list, parse, raw_field, raw_parts, raw_text, sanitized, text, texts};
+use crate::discovery::json::{DiscoveryError, MetaLabels, list, raw_field, raw_parts, raw_text, sanitized, text, texts};
 use crate::discovery::limits::{DiscoveryBudget, value_bytes};
 
 /// The prefix of all labels.
@@ -100,16 +100,18 @@ pub struct Cluster {
 struct Object {
     value: Value,
     bytes: usize,
-    /// It was too large, by itself or for its namespace, so only its name is known.
+    /// It was unreadable or too large, by itself or for its namespace, so only its name is known.
     is_skipped: bool,
 }
 
 impl Object {
     fn read(text: &[u8], budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
-        if budget.for_one_object().check_json(text).is_err() {
-            return Ok(Object::skipped(|name| raw_text(text, &["metadata", name])));
+        match budget.for_one_object().check_json(text).map(|()| serde_json::from_slice(text)) {
+            Ok(Ok(value)) => Ok(Object::new(value, false)),
+            Ok(Err(error)) if error.is_eof() => Err(DiscoveryError(format!("an object is cut off: {error}"))),
+            // Some fields hold any JSON that a user has written, also such as the parser refuses.
+            _ => Ok(Object::skipped(|name| raw_text(text, &["metadata", name]))),
         }
-        Ok(Object::new(parse(text, "an object")?, false))
     }
 
     fn skipped(field: impl Fn(&str) -> String) -> Object {
