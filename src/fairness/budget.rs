@@ -5,6 +5,7 @@
 //! - the last eighth is for senders that hold little.
 //!
 //! Senders can form a group ([`Share::member`]), which gets about five sixths of the budget, however many they are.
+//! A lighter group may use most of the last eighth.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -98,10 +99,13 @@ impl Lease {
         let FairBudget { bytes_max, setting, ref used } = *self.share.budget;
         let refusal = BudgetExceeded { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
         let of_group = self.share.group.as_ref().map_or(0, |group| group.used.load(Ordering::Relaxed).saturating_add(bytes));
+        // Another group may hold nearly all but the last eighth.
+        let is_lighter_group = self.share.group.is_some() && of_group < used.load(Ordering::Relaxed) / 2;
+        let reserve = bytes_max / if is_lighter_group { 32 } else { 8 };
         let left_free = match self.bytes.saturating_add(bytes) <= REPORT_BYTES {
             true => of_group / GROUP_MULTIPLE_FOR_REPORTS,
             false => (refusal.wanted / MULTIPLE).max(match refusal.is_large() {
-                true => (of_group / GROUP_MULTIPLE_FOR_LARGE).max(bytes_max / 8),
+                true => (of_group / GROUP_MULTIPLE_FOR_LARGE).max(reserve),
                 false => of_group / GROUP_MULTIPLE_FOR_SMALL,
             }),
         };
@@ -186,7 +190,7 @@ mod tests {
             let before = held.len();
             held.extend(std::iter::repeat_with(|| group.member().lease()).map_while(|mut lease| lease.grow(bytes).ok().map(|()| lease)));
             assert!(held.len() > before, "no room for {bytes} bytes");
-            assert!(budget.share().member().lease().grow(4 * MIB).is_ok(), "beside leases of {bytes} bytes");
+            assert!(budget.share().member().lease().grow(25 * MIB).is_ok(), "beside leases of {bytes} bytes");
         }
         held.clear();
         assert!(group.member().lease().grow(192 * MIB).is_ok());

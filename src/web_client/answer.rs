@@ -106,6 +106,8 @@ pub async fn next_piece(response: &mut Response) -> Result<Option<Bytes>, String
 
 /// Reads the whole body and charges it to `held`. Fails beyond `bytes_max`.
 pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Lease) -> Result<Bytes, ReadFailure> {
+    // They are not counted, and the body may take long.
+    drop(std::mem::take(response.headers_mut()));
     let mut first = None;
     let mut body = BytesMut::new();
     while let Some(piece) = next_piece(&mut response).await.map_err(ReadFailure::Broken)? {

@@ -99,6 +99,21 @@ async fn targets_that_stall_in_their_pages_leave_memory_to_another_job() -> Test
 }
 
 #[tokio::test]
+async fn requests_to_silent_targets_are_limited_and_leave_room_for_another_job() -> TestResult {
+    let (silent, healthy) = (Target::start(|_, _| None).await?, Target::start(scraping::good).await?);
+    let jobs = [job("silent", "10s", &silent.address, 400), job("healthy", "1s", &healthy.address, 1)];
+    let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
+    let path = configuration.path().display().to_string();
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &path, "--scraping-bytes-in-flight-max", "4MiB"]).await?;
+    let client = cluster.client(1);
+    scraping::expect_now(&client, "sum_over_time(up{job='healthy'}[1h]) >= bool 12", Some(1.0)).await?;
+    let targets = scraping::active_targets(&client).await?;
+    let refused = Vec::from_iter(targets.iter().filter(|target| target["lastError"].to_string().contains("four times scraping.")));
+    assert!(refused.len() > 50 && refused.iter().all(|target| target["scrapePool"] == "silent"), "{}", refused.len());
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn a_target_that_drops_some_connections_moves_no_targets() -> TestResult {
     static IS_FLAKY: AtomicBool = AtomicBool::new(false);
     let drops = |_, _: &str| if IS_FLAKY.load(Ordering::Relaxed) && rand::random() { Some(String::new()) } else { scraping::text("") };

@@ -9,16 +9,20 @@ use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::Target;
 
 use super::parsers::{NodeParsers, Parsers};
-use crate::fairness::{FairBudget, FairSemaphore, Share};
+use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, Share};
 use crate::system::mutex::Mutex;
 
 /// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
 pub const TIMESTAMPED_WRITES_MAX: usize = 8;
+/// A connection with its buffers, and the scrape that waits for it.
+const REQUEST_BYTES: usize = 64 << 10;
 
 /// What the targets of one job or namespace have together on this node.
 pub struct Quota {
     /// Of `scraping.bytes_in_flight_max`.
     pub in_flight: Arc<Share>,
+    /// Of the memory for connections with a request under way.
+    requests: Arc<Share>,
     /// Of the memory for scrape caches.
     pub caches: Arc<Share>,
     /// Of the memory for the targets themselves, and their loops.
@@ -26,6 +30,14 @@ pub struct Quota {
     pub parsers: Parsers,
     /// Shared fairly among its targets.
     pub timestamped_writes: Arc<FairSemaphore<usize>>,
+}
+
+impl Quota {
+    /// The memory for one request, apart from the body of its response.
+    pub fn request(&self) -> Result<Lease, BudgetExceeded> {
+        let mut lease = self.requests.member().lease();
+        lease.grow(REQUEST_BYTES).map(|()| lease)
+    }
 }
 
 #[derive(PartialEq, Eq, Hash)]
@@ -37,6 +49,7 @@ enum Holder {
 /// The quotas of a node.
 pub struct Quotas {
     in_flight: Arc<FairBudget>,
+    requests: Arc<FairBudget>,
     caches: Arc<FairBudget>,
     pub targets: Arc<FairBudget>,
     parsers: NodeParsers,
@@ -44,8 +57,8 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    pub fn new(in_flight: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
-        Quotas { in_flight, caches, targets, parsers: NodeParsers::default(), by_holder: Mutex::default() }
+    pub fn new(in_flight: Arc<FairBudget>, requests: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
+        Quotas { in_flight, requests, caches, targets, parsers: NodeParsers::default(), by_holder: Mutex::default() }
     }
 
     pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
@@ -58,6 +71,7 @@ impl Quotas {
         let new = || {
             Arc::new(Quota {
                 in_flight: self.in_flight.share(),
+                requests: self.requests.share(),
                 caches: self.caches.share(),
                 targets: self.targets.share(),
                 parsers: self.parsers.share(),

@@ -232,7 +232,10 @@ impl TargetLoop {
         let mut held = self.share.lease();
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
-            None => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
+            None => match self.quota.request() {
+                Ok(_request) => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
+                Err(refusal) => Err(ScrapeError::BudgetExceeded(refusal)),
+            },
         };
         let had_no_response = is_unreachable(&answer);
         let mut parsed = match self.parse_off_thread_if_large(assignment, time_ms, began, answer, held).await {

@@ -271,7 +271,7 @@ mod tests {
     /// With memory for about 800 targets.
     fn new_updates() -> PoolUpdates {
         let budget = || crate::fairness::FairBudget::new(8 << 20, "test");
-        PoolUpdates::new(Arc::new(Quotas::new(budget(), budget(), budget())), Arc::default())
+        PoolUpdates::new(Arc::new(Quotas::new(budget(), budget(), budget(), budget())), Arc::default())
     }
 
     fn config(text: &str) -> Config {
