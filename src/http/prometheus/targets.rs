@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use axum::extract::State;
 use axum::response::Response;
@@ -30,22 +30,27 @@ const TARGET_VALUES: usize = 40;
 pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) -> Result<Response, Failure> {
     let (state, wanted) = (params.get("state").unwrap_or("").to_lowercase(), params.get("scrapePool").unwrap_or("").to_owned());
     let (shows_active, shows_dropped) = (matches!(&*state, "" | "any" | "active"), matches!(&*state, "" | "any" | "dropped"));
-    let pools = app.scraper.pools();
     let cluster_health = if shows_active { Some(app.scraper.cluster_health().await) } else { None };
-    let is_shown = move |(job, _): &(&String, &Arc<Pool>)| wanted.is_empty() || **job == wanted;
-    let values = pools.iter().filter(&is_shown).map(|(_, pool)| pool.active.len() + pool.dropped_count).sum::<usize>() * TARGET_VALUES;
+    let is_shown = move |job: &String| wanted.is_empty() || *job == wanted;
+    let count: usize = app.scraper.pools().iter().filter(|(job, _)| is_shown(job)).map(|(_, pool)| pool.discovered_count()).sum();
+    let values = count * TARGET_VALUES;
+    // No pool is held during a write, or slow readers would keep old ones alive. So targets that change meanwhile may be missing.
     let write = move |out: &mut dyn Write| {
-        let shown = || pools.iter().filter(&is_shown);
+        let jobs = Vec::from_iter(app.scraper.pools().keys().filter(|job| is_shown(job)).cloned());
         let (app, health) = (&*app, cluster_health.as_ref());
-        let scraped = shown().flat_map(|(job, pool)| pool.active.iter().map(move |target| (job, target)));
+        let pool_of = |job: &str| app.scraper.pools().get(job).cloned();
+        let scraped = jobs.iter().filter(|_| shows_active).flat_map(|job| {
+            let targets = pool_of(job).map_or_else(Vec::new, |pool| pool.active.iter().map(Arc::downgrade).collect());
+            targets.into_iter().filter_map(move |target| Some(active(app, job, &*target.upgrade()?, health?)))
+        });
         out.write_all(b"{\"activeTargets\":")?;
-        envelope::write_array(out, scraped.map_while(|(job, target)| Some(active(app, job, target, health?))))?;
-        let dropped =
-            shown().filter(|_| shows_dropped).flat_map(|(job, pool)| pool.dropped().map(move |labels| dropped_target(job, &labels)));
+        envelope::write_array(out, scraped)?;
+        let dropped = jobs.iter().filter(|_| shows_dropped);
+        let dropped = dropped.flat_map(|job| (0..).map_while(move |at| Some(dropped_target(job, &pool_of(job)?.dropped(at)?))));
         out.write_all(b",\"droppedTargets\":")?;
         envelope::write_array(out, dropped)?;
-        let counted = pools.iter().filter(|_| shows_dropped);
-        let counts = Value::from(counted.map(|(job, pool)| (job.clone(), json!(pool.dropped_count))).collect::<Map<_, _>>());
+        let count = |(job, pool): (&String, &Arc<Pool>)| (job.clone(), json!(pool.dropped_count));
+        let counts = Value::from(app.scraper.pools().iter().filter(|_| shows_dropped).map(count).collect::<Map<_, _>>());
         write!(out, ",\"droppedTargetCounts\":{counts}}}")
     };
     envelope::success(read, ResponseAnnotations::default(), values, write).await
@@ -77,7 +82,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let limit = params.get("limit").filter(|text| !text.is_empty()).map(str::parse::<i64>).transpose();
     let limit = limit.map_err(|_| Failure::bad_data("limit must be a number"))?.and_then(|limit| u32::try_from(limit).ok());
     let metric = params.get("metric").unwrap_or("").to_owned();
-    let mut wanted: BTreeMap<(String, u64), Arc<Target>> = BTreeMap::new();
+    let mut wanted: BTreeMap<(String, u64), Weak<Target>> = BTreeMap::new();
     let selector = params.get("match_target").filter(|text| !text.is_empty());
     let selector = selector.map(|text| app.queries.parse_selector(text, &mut PatternBudget::default())).transpose();
     let selector = selector.map_err(|failure| Failure::parameter("match_target", failure))?;
@@ -85,7 +90,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     let is_wanted = |target: &&Arc<Target>| filter.all_match(selector.as_deref().unwrap_or_default(), |name| target.labels.get(name));
     for (job, pool) in app.scraper.pools().iter() {
         let found = filter.select(pool.active.iter(), is_wanted)?;
-        wanted.extend(found.into_iter().map(|target| ((job.clone(), target.hash), Arc::clone(target))));
+        wanted.extend(found.into_iter().map(|target| ((job.clone(), target.hash), Arc::downgrade(target))));
     }
     if wanted.is_empty() || limit == Some(0) {
         return Ok(small(&json!([])));
@@ -103,7 +108,7 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     envelope::success(read, annotations, values, move |out| {
         let known = found.iter().filter_map(|of_target| {
             let id = of_target.target.as_ref()?;
-            Some((&wanted.get(&(id.job.clone(), id.hash))?.labels, &of_target.metrics))
+            Some((wanted.get(&(id.job.clone(), id.hash))?.upgrade()?, &of_target.metrics))
         });
         // As in Prometheus, whole targets are taken until there are `limit` entries.
         let mut left = limit.map_or(usize::MAX, |limit| limit as usize);
@@ -112,9 +117,9 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
             left = left.saturating_sub(metrics.len());
             is_wanted
         });
-        let entries = known.flat_map(|(target, metrics)| metrics.iter().map(move |entry| (target, entry)));
+        let entries = known.flat_map(|(target, metrics)| metrics.iter().map(move |entry| (Arc::clone(&target), entry)));
         let shown = entries.map(|(target, entry)| {
-            let mut shown = json!({"target": target, "type": entry.r#type, "help": entry.help, "unit": entry.unit});
+            let mut shown = json!({"target": target.labels, "type": entry.r#type, "help": entry.help, "unit": entry.unit});
             if shows_metric {
                 shown["metric"] = entry.metric.as_str().into();
             }
@@ -130,11 +135,11 @@ pub async fn relabel_steps(State(app): State<Arc<App>>, read: Read, params: Para
     let name = scrape_pool(&params)?;
     let labels = params.get("labels").ok_or_else(|| Failure::bad_data("no labels parameter provided"))?;
     let labels: LabelSet = serde_json::from_str(labels).map_err(|error| Failure::bad_data(format!("error parsing labels: {error}")))?;
-    let pool = Arc::clone(app.scraper.pools().get(name).ok_or_else(|| no_such_pool(name))?);
-    let values = pool.job.config.relabel_configs.len() * TARGET_VALUES;
+    let job = Arc::clone(&app.scraper.pools().get(name).ok_or_else(|| no_such_pool(name))?.job);
+    let values = job.config.relabel_configs.len() * TARGET_VALUES;
     envelope::success(read, ResponseAnnotations::default(), values, move |out| {
         out.write_all(b"{\"steps\":")?;
-        envelope::write_array(out, steps(&pool.job.config.relabel_configs, &labels))?;
+        envelope::write_array(out, steps(&job.config.relabel_configs, &labels))?;
         out.write_all(b"}")
     })
     .await

@@ -248,10 +248,11 @@ impl PoolBuilder {
 }
 
 impl Pool {
-    /// Discovered labels of the targets that relabeling dropped, at most `keep_dropped_targets`.
-    pub fn dropped(&self) -> impl Iterator<Item = LabelSet> {
-        let groups = Vec::from_iter(groups(&self.job, &self.found));
-        self.dropped.iter().map(move |&(group, at)| discovered_labels(&self.job.config, &groups[group].labels, &groups[group].targets[at]))
+    /// Discovered labels of a target that relabeling dropped. `None` after the last one, or beyond `keep_dropped_targets`.
+    pub fn dropped(&self, index: usize) -> Option<LabelSet> {
+        let (group, at) = *self.dropped.get(index)?;
+        let group = groups(&self.job, &self.found).nth(group)?;
+        Some(discovered_labels(&self.job.config, &group.labels, &group.targets[at]))
     }
 
     /// Targets before relabelling.
@@ -343,7 +344,7 @@ mod tests {
             let count = |host| updates.pools.values().flat_map(|pool| &pool.active).filter(|target| target.url.contains(host)).count();
             assert!((540..700).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
             assert!(updates.pools.values().all(|pool| pool.discovered_count() == 520));
-            assert_eq!(updates.pools["c"].dropped().nth(501).expect("dropped").get("__address__"), "light:1");
+            assert_eq!(updates.pools["c"].dropped(501).expect("dropped").get("__address__"), "light:1");
         }
         let short = Vec::from_iter(updates.pools.values().find(|pool| pool.skipped_count > 0).map(|pool| Arc::clone(&pool.job)));
         assert_eq!(updates.update(&short, &lists[1], Duration::from_secs(600)).await, 1, "the other job has left room");
