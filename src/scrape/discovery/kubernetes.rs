@@ -1,6 +1,6 @@
 //! `kubernetes_sd_configs`: lists the objects of a cluster, then watches them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,8 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 /// How many skipped objects a warning names.
 const NAMED_MAX: usize = 20;
 
-static NAMESPACE_MEMORY: LazyLock<NamespaceMemory> = LazyLock::new(NamespaceMemory::default);
+/// By API server.
+static NAMESPACE_MEMORY: LazyLock<Mutex<HashMap<String, NamespaceMemory>>> = LazyLock::new(Mutex::default);
 
 /// What all watches of one section share.
 struct Shared {
@@ -75,10 +76,11 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
     if namespaces.is_empty() {
         namespaces.push(None);
     }
+    let all_sections = NAMESPACE_MEMORY.lock().entry(access.server.clone()).or_default().clone();
     let shared = Arc::new(Shared {
         server: access.server,
         client: WebClient::new(&access.http),
-        cluster: AsyncMutex::new(Cluster::beside_others(results.budget, NAMESPACE_MEMORY.clone())),
+        cluster: AsyncMutex::new(Cluster::beside_others(results.budget, all_sections)),
         list_bytes_max: results.budget.answer_bytes_max(),
         large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
         changed: Notify::new(),

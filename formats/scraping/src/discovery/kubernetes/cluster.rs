@@ -168,7 +168,8 @@ impl Usage {
     fn admit(&mut self, mut object: Object, replaced_bytes: usize, budget: DiscoveryBudget) -> Result<Object, DiscoveryError> {
         let (namespace, left) = (object.metadata("namespace"), budget.without(self.bytes - replaced_bytes));
         let here = self.by_namespace.get(namespace).unwrap_or(&0) + object.bytes;
-        let everywhere = self.all_sections.add(namespace, 0) + object.bytes;
+        // Objects outside namespaces, such as nodes, come from the operator.
+        let everywhere = if namespace.is_empty() { 0 } else { self.all_sections.add(namespace, 0) + object.bytes };
         let fits = left.fits(object.bytes + here / NAMESPACE_MULTIPLE) && budget.for_one_namespace().fits(everywhere);
         if !fits && object.bytes > replaced_bytes {
             object = Object::skipped(|name| object.metadata(name).to_owned());
