@@ -27,7 +27,7 @@ use crate::peers::Peers;
 use crate::self_metrics::SelfMetrics;
 pub use routed::Routed;
 use sent_metadata::SentMetadata;
-use series_cache::SeriesCache;
+use series_cache::{KeyHasher, SeriesCache};
 
 /// Timeout for looking up series ids on another node. On timeout the series are sent with their labels.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -56,8 +56,7 @@ pub struct Router {
     metrics: Arc<SelfMetrics>,
     cache: SeriesCache,
     sent_metadata: SentMetadata,
-    /// A per-process key, so that senders cannot construct collisions of the raw label hash.
-    secret: u64,
+    hasher: KeyHasher,
 }
 
 impl Router {
@@ -70,7 +69,7 @@ impl Router {
         metrics: Arc<SelfMetrics>,
     ) -> Router {
         let (cache, sent_metadata) = (SeriesCache::new(settings.series_cache_entries), SentMetadata::new());
-        Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, secret: rand::random() }
+        Router { node, peers, settings, limits, retention, metrics, cache, sent_metadata, hasher: KeyHasher::random() }
     }
 
     pub fn peers(&self) -> &Peers {
@@ -97,7 +96,7 @@ impl Router {
         let dedup = Some(&self.settings.dedup).filter(|dedup| may_be_ha_pair && !dedup.interval.is_zero());
         dedup.inspect(|dedup| columns.leave_out(Arc::clone(&dedup.label)));
         let bounds = Bounds::now(self.retention.longest, &self.settings);
-        let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, self.secret)?;
+        let mut routed = Routed::new(columns, body, topology, bounds, &self.cache, &self.hasher)?;
         routed.begin_refusals(part_starts);
         dedup.inspect(|dedup| routed.find_ha_replicas(dedup.interval));
         // A request that was decoded again may need more.

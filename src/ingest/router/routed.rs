@@ -24,7 +24,7 @@ use crate::config::BySelector;
 use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::{OverBudget, WriteMemory};
 use crate::ingest::refusals::{RefusalCause, Refusals};
-use crate::ingest::router::series_cache::{SeriesCache, SeriesLocation};
+use crate::ingest::router::series_cache::{KeyHasher, SeriesCache, SeriesLocation};
 use crate::ingest::series_limit::OVER_LIMIT;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
@@ -92,7 +92,7 @@ impl Routed {
         topology: Topology,
         bounds: Bounds,
         cache: &SeriesCache,
-        secret: u64,
+        hasher: &KeyHasher,
     ) -> Result<Routed, DecodeError> {
         let (locations, resolved, kept_shorter, ha_replicas, ha_interval_ms, exemplars_sent, open_lookups, refusals) = Default::default();
         let mut routed = Routed {
@@ -110,12 +110,12 @@ impl Routed {
             is_reserve_used_up: false,
             refusals,
         };
-        routed.look_up_in_cache(cache, secret);
+        routed.look_up_in_cache(cache, hasher);
         // Keys that are in the cache were checked before.
         if routed.columns.check_keys(&routed.body, &routed.resolved.series)? == KeyCheck::DecodedAgain {
             routed.locations.clear();
             routed.resolved = Resolved::default();
-            routed.look_up_in_cache(cache, secret);
+            routed.look_up_in_cache(cache, hasher);
         }
         Ok(routed)
     }
@@ -168,7 +168,7 @@ impl Routed {
         Ok(())
     }
 
-    fn look_up_in_cache(&mut self, cache: &SeriesCache, secret: u64) {
+    fn look_up_in_cache(&mut self, cache: &SeriesCache, hasher: &KeyHasher) {
         let view = cache.view();
         let count = self.columns.series_count();
         self.locations.reserve_exact(count);
@@ -181,8 +181,7 @@ impl Routed {
             }
             let keys = &mut keys[..FETCHED_AT_ONCE.min(count - first)];
             for (series, key) in (first..).zip(keys.iter_mut()).filter(|(series, _)| self.columns.reference(*series).is_none()) {
-                let seed = secret ^ self.columns.key_seed(series);
-                *key = xxhash_rust::xxh3::xxh3_128_with_seed(self.columns.key(&self.body, series), seed);
+                *key = hasher.key(&self.columns, &self.body, series);
                 view.prefetch(*key);
             }
             for (series, &key) in (first..).zip(keys.iter()) {

@@ -1,8 +1,8 @@
 //! Raw label bytes → (shard, series id), so that a series seen before needs neither sorting nor canonical hashing.
 //!
-//! The key is a 128-bit hash of the labels' bytes as the sender wrote them, keyed with a secret of this process: a sender that orders
-//! labels in two ways merely has two entries, and nobody outside can construct collisions. 80 of its bits are kept, so that two of ten
-//! million series collide with a probability of 10^-10 in the life of a process.
+//! The key is a 128-bit hash of the labels' bytes as the sender wrote them ([`KeyHasher`]): a sender that orders labels in two ways merely
+//! has two entries. 80 of its bits are kept, so that two of ten million series collide with a probability of 10^-10 in the life of a
+//! process.
 //!
 //! The table takes no locks. A slot is two words: the location with 16 bits of the key, and 64 more bits XORed with a mix of the first
 //! word. A reader that sees a slot half-written finds a key that does not match, which is a miss. Slots sit four to a cache line, and a key
@@ -15,6 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use formats::columns::SampleColumns;
+use storage::labels::{self, HashKey};
+use xxhash_rust::xxh3::xxh3_128_with_secret;
 
 use crate::system::mutex::Mutex;
 
@@ -30,6 +33,30 @@ pub struct SeriesLocation {
     /// Below 2^16.
     pub shard: u32,
     pub series: u32,
+}
+
+/// Computes keys with secrets of this process. Whoever can construct a collision can take over another's series.
+///
+/// XXH3 is quick, but not made to resist that; a mere seed can be learned from chosen series. So the series of tenants get SipHash. Other
+/// senders may write any series anyway.
+pub struct KeyHasher {
+    secret: [u8; 192],
+    tenant_key: HashKey,
+}
+
+impl KeyHasher {
+    pub fn random() -> KeyHasher {
+        KeyHasher { secret: std::array::from_fn(|_| rand::random()), tenant_key: HashKey(rand::random()) }
+    }
+
+    #[inline]
+    pub fn key(&self, columns: &SampleColumns, body: &[u8], series: usize) -> u128 {
+        let bytes = columns.key(body, series);
+        let hash = if columns.has_extra_labels { labels::hash(&self.tenant_key, bytes) } else { xxh3_128_with_secret(bytes, &self.secret) };
+        // Into both halves, because only some bits are kept.
+        let form = u128::from(columns.key_seed(series));
+        hash ^ form ^ (form << 64)
+    }
 }
 
 /// The part of a key that is kept.
@@ -315,5 +342,19 @@ mod tests {
                 });
             }
         });
+    }
+
+    #[test]
+    fn the_key_of_a_tenant_does_not_depend_on_xxh3_and_forms_stay_apart() {
+        use formats::columns::KeyForm;
+        let (hasher, mut columns) = (KeyHasher::random(), SampleColumns::new());
+        let other = KeyHasher { tenant_key: hasher.tenant_key, ..KeyHasher::random() };
+        for form in [KeyForm::Text, KeyForm::Protobuf] {
+            columns.begin_series(form, 0, 1).expect("few");
+        }
+        assert_ne!(hasher.key(&columns, b"m", 0), hasher.key(&columns, b"m", 1));
+        assert_ne!(hasher.key(&columns, b"m", 0), other.key(&columns, b"m", 0));
+        columns.set_labels(b"m", &[("tenant".to_owned(), "a".to_owned())]).expect("fits");
+        assert_eq!(hasher.key(&columns, b"m", 0), other.key(&columns, b"m", 0));
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of routing: what reaches the shards of a request, and what is rejected.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use model::matcher::Matcher;
 
@@ -11,6 +11,7 @@ use storage::Exemplar;
 use storage::batch::{BatchReader, Columns as BatchColumns};
 use storage::labels::HashKey;
 
+static HASHER: LazyLock<KeyHasher> = LazyLock::new(KeyHasher::random);
 const BOUNDS: Bounds = Bounds { oldest_ms: 1_000, newest_ms: 2_000 };
 const TOPOLOGY: Topology = Topology { hash_key: HashKey([7; 16]), shards: 3 };
 
@@ -33,7 +34,7 @@ fn route(lines: &[(&str, i64, f64)], cache: &SeriesCache, known: &[(SeriesHash, 
         ids.extend(hashes.iter().map(|hash| known.iter().find(|(of, _)| of == hash).map_or(UNKNOWN_SERIES, |(_, id)| *id)));
         true
     };
-    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, cache, 1).expect("nothing is presumed");
+    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, cache, &HASHER).expect("nothing is presumed");
     routed.resolve(cache, &WriteMemory::unlimited(), lookup).expect("no limit");
     assert!(routed.open_lookups.is_empty());
     routed.refuse_out_of_bounds();
@@ -77,7 +78,7 @@ fn exemplars_go_with_their_series_and_metadata_to_the_shard_of_its_metric() {
         columns.push_metadata(Metadata { metric: metric.into(), ..Metadata::default() });
     }
     let cache = SeriesCache::new(1024);
-    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
     routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
     let batches = routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |metadata| metadata.metric != "told").expect("no limit");
     let mut exemplars = Vec::new();
@@ -178,7 +179,7 @@ fn a_new_series_with_two_samples_keeps_both() {
         let mut columns = SampleColumns::new();
         v1::decode_presuming(&request(2), &mut columns).expect("a request");
         assert!(columns.presumes());
-        let mut routed = Routed::new(columns, request(2), TOPOLOGY, bounds, &cache, 1).expect("a request");
+        let mut routed = Routed::new(columns, request(2), TOPOLOGY, bounds, &cache, &HASHER).expect("a request");
         routed
             .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
                 ids.extend(hashes.iter().map(|_| 5));
@@ -191,7 +192,7 @@ fn a_new_series_with_two_samples_keeps_both() {
     let mut columns = SampleColumns::new();
     let malformed = Bytes::from([&request(1)[..], &[0x0a, 20, 0x0a, 99], &series[series.len() - 18..]].concat());
     v1::decode_presuming(&malformed, &mut columns).expect("its end looks good");
-    assert!(Routed::new(columns, malformed, TOPOLOGY, bounds, &cache, 1).is_err());
+    assert!(Routed::new(columns, malformed, TOPOLOGY, bounds, &cache, &HASHER).is_err());
 }
 
 #[test]
@@ -210,7 +211,7 @@ fn a_shards_part_can_be_sent_again_with_labels() {
 fn series_of_a_shard_without_a_replica_are_asked_for_elsewhere() {
     let cache = SeriesCache::new(1024);
     let (columns, body) = request(&[("up", 1_500, 1.0)]);
-    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+    let mut routed = Routed::new(columns, body, TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
     routed.resolve(&cache, &WriteMemory::unlimited(), |_, _, _| false).expect("no limit");
     let foreign = std::mem::take(&mut routed.open_lookups);
     assert_eq!(foreign.len(), 1);
@@ -254,7 +255,8 @@ fn speed() {
         let (mut routing, mut encoding, mut bytes, mut misses) = (0u128, 0u128, 0, 0);
         for (columns, body) in &mut requests {
             let start = std::time::Instant::now();
-            let mut routed = Routed::new(std::mem::take(columns), body.clone(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+            let mut routed =
+                Routed::new(std::mem::take(columns), body.clone(), TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
             routed.resolve(&cache, &WriteMemory::unlimited(), lookup).expect("no limit");
             routing += start.elapsed().as_nanos();
             let start = std::time::Instant::now();
@@ -283,7 +285,7 @@ fn references_of_scraped_series_outlive_a_compaction_but_not_a_cleared_cache() {
     let ids = |kept: &Arc<KeptLabels>, first_id: SeriesId| {
         let mut columns = SampleColumns::new();
         (0..2).for_each(|series| columns.begin_kept_series(kept, series).expect("few"));
-        let mut routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+        let mut routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
         routed
             .resolve(&cache, &WriteMemory::unlimited(), |_, hashes, ids| {
                 ids.extend(hashes.iter().map(|hash| first_id + u32::from(*hash != with_job)));
@@ -317,6 +319,6 @@ fn joined_scrapes_keep_their_own_references() {
         }
         columns.append(&scrape).expect("few");
     }
-    let routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, 1).expect("nothing is presumed");
+    let routed = Routed::new(columns, Bytes::new(), TOPOLOGY, BOUNDS, &cache, &HASHER).expect("nothing is presumed");
     assert_eq!((routed.locations, routed.resolved.series), (expected, vec![3, 203, 303, 503]));
 }
