@@ -3,8 +3,8 @@
 //! Targets write their series in the same order every time, so each line is first compared with the one that came next in the previous
 //! body, whose length shows where the series text must end. A hash table is built only when the order changes, and only for that body.
 //!
-//! The hash has 64 bits and a secret seed. A collision can only mix series of one target, which can expose anything anyway; for a million
-//! series its probability is 3 in 10^8.
+//! The hash has 64 bits and a secret seed. A collision can only mix series of one target; for a million series its probability is
+//! 3 in 10^8. Whoever chooses thousands of its lines and reads their samples may learn the seed.
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

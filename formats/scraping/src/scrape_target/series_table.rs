@@ -1,5 +1,7 @@
 //! The stored series of one target, and which of them the last scrape had.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use hashbrown::HashTable;
 use model::labels::LabelSet;
 
@@ -27,17 +29,19 @@ pub struct SeriesTable<S> {
     series: Vec<ScrapedSeries<S>>,
     by_hash: HashTable<u32>,
     free: Vec<u32>,
+    seed: u64,
 }
 
 impl<S: Copy> SeriesTable<S> {
-    pub fn new() -> Self {
-        SeriesTable { series: Vec::new(), by_hash: HashTable::new(), free: Vec::new() }
+    pub fn new(seed: u64) -> Self {
+        SeriesTable { series: Vec::new(), by_hash: HashTable::new(), free: Vec::new(), seed }
     }
 
     /// The index of a series. A 64-bit hash suffices within one target; see `SeriesMemory`. `store` creates the reference for a new series,
     /// and its error is passed on.
     pub fn place<E>(&mut self, labels: &LabelSet, store: impl FnOnce(&LabelSet) -> Result<S, E>) -> Result<u32, E> {
-        let hash = labels.stable_hash();
+        // SipHash with a secret: an exporter may show labels that many tenants have chosen.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, labels));
         let series = &self.series;
         if let Some(place) = self.by_hash.find(hash, |&place| series[place as usize].hash == hash) {
             return Ok(*place);

@@ -81,7 +81,7 @@ impl<S: Copy> ScrapeState<S> {
     pub fn new(seed: u64) -> Self {
         ScrapeState {
             texts: SeriesMemory::new(seed),
-            series: SeriesTable::new(),
+            series: SeriesTable::new(seed),
             own_series: Vec::new(),
             scrape: 0,
             metadata: Arc::default(),
