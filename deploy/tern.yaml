@@ -309,7 +309,7 @@ bulk_read:
 scraping:
   # Memory for scrape responses, decompressed and parsed, and for scraped samples that wait for a shard without a leader. One target may use
   # three quarters of it, and one job or Kubernetes namespace about five sixths. A scrape that does not fit fails, and is counted in
-  # tern_scrapes_lost_total. Requests under way have four times this setting, and count 64 KiB each.
+  # tern_scrapes_lost_total. Requests under way, at 64 KiB each, and the labels of waiting samples have four times this setting.
   bytes_in_flight_max: 256MiB
   # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
   # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets,

@@ -84,8 +84,8 @@ impl Scraper {
         let context =
             Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: InlinePause::default() });
         let targets = FairBudget::new(settings.discovery_bytes_max.saturating_mul(TARGETS_FACTOR), "the memory for targets");
-        let requests = FairBudget::new(settings.bytes_in_flight_max.saturating_mul(4), "four times scraping.bytes_in_flight_max");
-        let quotas = Arc::new(Quotas::new(budget, requests, caches, targets));
+        let overhead = FairBudget::new(settings.bytes_in_flight_max.saturating_mul(4), "four times scraping.bytes_in_flight_max");
+        let quotas = Arc::new(Quotas::new(budget, overhead, caches, targets));
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
             node,

@@ -22,6 +22,8 @@ const SERVERS_MAX: usize = 64;
 static KEPT_FOR_NOTIFICATIONS: Semaphore = Semaphore::const_new(1024);
 /// The same for servers that a redirect has named: a target can name new ones at every scrape.
 static KEPT_FOR_REDIRECTS: Semaphore = Semaphore::const_new(1024);
+/// The same for scrapes. An idle connection takes about 40 KB.
+static KEPT_FOR_SCRAPES: Semaphore = Semaphore::const_new(16_384);
 
 /// Requests with the same key may share a connection.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -66,6 +68,7 @@ impl Pool {
     pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
         let is_notification = matches!(key.destinations, Destinations::Notifications { .. });
         let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };
+        let permits = permits.or(has_any_number_of_servers.then_some(&KEPT_FOR_SCRAPES));
         let Ok(_permit) = permits.map(Semaphore::try_acquire).transpose() else { return };
         let mut kept = self.0.lock();
         if !has_any_number_of_servers && kept.connections.len() >= SERVERS_MAX && !kept.connections.contains_key(&key) {

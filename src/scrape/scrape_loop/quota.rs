@@ -21,8 +21,8 @@ const REQUEST_BYTES: usize = 64 << 10;
 pub struct Quota {
     /// Of `scraping.bytes_in_flight_max`.
     pub in_flight: Arc<Share>,
-    /// Of the memory for connections with a request under way.
-    requests: Arc<Share>,
+    /// Of the memory for what scrapes keep alive: their connections, and the labels that their samples refer to.
+    pub overhead: Arc<Share>,
     /// Of the memory for scrape caches.
     pub caches: Arc<Share>,
     /// Of the memory for the targets themselves, and their loops.
@@ -35,7 +35,7 @@ pub struct Quota {
 impl Quota {
     /// The memory for one request, apart from the body of its response.
     pub fn request(&self) -> Result<Lease, BudgetExceeded> {
-        let mut lease = self.requests.member().lease();
+        let mut lease = self.overhead.member().lease();
         lease.grow(REQUEST_BYTES).map(|()| lease)
     }
 }
@@ -49,7 +49,7 @@ enum Holder {
 /// The quotas of a node.
 pub struct Quotas {
     in_flight: Arc<FairBudget>,
-    requests: Arc<FairBudget>,
+    overhead: Arc<FairBudget>,
     caches: Arc<FairBudget>,
     pub targets: Arc<FairBudget>,
     parsers: NodeParsers,
@@ -57,8 +57,8 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    pub fn new(in_flight: Arc<FairBudget>, requests: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
-        Quotas { in_flight, requests, caches, targets, parsers: NodeParsers::default(), by_holder: Mutex::default() }
+    pub fn new(in_flight: Arc<FairBudget>, overhead: Arc<FairBudget>, caches: Arc<FairBudget>, targets: Arc<FairBudget>) -> Quotas {
+        Quotas { in_flight, overhead, caches, targets, parsers: NodeParsers::default(), by_holder: Mutex::default() }
     }
 
     pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
@@ -71,7 +71,7 @@ impl Quotas {
         let new = || {
             Arc::new(Quota {
                 in_flight: self.in_flight.share(),
-                requests: self.requests.share(),
+                overhead: self.overhead.share(),
                 caches: self.caches.share(),
                 targets: self.targets.share(),
                 parsers: self.parsers.share(),

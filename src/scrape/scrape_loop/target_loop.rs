@@ -92,6 +92,8 @@ pub struct TargetLoop {
     warns_for: Duration,
     /// This target's share of the memory for scrapes.
     share: Arc<Share>,
+    /// The same for the labels of scrapes that wait.
+    label_share: Arc<Share>,
     outcome: Mutex<Option<Outcome>>,
     cache: Mutex<ScrapeCache>,
     cache_lease: Mutex<Lease>,
@@ -121,6 +123,7 @@ impl TargetLoop {
             origin: Arc::new(Origin::new(Protocol::Scrape, Client::Node, name)),
             warns_for: first.target.interval.saturating_add(first.target.timeout).saturating_add(Duration::from_secs(1)),
             share: quota.in_flight.member(),
+            label_share: quota.overhead.member(),
             cache_lease: Mutex::new(quota.caches.member().lease()),
             context,
             quota,
@@ -416,7 +419,7 @@ impl TargetLoop {
         if report.failure.is_none() || report.malformed > 0 {
             staging::keep_new_exemplars(&mut batch, exemplars);
         }
-        let staged = staging::stage(&batch, keys, metadata, &self.share, held).map_err(|error| error.to_string())?;
+        let staged = staging::stage(&batch, keys, metadata, &self.label_share, held).map_err(|error| error.to_string())?;
         if !is_metadata_current && staged.lost.is_none() {
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
@@ -458,7 +461,7 @@ impl TargetLoop {
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
         let (origin, mut held) = (Arc::clone(&self.origin), self.share.lease());
-        match staging::stage(&batch, keys, &[], &self.share, &mut held) {
+        match staging::stage(&batch, keys, &[], &self.label_share, &mut held) {
             Ok(staged) => self.context.outbox.send(PendingScrape { origin, timestamped: None, staged, held, written: None }),
             Err(error) => self.context.outbox.lose(&self.origin, error.cause(), 0, &error.to_string()),
         }
