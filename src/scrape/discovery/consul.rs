@@ -8,6 +8,7 @@ use scraping::prometheus_config::Setting;
 use scraping::prometheus_config::http_config::BasicAuth;
 use scraping::prometheus_config::service_discovery::ConsulSd;
 
+use super::large_answers::AnswerReader;
 use super::results::{DiscoveryResults, Refresh, in_time};
 use crate::web_client::WebClient;
 use crate::web_client::request::header_value;
@@ -31,15 +32,17 @@ pub async fn discover(config: &ConsulSd, client: &WebClient, results: &Discovery
     };
     let conditions = conditions(config);
     let filter = parameter("filter", &config.filter);
-    let catalogue = get(config, client, budget, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
-    let names = services(&catalogue, &config.services, &config.tags).map_err(|error| error.to_string())?;
+    let names = {
+        let (catalogue, _turn) = get(config, client, budget, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
+        services(&catalogue, &config.services, &config.tags).map_err(|error| error.to_string())?
+    };
     let datacenter = &datacenter;
     let instances = |name: String| {
         let path = utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string();
         let tags: String = config.tags.iter().map(|tag| parameter("tag", tag)).collect();
         let url = format!("{base}/v1/health/service/{path}?{conditions}{tags}{}", parameter("filter", &config.health_filter));
         async move {
-            let body = get(config, client, budget, &url).await?;
+            let (body, _turn) = get(config, client, budget, &url).await?;
             group(&name, datacenter, &config.tag_separator, &body, budget).map_err(|error| error.to_string())
         }
     };
@@ -47,7 +50,7 @@ pub async fn discover(config: &ConsulSd, client: &WebClient, results: &Discovery
 }
 
 async fn own_datacenter(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, base: &str) -> Result<String, String> {
-    let body = get(config, client, budget, &format!("{base}/v1/agent/self")).await?;
+    let (body, _turn) = get(config, client, budget, &format!("{base}/v1/agent/self")).await?;
     if !model::json::is_small_tree(&body) {
         return Err("the agent's description is too large; set datacenter".to_owned());
     }
@@ -56,14 +59,15 @@ async fn own_datacenter(config: &ConsulSd, client: &WebClient, budget: Discovery
     name.map(str::to_owned).ok_or_else(|| "the agent does not name its datacenter; set datacenter".to_owned())
 }
 
-async fn get(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, url: &str) -> Result<Vec<u8>, String> {
+async fn get(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, url: &str) -> Result<(Vec<u8>, AnswerReader), String> {
     let mut headers = HeaderMap::new();
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);
     }
-    let body = in_time(client.get_list(url, None, headers, budget.answer_bytes_max())).await?;
+    let mut reader = AnswerReader::new(&config.server);
+    let body = in_time(async { reader.read(client.get_ok(url, None, headers).await?, budget.answer_bytes_max()).await }).await?;
     budget.check_json(&body).map_err(|error| error.to_string())?;
-    Ok(body)
+    Ok((body, reader))
 }
 
 fn conditions(config: &ConsulSd) -> String {

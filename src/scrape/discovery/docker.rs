@@ -10,12 +10,14 @@ use scraping::prometheus_config::WebUrl;
 use scraping::prometheus_config::service_discovery::{DockerSd, DockerSwarmSd, Filter, SwarmRole};
 use scraping::target_group::TargetGroup;
 
+use super::large_answers::AnswerReader;
 use crate::web_client::WebClient;
 
 /// Where the engine listens.
 struct Engine<'a> {
     client: &'a WebClient,
     budget: DiscoveryBudget,
+    reader: AnswerReader,
     base: String,
     unix_socket: Option<&'a str>,
 }
@@ -23,17 +25,18 @@ struct Engine<'a> {
 impl<'a> Engine<'a> {
     fn new(host: &'a WebUrl, client: &'a WebClient, budget: DiscoveryBudget) -> Engine<'a> {
         let address = host.0.trim_end_matches('/');
+        let reader = AnswerReader::new(address);
         match address.split_once("://") {
-            Some(("unix", path)) => Engine { client, budget, base: "http://localhost".to_owned(), unix_socket: Some(path) },
-            Some(("tcp", address)) => Engine { client, budget, base: format!("http://{address}"), unix_socket: None },
-            _ => Engine { client, budget, base: address.to_owned(), unix_socket: None },
+            Some(("unix", path)) => Engine { client, budget, reader, base: "http://localhost".to_owned(), unix_socket: Some(path) },
+            Some(("tcp", address)) => Engine { client, budget, reader, base: format!("http://{address}"), unix_socket: None },
+            _ => Engine { client, budget, reader, base: address.to_owned(), unix_socket: None },
         }
     }
 
-    async fn list(&self, path: &str) -> Result<Vec<u8>, String> {
-        let answer =
-            self.client.get_list(&format!("{}{path}", self.base), self.unix_socket, HeaderMap::new(), self.budget.answer_bytes_max()).await;
-        let body = answer.map_err(|error| format!("{path}: {error}"))?;
+    async fn list(&mut self, path: &str) -> Result<Vec<u8>, String> {
+        let in_path = |error: String| format!("{path}: {error}");
+        let response = self.client.get_ok(&format!("{}{path}", self.base), self.unix_socket, HeaderMap::new()).await.map_err(in_path)?;
+        let body = self.reader.read(response, self.budget.answer_bytes_max()).await.map_err(in_path)?;
         self.budget.check_json(&body).map_err(|error| format!("{path}: {error}"))?;
         Ok(body)
     }
@@ -50,14 +53,14 @@ fn filters(filters: &[Filter]) -> String {
 }
 
 pub async fn containers(config: &DockerSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
-    let engine = Engine::new(&config.host, client, budget);
+    let mut engine = Engine::new(&config.host, client, budget);
     let containers = engine.list(&format!("/containers/json{}", filters(&config.filters))).await?;
     let networks = engine.list("/networks").await?;
     docker::group(config, &containers, &networks, budget).map(|group| vec![group]).map_err(|error| error.to_string())
 }
 
 pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
-    let engine = Engine::new(&config.host, client, budget);
+    let mut engine = Engine::new(&config.host, client, budget);
     // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
     let group = match config.role.unwrap_or_default() {

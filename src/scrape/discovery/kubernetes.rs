@@ -9,15 +9,17 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::RateLimitedLog;
 use scraping::discovery::kubernetes::{Change, Cluster, Kind, NamespaceMemory, kinds_needed};
 use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
-use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 
 use super::kubernetes_access::Access;
+use super::large_answers::AnswerReader;
+use super::namespace_groups::NamespaceGroups;
 use super::results::{DiscoveryResults, Refresh};
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
-use crate::web_client::answer::{ReadFailure, next_piece};
+use crate::web_client::answer::next_piece;
 
 /// The wait after a failure.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -29,14 +31,13 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// A watch that ends sooner has failed. Otherwise it would be repeated without a pause.
 const WATCH_DURATION_MIN: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
-/// How many lists of a section are read beyond [`SMALL_LIST_BYTES`] at once.
-const LARGE_LISTS_MAX: usize = 2;
-const SMALL_LIST_BYTES: usize = 1 << 20;
 /// The limit for one watch event.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// How many skipped objects a warning names.
 const NAMED_MAX: usize = 20;
 
+/// How many sections build their targets at once. Until they are counted, each may take its whole budget.
+static BUILDS: Semaphore = Semaphore::const_new(2);
 /// By API server.
 static NAMESPACE_MEMORY: LazyLock<Mutex<HashMap<String, NamespaceMemory>>> = LazyLock::new(Mutex::default);
 
@@ -48,8 +49,7 @@ struct Shared {
     cluster: AsyncMutex<Cluster>,
     /// A large cluster has some hundred megabytes of objects.
     list_bytes_max: usize,
-    /// There is a list for each kind and namespace, so only few may be large at once.
-    large_lists: Arc<Semaphore>,
+    groups: Mutex<NamespaceGroups>,
     changed: Notify,
     /// Initial lists that have not arrived yet, with their namespaces.
     missing: Mutex<HashSet<(Kind, Option<String>)>>,
@@ -82,7 +82,7 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         client: WebClient::new(&access.http),
         cluster: AsyncMutex::new(Cluster::beside_others(results.budget, all_sections)),
         list_bytes_max: results.budget.answer_bytes_max(),
-        large_lists: Arc::new(Semaphore::new(LARGE_LISTS_MAX)),
+        groups: Mutex::default(),
         changed: Notify::new(),
         missing: Mutex::default(),
     });
@@ -113,15 +113,19 @@ async fn follow_cluster(config: &KubernetesSd, access: Access, results: &Discove
         let unanswered: Option<BTreeSet<String>> = shared.missing.lock().iter().map(|(_, namespace)| namespace.clone()).collect();
         let Some(unanswered) = unanswered else { continue };
         let (shared, attach, budget) = (Arc::clone(&shared), config.attach_metadata.clone(), results.budget);
+        let turn = BUILDS.acquire().await;
         let building = spawn_blocking(move || {
+            let _turn = turn;
             let (mut count, mut first) = (0_usize, Vec::new());
-            let groups = shared.cluster.blocking_lock().groups(role, &attach, budget, |kind, key| {
+            let mut groups = shared.cluster.blocking_lock().groups(role, &attach, budget, |kind, key| {
                 count += 1;
                 if first.len() < NAMED_MAX {
                     first.push(format!("{kind:?} {key:.512}"));
                 }
             });
-            (groups, count, first.join(", "))
+            let excess = shared.groups.lock().replace(&shared.server, shared.list_bytes_max, &mut groups);
+            first.extend(excess.iter().take(NAMED_MAX).map(|source| format!("{source:.512}")));
+            (groups, count + excess.len(), first.join(", "))
         });
         let (groups, count, first) = match building.await {
             Ok(built) => built,
@@ -185,30 +189,21 @@ impl Watch {
     /// Lists the objects and returns the resource version to watch from.
     async fn list(&self) -> Result<String, String> {
         let answer = tokio::time::timeout(LIST_TIMEOUT, self.read_list()).await;
-        let (body, permit) = answer.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
+        let (body, reader) = answer.map_err(|_| format!("no answer within {LIST_TIMEOUT:?}"))??;
         let (shared, kind, namespace) = (Arc::clone(&self.shared), self.kind, self.namespace.clone());
         let taking = spawn_blocking(move || {
-            let _permit = permit;
+            let _turn = reader;
             shared.cluster.blocking_lock().replace(kind, namespace.as_deref(), &body)
         });
         taking.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// The text of the list, and for a large one its permit of [`Shared::large_lists`].
-    async fn read_list(&self) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), String> {
-        let Shared { client, list_bytes_max, large_lists, .. } = &*self.shared;
-        let mut response = client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
-        let (mut body, mut permit) = (Vec::new(), None);
-        while let Some(piece) = next_piece(&mut response).await? {
-            if body.len() + piece.len() > *list_bytes_max {
-                return Err(format!("{}; raise scraping.discovery_bytes_max", ReadFailure::TooLarge(*list_bytes_max)));
-            }
-            if body.len() > SMALL_LIST_BYTES && permit.is_none() {
-                permit = Arc::clone(large_lists).acquire_owned().await.ok();
-            }
-            body.extend_from_slice(&piece);
-        }
-        Ok((body, permit))
+    /// The text of the list, and the reader that holds its turn.
+    async fn read_list(&self) -> Result<(Vec<u8>, AnswerReader), String> {
+        let response = self.shared.client.get_ok(&self.url("resourceVersion=0"), None, HeaderMap::new()).await?;
+        let mut reader = AnswerReader::new(&self.shared.server);
+        let body = reader.read(response, self.shared.list_bytes_max).await?;
+        Ok((body, reader))
     }
 
     /// Watches until the resource version expires. Then the objects must be listed again.

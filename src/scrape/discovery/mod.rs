@@ -3,12 +3,14 @@
 //! `scraping::discovery` interprets the responses; this module makes the requests. After a failure, the previous targets are kept.
 
 mod results;
+mod large_answers;
 mod dns_client;
 mod files;
 mod consul;
 mod docker;
 mod ec2;
 mod kubernetes_access;
+mod namespace_groups;
 mod kubernetes;
 mod provider;
 mod discoverer;
