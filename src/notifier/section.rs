@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::alertmanager::{Alertmanager, queued};
 use super::queue::{Queue, Queued};
-use crate::scrape::{Discoverer, Provider, providers};
+use crate::scrape::{Discoverer, PackedGroups, Provider, providers};
 use crate::system::mutex::Mutex;
 use crate::web_client::WebClient;
 
@@ -32,7 +32,7 @@ pub struct Section {
 /// The results of discovery, and the Alertmanagers derived from them.
 #[derive(Default)]
 struct Found {
-    groups: Vec<Option<Arc<Vec<TargetGroup>>>>,
+    groups: Vec<Option<Arc<PackedGroups>>>,
     told: BTreeMap<String, SendLoop>,
     dropped: BTreeSet<String>,
     /// Alerts queued before discovery has a result. Discovered Alertmanagers get them at once, not at the resend a minute later.
@@ -67,10 +67,9 @@ impl Section {
     }
 
     /// Relabels before it takes the lock, for which rules wait with their alerts.
-    fn sync_alertmanagers(&self, discovered: Vec<Option<Arc<Vec<TargetGroup>>>>) {
-        let mut groups = self.config.service_discovery.static_configs.clone();
-        groups.extend(discovered.iter().flatten().flat_map(|groups| groups.iter().cloned()));
-        let urls = alertmanager_urls(&self.config, &groups);
+    fn sync_alertmanagers(&self, discovered: Vec<Option<Arc<PackedGroups>>>) {
+        let configured = self.config.service_discovery.static_configs.iter().cloned().flat_map(TargetGroup::into_targets);
+        let urls = alertmanager_urls(&self.config, configured.chain(discovered.iter().flatten().flat_map(|groups| groups.targets())));
         if let Some(address) = urls.failed.first() {
             tracing::warn!(
                 address,
@@ -187,7 +186,7 @@ mod tests {
         let section = Section::begin(config, &[], |_| unreachable!("it has no discovery"));
         let targets: Vec<_> = (0..100).map(|port| format!("'a:{port}'")).collect();
         let group = TargetGroup::read(&yaml(&format!("{{targets: [{}]}}", targets.join(", ")))).expect("a group");
-        section.sync_alertmanagers(vec![Some(Arc::new(vec![group]))]);
+        section.sync_alertmanagers(vec![Some(Arc::new(PackedGroups::from_iter([group])))]);
         let active = section.alertmanagers();
         assert_eq!((active.len(), section.dropped().len()), (32, 69));
         assert_eq!(active[31].url, "http://z:1/api/v2/alerts");

@@ -18,6 +18,7 @@ mod peer_service;
 
 pub use cluster_view::{ClusterHealth, TargetHealth};
 pub use configuration::check::check_files;
+pub use discovery::packed::PackedGroups;
 pub use discovery::{Discoverer, Provider, providers};
 pub use peer_service::ScrapeService;
 pub use scraper::Scraper;

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::scraper::Scraper;
 use super::sharing::leader::receive_list;
-use super::sharing::target_list::{MESSAGE_BYTES_MAX, pack};
+use super::sharing::target_list::{MESSAGE_BYTES_MAX, encode};
 use crate::large_calls::LargeCalls;
 use crate::peers::answer_peer;
 use crate::system::blocking::spawn_blocking;
@@ -51,7 +51,7 @@ impl Scrape for ScrapeService {
     async fn get_targets(&self, _: Request<wire::GetTargetsRequest>) -> Result<Response<wire::SetTargetsRequest>, Status> {
         let known = self.scraper()?.cluster_targets().list();
         let version = Some(known.version);
-        let packed = spawn_blocking(move || pack(&known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
+        let packed = spawn_blocking(move || encode(&known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(wire::SetTargetsRequest { version, list: packed? }))
     }
 

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::configuration::document::{Document, unused_sections};
 use super::configuration::files::{CONFIG, ScrapeFiles};
-use super::discovery::{Discoverer, Provider};
+use super::discovery::{Discoverer, DiscoveryManager, Provider};
 use super::metrics::{PoolStats, ScrapeMetrics};
 use super::scrape_loop::outbox::Outbox;
 use super::scrape_loop::quota::Quotas;
@@ -52,6 +52,7 @@ pub struct Scraper {
     node: Arc<Node>,
     settings: ScrapeSettings,
     publisher: Publisher,
+    discovery: DiscoveryManager,
     cluster_targets: ClusterTargets,
     context: Arc<LoopContext>,
     quotas: Arc<Quotas>,
@@ -88,6 +89,7 @@ impl Scraper {
         let quotas = Arc::new(Quotas::new(budget, overhead, caches, targets));
         Arc::new(Scraper {
             publisher: Publisher::new(Arc::clone(&node), "prometheus"),
+            discovery: DiscoveryManager::new(settings.discovery_bytes_max, Arc::clone(&context.metrics)),
             node,
             settings: settings.clone(),
             cluster_targets: ClusterTargets::default(),
@@ -123,7 +125,7 @@ impl Scraper {
     async fn discover(&self) {
         if self.node.meta_barrier(tokio::time::Instant::now() + BARRIER_TIMEOUT).await.is_ok() {
             self.newest_configuration().await;
-            leader::run(&self.node, &self.cluster_targets, &self.context.metrics, self.settings.discovery_bytes_max).await;
+            leader::run(&self.node, &self.cluster_targets, &self.discovery).await;
         }
     }
 
@@ -211,7 +213,7 @@ impl Scraper {
 
     /// Starts service discovery for something other than targets, such as Alertmanagers.
     pub fn search(&self, provider: Provider) -> Discoverer {
-        Discoverer::begin(provider, None, Arc::clone(&self.context.metrics), self.settings.discovery_bytes_max)
+        self.discovery.begin(provider, None)
     }
 
     /// Computes all targets, and starts or stops the loops of this node.

@@ -1,13 +1,14 @@
 //! Turns the section `alerting.alertmanagers` and its discovered targets into the URLs to which alerts are posted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::labels::LabelSet;
 
 use crate::prometheus_config::alerting::AlertmanagerConfig;
 use crate::relabel::relabel;
 use crate::scrape_target::scrape_url;
-use crate::target_group::{ADDRESS, TargetGroup};
+use crate::target_group::ADDRESS;
 
 const SCHEME: &str = "__scheme__";
 const PATH: &str = "__alerts_path__";
@@ -24,14 +25,14 @@ pub struct AlertmanagerUrls {
     pub failed: BTreeSet<String>,
 }
 
-/// The URLs of one section. Source: Prometheus `notifier/alertmanager.go`.
-pub fn alertmanager_urls(config: &AlertmanagerConfig, groups: &[TargetGroup]) -> AlertmanagerUrls {
+/// The URLs of one section, from the labels of each target's group and its own. Source: Prometheus `notifier/alertmanager.go`.
+pub fn alertmanager_urls(config: &AlertmanagerConfig, targets: impl Iterator<Item = (Arc<LabelSet>, LabelSet)>) -> AlertmanagerUrls {
     let mut urls = AlertmanagerUrls::default();
-    for (group, target) in groups.iter().flat_map(|group| group.targets.iter().map(move |target| (group, target))) {
+    for (group, target) in targets {
         let mut labels = target.clone();
         labels.set(SCHEME, config.scheme.as_str());
         labels.set(PATH, format!("/{}/api/v2/alerts", config.path_prefix.trim_matches('/')).replace("//", "/"));
-        labels.extend(group.labels.iter().filter(|(name, _)| !target.contains(name)));
+        labels.extend(group.iter().filter(|(name, _)| !target.contains(name)));
         labels.retain(|_, value| !value.is_empty());
         let discovered = url(&labels);
         if !relabel(&config.relabel_configs, &mut labels) {
@@ -59,12 +60,13 @@ fn url(labels: &LabelSet) -> String {
 mod tests {
     use super::*;
     use crate::prometheus_config::setting::{Context, Setting};
+    use crate::target_group::TargetGroup;
 
     fn urls(section: &str, groups: &str) -> AlertmanagerUrls {
         let config = AlertmanagerConfig::read(&yaml::parse(section).expect("YAML"), &Context::default()).expect("a section");
         let groups = yaml::parse(groups).expect("YAML");
         let groups: Vec<_> = groups.elements().expect("a list").iter().map(|group| TargetGroup::read(group).expect("a group")).collect();
-        alertmanager_urls(&config, &groups)
+        alertmanager_urls(&config, groups.into_iter().flat_map(TargetGroup::into_targets))
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Groups of targets: what every kind of discovery yields.
 
+use std::sync::Arc;
+
 use model::labels::LabelSet;
 use yaml::{Node, YamlError};
 
 /// The label that holds the address of a target.
 pub const ADDRESS: &str = "__address__";
+/// The label that holds its Kubernetes namespace.
+pub const NAMESPACE: &str = "__meta_kubernetes_namespace";
 /// The prefix of labels that are removed after relabelling.
 pub(crate) const META: &str = "__meta_";
 /// Any other label is copied to the target's own labels and its scrape cache, or to its URL, where escaping can triple it.
@@ -13,7 +17,7 @@ const LABEL_COPIES: usize = 4;
 /// Memory of a target apart from its discovered labels: the job's labels, its URL, its entries in lists, and its scrape loop. One node may
 /// own all targets.
 pub const TARGET_BYTES: usize = 8 << 10;
-/// While a list changes, a discovered label is in the old and the new list, and in their pools or the message to other nodes.
+/// A discovered label is copied when its group is encoded, and into the old and the new pool while a list changes.
 pub(crate) const LIST_COPIES: usize = 4;
 
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
@@ -44,8 +48,18 @@ impl TargetGroup {
         let target_bytes: usize = self.targets.iter().flat_map(|target| target.iter()).map(label_bytes).sum();
         let common: usize = self.labels.iter().map(label_bytes).sum();
         let built = common + target_bytes + self.targets.len() * (TARGET_BYTES + common);
-        let discovered = self.targets.iter().map(LabelSet::bytes).sum::<usize>() + (self.targets.len() + 1) * self.labels.bytes();
+        let discovered = self.labels.bytes() + self.label_bytes();
         size_of::<TargetGroup>() + self.source.len() + built.max(LIST_COPIES * discovered)
+    }
+
+    /// The size of what relabelling reads: the labels of all targets, each with the common ones.
+    pub fn label_bytes(&self) -> usize {
+        self.targets.iter().map(LabelSet::bytes).sum::<usize>() + self.targets.len().max(1) * self.labels.bytes()
+    }
+
+    /// For each target, the common labels and its own.
+    pub fn into_targets(self) -> impl Iterator<Item = (Arc<LabelSet>, LabelSet)> {
+        std::iter::repeat(Arc::new(self.labels)).zip(self.targets)
     }
 
     /// Reads `{targets: [address, …], labels: {name: value, …}}`.

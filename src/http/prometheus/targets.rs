@@ -46,7 +46,8 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
         out.write_all(b"{\"activeTargets\":")?;
         envelope::write_array(out, scraped)?;
         let dropped = jobs.iter().filter(|_| shows_dropped);
-        let dropped = dropped.flat_map(|job| (0..).map_while(move |at| Some(dropped_target(job, &pool_of(job)?.dropped(at)?))));
+        let dropped =
+            dropped.flat_map(|job| pool_of(job).into_iter().flat_map(|pool| pool.dropped()).map(|labels| dropped_target(job, &labels)));
         out.write_all(b",\"droppedTargets\":")?;
         envelope::write_array(out, dropped)?;
         let count = |(job, pool): (&String, &Arc<Pool>)| (job.clone(), json!(pool.dropped_count));

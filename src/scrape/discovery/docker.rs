@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use hyper::header::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::limits::DiscoveryBudget;
-use scraping::discovery::{docker, docker_swarm};
+use scraping::discovery::{DiscoveryError, docker, docker_swarm};
 use scraping::prometheus_config::WebUrl;
 use scraping::prometheus_config::service_discovery::{DockerSd, DockerSwarmSd, Filter, SwarmRole};
 use scraping::target_group::TargetGroup;
 
-use super::large_answers::AnswerReader;
+use super::packed::{Block, pack};
+use super::turns::{AnswerReader, in_turn};
 use crate::web_client::WebClient;
 
 /// Where the engine listens.
@@ -37,8 +38,12 @@ impl<'a> Engine<'a> {
         let in_path = |error: String| format!("{path}: {error}");
         let response = self.client.get_ok(&format!("{}{path}", self.base), self.unix_socket, HeaderMap::new()).await.map_err(in_path)?;
         let body = self.reader.read(response, self.budget.answer_bytes_max()).await.map_err(in_path)?;
-        self.budget.check_json(&body).map_err(|error| format!("{path}: {error}"))?;
+        in_turn(&self.base, || self.budget.check_json(&body)).await.map_err(|error| format!("{path}: {error}"))?;
         Ok(body)
+    }
+
+    async fn build(&self, group: impl FnOnce() -> Result<TargetGroup, DiscoveryError>) -> Result<Vec<Block>, String> {
+        in_turn(&self.base, || group().map(|group| pack([group]))).await.map_err(|error| error.to_string())
     }
 }
 
@@ -52,30 +57,34 @@ fn filters(filters: &[Filter]) -> String {
     format!("?filters={}", utf8_percent_encode(&serde_json::json!(by_name).to_string(), NON_ALPHANUMERIC))
 }
 
-pub async fn containers(config: &DockerSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+pub async fn containers(config: &DockerSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<Block>, String> {
     let mut engine = Engine::new(&config.host, client, budget);
     let containers = engine.list(&format!("/containers/json{}", filters(&config.filters))).await?;
     let networks = engine.list("/networks").await?;
-    docker::group(config, &containers, &networks, budget).map(|group| vec![group]).map_err(|error| error.to_string())
+    engine.build(|| docker::group(config, &containers, &networks, budget)).await
 }
 
-pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+pub async fn swarm(config: &DockerSwarmSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<Block>, String> {
     let mut engine = Engine::new(&config.host, client, budget);
     // Filters apply only to the objects of the role.
     let of_role = |role| if config.role == Some(role) { filters(&config.filters) } else { String::new() };
-    let group = match config.role.unwrap_or_default() {
-        SwarmRole::Nodes => docker_swarm::nodes(config.port, &engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?, budget),
+    match config.role.unwrap_or_default() {
+        SwarmRole::Nodes => {
+            let nodes = engine.list(&format!("/nodes{}", of_role(SwarmRole::Nodes))).await?;
+            engine.build(|| docker_swarm::nodes(config.port, &nodes, budget)).await
+        }
         SwarmRole::Services => {
             let services = engine.list(&format!("/services{}", of_role(SwarmRole::Services))).await?;
-            docker_swarm::services(config.port, &services, &engine.list("/networks").await?, budget)
+            let networks = engine.list("/networks").await?;
+            engine.build(|| docker_swarm::services(config.port, &services, &networks, budget)).await
         }
         SwarmRole::Tasks => {
             let tasks = engine.list(&format!("/tasks{}", of_role(SwarmRole::Tasks))).await?;
-            let (services, nodes) = (engine.list("/services").await?, engine.list("/nodes").await?);
-            docker_swarm::tasks(config.port, &tasks, &services, &nodes, &engine.list("/networks").await?, budget)
+            let (services, nodes, networks) =
+                (engine.list("/services").await?, engine.list("/nodes").await?, engine.list("/networks").await?);
+            engine.build(|| docker_swarm::tasks(config.port, &tasks, &services, &nodes, &networks, budget)).await
         }
-    };
-    group.map(|group| vec![group]).map_err(|error| error.to_string())
+    }
 }
 
 #[cfg(test)]

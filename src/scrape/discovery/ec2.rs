@@ -12,10 +12,11 @@ use scraping::discovery::ec2;
 use scraping::discovery::limits::DiscoveryBudget;
 use scraping::prometheus_config::service_discovery::Ec2Sd;
 use scraping::prometheus_config::{HttpConfig, Setting};
-use scraping::target_group::TargetGroup;
 use serde_json::Value;
 
+use super::packed::{Block, pack};
 use super::results::DiscoveryResults;
+use super::turns::{AnswerReader, in_turn};
 use crate::clock;
 use crate::web_client::WebClient;
 use crate::web_client::answer::read_whole;
@@ -30,21 +31,25 @@ const PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 
 type Parameters = BTreeMap<String, String>;
 
-pub async fn discover(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<TargetGroup>, String> {
+pub async fn discover(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<Block>, String> {
     let region = region(config).await?;
     let keys = keys(config, client, &region, results.budget).await?;
-    let service = Service { client, region: &region, keys, endpoint: &config.endpoint, budget: results.budget };
+    let (endpoint, mut budget) = (&config.endpoint, results.budget);
+    let mut service = Service { client, region: &region, keys, endpoint, budget, reader: AnswerReader::new("ec2") };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
     // Zones only add a label, and some accounts may not list them.
-    let zones = zones.and_then(|body| ec2::zone_ids(&body).map_err(|error| error.to_string())).unwrap_or_else(|_| known_zones(results));
-    let (mut parameters, mut targets, mut budget) = (filters(config), Vec::new(), results.budget);
+    let zones = in_turn("ec2", || zones.ok().and_then(|body| ec2::zone_ids(&body).ok()).unwrap_or_else(|| known_zones(results))).await;
+    let (mut parameters, mut blocks) = (filters(config), Vec::new());
     for _ in 0..PAGES_MAX {
         let body = service.ask("ec2", "2016-11-15", "DescribeInstances", parameters.clone()).await?;
-        let page = ec2::page(&region, config.port, &zones, &body, &mut budget).map_err(|error| error.to_string())?;
-        targets.extend(page.targets);
-        match page.next_token {
+        let read = || {
+            let page = ec2::page(&region, config.port, &zones, &body, &mut budget).map_err(|error| error.to_string())?;
+            blocks.extend(pack([ec2::group(&region, page.targets)]));
+            Ok::<_, String>(page.next_token)
+        };
+        match in_turn("ec2", read).await? {
             Some(token) => drop(parameters.insert("NextToken".to_owned(), token)),
-            None => return Ok(vec![ec2::group(&region, targets)]),
+            None => return Ok(blocks),
         }
     }
     Err(format!("EC2 answers with more than {PAGES_MAX} pages; name filters"))
@@ -53,7 +58,7 @@ pub async fn discover(config: &Ec2Sd, client: &WebClient, results: &DiscoveryRes
 /// The zone ids from the last result. Without its zone id label, a target would start new series.
 fn known_zones(results: &DiscoveryResults) -> HashMap<String, String> {
     let (groups, mut zones) = (results.groups().unwrap_or_default(), HashMap::new());
-    for target in groups.iter().flat_map(|group| &group.targets) {
+    for (_, target) in groups.targets() {
         zones.insert(target.get("__meta_ec2_availability_zone").to_owned(), target.get("__meta_ec2_availability_zone_id").to_owned());
     }
     zones
@@ -77,10 +82,11 @@ struct Service<'a> {
     /// Empty: the default endpoint.
     endpoint: &'a str,
     budget: DiscoveryBudget,
+    reader: AnswerReader,
 }
 
 impl Service<'_> {
-    async fn ask(&self, service: &str, version: &str, action: &str, mut parameters: Parameters) -> Result<String, String> {
+    async fn ask(&mut self, service: &str, version: &str, action: &str, mut parameters: Parameters) -> Result<String, String> {
         parameters.insert("Action".to_owned(), action.to_owned());
         parameters.insert("Version".to_owned(), version.to_owned());
         let escaped = |text: &str| utf8_percent_encode(text, PARAMETER).to_string();
@@ -97,12 +103,16 @@ impl Service<'_> {
         let proof = signed.headers.iter().filter(|(name, _)| name != "User-Agent").map(|(name, value)| (name, value));
         let response = self.client.get(&signed.url, None, header_map(proof)?).await?;
         let status = response.status().as_u16();
-        let body = String::from_utf8_lossy(&read_whole(response, 64 * ANSWER_BYTES_MAX).await?).into_owned();
-        self.budget.check_xml(&body).map_err(|error| format!("{action}: {error}"))?;
-        match status {
-            200 => Ok(body),
-            _ => Err(format!("{action}: status {status}, {}", ec2::error_message(&body).unwrap_or_default())),
-        }
+        let body = self.reader.read(response, self.budget.answer_bytes_max()).await?;
+        let check = || {
+            let body = String::from_utf8_lossy(&body).into_owned();
+            self.budget.check_xml(&body).map_err(|error| format!("{action}: {error}"))?;
+            match status {
+                200 => Ok(body),
+                _ => Err(format!("{action}: status {status}, {:.1024}", ec2::error_message(&body).unwrap_or_default())),
+            }
+        };
+        in_turn("ec2", check).await
     }
 }
 
@@ -192,7 +202,8 @@ async fn assume_role(
     if !config.external_id.is_empty() {
         parameters.insert("ExternalId".to_owned(), config.external_id.clone());
     }
-    let answer = Service { client, region, keys, endpoint: "", budget }.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
+    let mut service = Service { client, region, keys, endpoint: "", budget, reader: AnswerReader::new("ec2") };
+    let answer = service.ask("sts", "2011-06-15", "AssumeRole", parameters).await?;
     let field = |name: &str| {
         let (_, rest) = answer.split_once(&format!("<{name}>"))?;
         Some(rest.split_once("</")?.0.trim().to_owned())

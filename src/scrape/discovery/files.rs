@@ -2,20 +2,20 @@
 //! Kubernetes volumes) and changes on network file systems.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use scraping::discovery::limits::DiscoveryBudget;
 use scraping::discovery::target_list;
 use scraping::prometheus_config::service_discovery::FileSd;
 use scraping::prometheus_config::{Disk, Files};
-use scraping::target_group::TargetGroup;
+use tokio::task::block_in_place;
 
-use super::results::{DiscoveryResults, Refresh};
-use crate::system::blocking::spawn_blocking;
+use super::packed::pack;
+use super::results::DiscoveryResults;
+use super::turns::{AnswerReader, in_turn};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -25,71 +25,62 @@ type KnownFiles = BTreeMap<PathBuf, KnownFile>;
 struct KnownFile {
     stamp: (i64, i64, u64, u64),
     read_at: Instant,
-    groups: Vec<TargetGroup>,
-    /// What its groups are charged.
-    bytes: usize,
 }
 
 /// Runs until it is aborted.
-pub async fn follow(config: FileSd, results: &DiscoveryResults) {
-    let mut known = BTreeMap::new();
+pub async fn follow(config: &FileSd, results: &DiscoveryResults) {
+    let mut known = KnownFiles::new();
     loop {
-        let (config, budget, before) = (config.clone(), results.budget, results.groups().unwrap_or_default());
-        let looking = spawn_blocking(move || {
-            let discovered = discover(&config, budget, &before, &mut known);
-            (known, discovered)
-        });
-        let Ok((files, (refresh, errors))) = looking.await else { return };
-        known = files;
-        errors.iter().for_each(|error| results.failed(error));
-        results.found(refresh);
+        refresh(config, results, &mut known).await.iter().for_each(|error| results.failures.failed(error));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Reads the files that have changed, and returns the errors too. `before` has the current groups of the section.
-fn discover(config: &FileSd, budget: DiscoveryBudget, before: &[TargetGroup], known: &mut KnownFiles) -> (Refresh, Vec<String>) {
-    let (mut refresh, mut errors, mut there) = (Refresh::default(), Vec::new(), BTreeSet::new());
+/// Reads the files that have changed, and returns the errors.
+async fn refresh(config: &FileSd, results: &DiscoveryResults, known: &mut KnownFiles) -> Vec<String> {
+    let (mut errors, mut there, mut unlisted) = (Vec::new(), BTreeSet::new(), Vec::new());
     for pattern in &config.files {
-        match Disk.matching(&pattern.0) {
+        match block_in_place(|| Disk.matching(&pattern.0)) {
             Ok(paths) => there.extend(paths),
             Err(error) => {
                 errors.push(format!("{}: {error}", pattern.0.display()));
                 // The files of a folder that cannot be listed may still be there.
-                let files = before.iter().map(|group| PathBuf::from(group.labels.get("__meta_filepath")));
-                there.extend(files.filter(|file| file.parent() == pattern.0.parent()));
-                refresh.unanswered.insert(pattern.0.to_string_lossy().into_owned());
+                unlisted.push(pattern.0.parent());
             }
         }
     }
     known.retain(|path, _| there.contains(path));
-    let mut used: usize = known.values().map(|file| file.bytes).sum();
-    for path in there {
-        let of_others = used - known.get(&path).map_or(0, |file| file.bytes);
-        if let Err(error) = refresh_file(&path, config.refresh_interval, budget.without(of_others), known) {
-            errors.push(error);
-            refresh.unanswered.insert(path.to_string_lossy().into_owned());
-        }
-        used = of_others + known.get(&path).map_or(0, |file| file.bytes);
+    let sources = BTreeSet::from_iter(there.iter().map(|path| path.to_string_lossy().into_owned()));
+    for (path, found) in block_in_place(|| Vec::from_iter(there.iter().map(|path| (path, std::fs::metadata(path))))) {
+        errors.extend(refresh_file(path, found, config.refresh_interval, results, known).await.err());
     }
-    refresh.groups = known.values().flat_map(|file| file.groups.clone()).collect();
-    (refresh, errors)
+    results.finish(errors.is_empty(), |source| !sources.contains(source) && !unlisted.contains(&Path::new(source).parent()));
+    errors
 }
 
-fn refresh_file(path: &Path, refresh_interval: Duration, budget: DiscoveryBudget, known: &mut KnownFiles) -> Result<(), String> {
-    let wrong = |error: io::Error| format!("{}: {error}", path.display());
-    let found = std::fs::metadata(path).map_err(wrong)?;
+async fn refresh_file(
+    path: &Path,
+    found: io::Result<Metadata>,
+    refresh_interval: Duration,
+    results: &DiscoveryResults,
+    known: &mut KnownFiles,
+) -> Result<(), String> {
+    let (source, budget) = (path.to_string_lossy(), results.budget);
+    let wrong = |error: io::Error| format!("{source}: {error}");
+    let found = found.map_err(wrong)?;
     if !found.is_file() {
-        return Err(format!("{}: a list of targets must be a regular file", path.display()));
+        return Err(format!("{source}: a list of targets must be a regular file"));
     }
     let stamp = (found.mtime(), found.mtime_nsec(), found.ino(), found.size());
     if known.get(path).is_some_and(|file| file.stamp == stamp && file.read_at.elapsed() < refresh_interval) {
         return Ok(());
     }
-    let text = read_at_most(path, budget.answer_bytes_max()).and_then(yaml::decode).map_err(wrong)?;
-    let groups = target_list::read_file(&path.to_string_lossy(), &text, budget).map_err(|error| error.to_string())?;
-    let bytes = groups.iter().map(TargetGroup::expanded_bytes).sum();
-    known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now(), groups, bytes });
+    let mut reader = AnswerReader::new("file");
+    reader.hold(found.size() as usize).await;
+    let text = block_in_place(|| read_at_most(path, budget.answer_bytes_max()).and_then(yaml::decode)).map_err(wrong)?;
+    let blocks = in_turn(&source, || target_list::read_file(&source, &text, budget).map(pack)).await;
+    results.set(&source, blocks.map_err(|error| error.to_string())?);
+    known.insert(path.to_owned(), KnownFile { stamp, read_at: Instant::now() });
     Ok(())
 }
 
@@ -104,19 +95,31 @@ fn read_at_most(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::sync::Arc;
+
+    use scraping::discovery::limits::DiscoveryBudget;
     use scraping::prometheus_config::FilePath;
 
-    fn section(known: Option<std::sync::Arc<Vec<TargetGroup>>>) -> (DiscoveryResults, KnownFiles) {
-        (DiscoveryResults::new("file", DiscoveryBudget::new(1 << 20), known, Default::default()), KnownFiles::new())
+    use super::super::packed::PackedGroups;
+    use super::super::results::Failures;
+    use super::super::store::GroupStore;
+    use super::*;
+    use crate::system::mutex::Mutex;
+
+    fn section(known: Option<Arc<PackedGroups>>) -> (DiscoveryResults, KnownFiles) {
+        let store = Arc::new(Mutex::new(GroupStore::new(8 << 20, Arc::default())));
+        let id = store.lock().add_section("file", None, None);
+        let results =
+            DiscoveryResults { id, store, budget: DiscoveryBudget::new(1 << 20), failures: Failures::new("file", Arc::default()) };
+        known.inspect(|known| results.inherit(known));
+        (results, KnownFiles::new())
     }
 
     /// One refresh: the number of targets in each group, and the errors.
     fn refreshed(pattern: PathBuf, (results, known): &mut (DiscoveryResults, KnownFiles)) -> (Vec<usize>, Vec<String>) {
         let config = FileSd { files: vec![FilePath(pattern)], ..FileSd::default() };
-        let (refresh, errors) = discover(&config, results.budget, &results.groups().unwrap_or_default(), known);
-        results.found(refresh);
-        (results.groups().expect("groups").iter().map(|group| group.targets.len()).collect(), errors)
+        let errors = tokio::runtime::Runtime::new().expect("threads").block_on(refresh(&config, results, known));
+        (results.groups().expect("groups").groups().map(|group| group.targets.len()).collect(), errors)
     }
 
     #[test]
@@ -129,7 +132,7 @@ mod tests {
         assert_eq!(refreshed(file("*.json"), &mut leader), (vec![2, 1], Vec::new()));
         std::fs::write(file("a.json"), "[{").expect("write");
         let mut successor = section(leader.0.groups());
-        assert_eq!(refreshed(file("*.json"), &mut successor).0, [1, 2]);
+        assert_eq!(refreshed(file("*.json"), &mut successor).0, [2, 1]);
         std::fs::remove_file(file("b.json")).expect("remove");
         let (targets, errors) = refreshed(file("*.json"), &mut leader);
         assert!(errors.len() == 1 && errors[0].contains("a.json"), "{errors:?}");
@@ -137,16 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_a_section_share_its_memory() {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let file = |name: &str| folder.path().join(name);
-        let list = serde_json::json!([{"targets": vec!["h:1"; 80]}]).to_string();
-        let mut leader = section(None);
-        for name in ["b.json", "a.json", "c.json"] {
-            std::fs::write(file(name), &list).expect("write");
-            assert_eq!(refreshed(file("*.json"), &mut leader).0, [80]);
-            assert_eq!(leader.1.len(), 1);
-        }
+    fn a_file_that_is_too_large_fails_alone() {
+        let (folder, mut leader) = (tempfile::tempdir().expect("temporary folder"), section(None));
+        let mut after = |name: &str, targets: usize| {
+            std::fs::write(folder.path().join(name), serde_json::json!([{"targets": vec!["h:1"; targets]}]).to_string()).expect("write");
+            refreshed(folder.path().join("*.json"), &mut leader).0
+        };
+        assert_eq!([after("a.json", 80), after("a.json", 200), after("b.json", 70)], [vec![80], vec![80], vec![80, 70]]);
     }
 
     #[test]

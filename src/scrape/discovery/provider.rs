@@ -9,14 +9,14 @@ use scraping::discovery::{dns, target_list};
 use scraping::prometheus_config::ServiceDiscovery;
 use scraping::prometheus_config::kubernetes_sd::KubernetesSd;
 use scraping::prometheus_config::service_discovery::{ConsulSd, DnsSd, DockerSd, DockerSwarmSd, Ec2Sd, FileSd, HttpSd};
-use scraping::target_group::TargetGroup;
 
 use super::dns_client::Resolver;
-use super::results::{DiscoveryResults, Refresh, in_time};
+use super::informer::Informers;
+use super::packed::{Block, pack};
+use super::results::DiscoveryResults;
+use super::turns::{AnswerReader, in_turn};
 use super::{consul, docker, ec2, files, kubernetes};
-use crate::system::blocking::spawn_blocking;
 use crate::web_client::WebClient;
-use crate::web_client::answer::read_whole;
 
 /// A failed refresh is retried after this time at the latest.
 const RETRY: Duration = Duration::from_secs(10);
@@ -63,54 +63,45 @@ impl Provider {
     }
 
     /// Discovers targets until it is aborted.
-    pub async fn run(self, results: Arc<DiscoveryResults>) {
-        let (results, budget) = (&*results, results.budget);
+    pub(super) async fn run(&self, informers: &Arc<Informers>, results: &DiscoveryResults) {
+        let budget = results.budget;
         match self {
             Provider::File(config) => files::follow(config, results).await,
-            Provider::Kubernetes(config) => kubernetes::follow(*config, results).await,
-            Provider::Dns(config) => poll(config.refresh_interval, results, || discover_by_dns(&config, results)).await,
+            Provider::Kubernetes(config) => kubernetes::follow(config, informers, results).await,
+            Provider::Dns(config) => poll(config.refresh_interval, || discover_by_dns(config, results)).await,
             Provider::Consul(config) => {
-                let client = consul::client(&config);
-                poll(config.refresh_interval, results, || consul::discover(&config, &client, results)).await;
+                let client = consul::client(config);
+                poll(config.refresh_interval, || consul::discover(config, &client, results)).await;
             }
             Provider::Http(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(discover_by_http(&config, &client, budget))).await;
+                poll(config.refresh_interval, || results.ask(discover_by_http(config, &client, budget))).await;
             }
             Provider::Docker(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(docker::containers(&config, &client, budget))).await;
+                poll(config.refresh_interval, || results.ask(docker::containers(config, &client, budget))).await;
             }
             Provider::DockerSwarm(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(docker::swarm(&config, &client, budget))).await;
+                poll(config.refresh_interval, || results.ask(docker::swarm(config, &client, budget))).await;
             }
             Provider::Ec2(config) => {
                 let client = WebClient::new(&config.http_config);
-                poll(config.refresh_interval, results, || in_time(ec2::discover(&config, &client, results))).await;
+                poll(config.refresh_interval, || results.ask(ec2::discover(config, &client, results))).await;
             }
         }
     }
 }
 
-/// Calls `discover` at each interval, and sooner after a failure.
-async fn poll<R, F>(interval: Duration, results: &DiscoveryResults, discover: impl Fn() -> F)
-where
-    R: Into<Refresh>,
-    F: Future<Output = Result<R, String>>,
-{
+/// Calls `refresh` at each interval, and sooner if it returns that a source has not answered.
+async fn poll<F: Future<Output = bool>>(interval: Duration, refresh: impl Fn() -> F) {
     loop {
-        let refresh: Result<Refresh, String> = discover().await.map(Into::into);
-        let pause = if refresh.as_ref().is_ok_and(|refresh| refresh.unanswered.is_empty()) { interval } else { interval.min(RETRY) };
-        match refresh {
-            Ok(refresh) => results.found(refresh),
-            Err(error) => results.failed(&error),
-        }
+        let pause = if refresh().await { interval } else { interval.min(RETRY) };
         tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
     }
 }
 
-async fn discover_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<TargetGroup>, String> {
+async fn discover_by_http(config: &HttpSd, client: &WebClient, budget: DiscoveryBudget) -> Result<Vec<Block>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("x-prometheus-refresh-interval-seconds", HeaderValue::from(config.refresh_interval.as_secs()));
     let response = client.get(&config.url.0, None, headers).await?;
@@ -119,17 +110,19 @@ async fn discover_by_http(config: &HttpSd, client: &WebClient, budget: Discovery
     }
     let content_type = response.headers().get("content-type").and_then(|value| value.to_str().ok()).unwrap_or_default();
     target_list::check_content_type(content_type).map_err(|error| error.to_string())?;
-    let body = read_whole(response, budget.answer_bytes_max()).await?;
     let url = config.url.redacted();
-    let reading = spawn_blocking(move || target_list::read_answer(&url, &body, budget));
-    reading.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    let server = url.split(['/', '?']).nth(2).unwrap_or_default();
+    let mut reader = AnswerReader::new(server);
+    let body = reader.read(response, budget.answer_bytes_max()).await?;
+    in_turn(server, || target_list::read_answer(&url, &body, budget).map(pack)).await.map_err(|error| error.to_string())
 }
 
-async fn discover_by_dns(config: &DnsSd, results: &DiscoveryResults) -> Result<Refresh, String> {
-    let resolver = &Resolver::read().await?;
+async fn discover_by_dns(config: &DnsSd, results: &DiscoveryResults) -> bool {
+    let Ok(resolver) = &Resolver::read().await.map_err(|error| results.failures.failed(&error)) else { return false };
+    // An answer has at most 64 KiB, so it needs no turn.
     let look_up = |name: String| async move {
         let records = resolver.look_up(&name, config.r#type).await;
-        records.map(|records| dns::group(&name, &records, config.port))
+        records.map(|records| pack([dns::group(&name, &records, config.port)]))
     };
-    Ok(results.ask_each(&config.names, look_up).await)
+    results.ask_each(config.names.iter().cloned().collect(), look_up).await
 }

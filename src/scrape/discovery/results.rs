@@ -1,17 +1,17 @@
-//! The latest result of one discovery section. A source without an answer keeps its last targets, also those that an earlier leader found.
-//! A source is a file, a DNS name, a Consul service or a Kubernetes namespace.
+//! Where one discovery section puts what it finds. A *source* is a file, a DNS name, a Consul service or a Kubernetes namespace; other
+//! sections have a single one. A source without an answer keeps its last targets, also those that an earlier leader found.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use raft::RateLimitedLog;
-use scraping::discovery::fair_groups::FairGroups;
 use scraping::discovery::limits::DiscoveryBudget;
-use scraping::target_group::TargetGroup;
+use scraping::target_group::{NAMESPACE, TargetGroup};
 
+use super::packed::{Block, PackedGroups, pack};
+use super::store::{GroupStore, SectionId};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::mutex::Mutex;
 
@@ -20,151 +20,118 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Concurrent requests to the sources of a section.
 const AT_ONCE: usize = 8;
 
-/// The outcome of asking all sources of a section.
-#[derive(Default)]
-pub struct Refresh {
-    pub groups: Vec<TargetGroup>,
-    /// The sources that keep their targets.
-    pub unanswered: BTreeSet<String>,
-}
-
-impl From<Vec<TargetGroup>> for Refresh {
-    fn from(groups: Vec<TargetGroup>) -> Refresh {
-        Refresh { groups, unanswered: BTreeSet::new() }
-    }
-}
-
 /// Fails after [`ANSWER_TIMEOUT`].
 pub async fn in_time<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     tokio::time::timeout(ANSWER_TIMEOUT, asking).await.map_err(|_| "no answer in time".to_owned())?
 }
 
-/// Written by the discovery task, read by the leader.
-pub struct DiscoveryResults {
+/// Counts failures, and logs some of them.
+pub struct Failures {
     kind: &'static str,
-    /// The memory limit for all targets of the section.
-    pub budget: DiscoveryBudget,
-    groups: Mutex<Option<Arc<Vec<TargetGroup>>>>,
     metrics: Arc<ScrapeMetrics>,
-    complaints: RateLimitedLog,
-    size_complaints: RateLimitedLog,
+    errors: RateLimitedLog,
+    skips: RateLimitedLog,
 }
 
-impl DiscoveryResults {
-    pub fn new(kind: &'static str, budget: DiscoveryBudget, known: Option<Arc<Vec<TargetGroup>>>, metrics: Arc<ScrapeMetrics>) -> Self {
-        let (complaints, size_complaints) = Default::default();
-        DiscoveryResults { kind, budget, groups: Mutex::new(known), metrics, complaints, size_complaints }
-    }
-
-    /// `None` while nothing is known. Returns the same `Arc` until the targets change.
-    pub fn groups(&self) -> Option<Arc<Vec<TargetGroup>>> {
-        self.groups.lock().clone()
-    }
-
-    /// Asks for the group of each source. If they do not fit into the memory limit, the largest count as unanswered.
-    pub async fn ask_each<F>(&self, sources: &[String], ask: impl Fn(String) -> F) -> Refresh
-    where
-        F: Future<Output = Result<TargetGroup, String>>,
-    {
-        let (mut groups, mut unanswered) = (FairGroups::new(self.budget, self.budget), BTreeSet::new());
-        for sources in sources.chunks(AT_ONCE) {
-            let mut asking = FuturesUnordered::new();
-            for source in sources {
-                let answer = in_time(ask(source.clone()));
-                asking.push(async move { (source, answer.await) });
-            }
-            // Each group is counted as it arrives: one alone may fill the budget.
-            while let Some((source, answer)) = asking.next().await {
-                match answer {
-                    Ok(group) => unanswered.extend(self.add(&mut groups, group)),
-                    Err(error) => {
-                        self.failed(&format!("{source}: {error}"));
-                        unanswered.insert(source.clone());
-                    }
-                }
-            }
-        }
-        let positions: HashMap<&str, usize> = sources.iter().map(String::as_str).zip(0..).collect();
-        let mut groups = groups.finish();
-        groups.sort_by_cached_key(|group| positions.get(self.source_of(group)).copied());
-        Refresh { groups, unanswered }
-    }
-
-    /// Like [`FairGroups::add`], and names the groups that are left out in the log.
-    fn add(&self, groups: &mut FairGroups, group: TargetGroup) -> Vec<String> {
-        let owner = self.source_of(&group).to_owned();
-        let left_out = groups.add(&owner, group);
-        if !left_out.is_empty() {
-            self.metrics.discovery_failed(self.kind);
-            if self.size_complaints.is_due() {
-                tracing::warn!(
-                    kind = self.kind,
-                    groups = format!("{:.2048}", left_out.join(", ")),
-                    "groups of targets are too large and are skipped; shrink them or raise scraping.discovery_bytes_max"
-                );
-            }
-        }
-        left_out
-    }
-
-    fn source_of<'a>(&self, group: &'a TargetGroup) -> &'a str {
-        match self.kind {
-            "file" => group.labels.get("__meta_filepath"),
-            "kubernetes" => group.labels.get("__meta_kubernetes_namespace"),
-            _ => group.source.as_str(),
-        }
-    }
-
-    /// Beyond the memory limit the largest groups are left out. If none fits, those known before stay.
-    pub fn found(&self, refresh: Refresh) {
-        let Refresh { groups: mut new, unanswered } = refresh;
-        new.retain(|group| !unanswered.contains(self.source_of(group)));
-        match self.groups() {
-            Some(known) => new.extend(known.iter().filter(|group| unanswered.contains(self.source_of(group))).cloned()),
-            None if new.is_empty() && !unanswered.is_empty() => return,
-            None => {}
-        }
-        let (mut fitting, was_empty) = (FairGroups::new(self.budget, self.budget), new.is_empty());
-        for group in new {
-            self.add(&mut fitting, group);
-        }
-        let new = fitting.finish();
-        if new.is_empty() && !was_empty {
-            return;
-        }
-        let mut groups = self.groups.lock();
-        if groups.as_deref() != Some(&new) {
-            *groups = Some(Arc::new(new));
-            self.metrics.discovery_updated(self.kind);
-        }
+impl Failures {
+    pub fn new(kind: &'static str, metrics: Arc<ScrapeMetrics>) -> Failures {
+        Failures { kind, metrics, errors: RateLimitedLog::default(), skips: RateLimitedLog::default() }
     }
 
     pub fn failed(&self, error: &str) {
         self.metrics.discovery_failed(self.kind);
-        if self.complaints.is_due() {
+        if self.errors.is_due() {
             tracing::warn!(kind = self.kind, error, "targets cannot be looked for; those known before stay");
+        }
+    }
+
+    /// `name` is that of an object or a service whose targets are missing.
+    pub fn skipped(&self, name: &str) {
+        self.metrics.discovery_failed(self.kind);
+        if self.skips.is_due() {
+            tracing::warn!(
+                kind = self.kind,
+                first = format!("{name:.512}"),
+                "objects are too large or unreadable, and are skipped; shrink them or raise scraping.discovery_bytes_max"
+            );
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// One section's part of the [`GroupStore`].
+pub struct DiscoveryResults {
+    pub id: SectionId,
+    pub store: Arc<Mutex<GroupStore>>,
+    /// The memory limit for the targets of one source.
+    pub budget: DiscoveryBudget,
+    pub failures: Failures,
+}
 
-    #[tokio::test]
-    async fn a_source_that_is_too_large_fails_alone() {
-        let group = |source: &str, targets: usize| TargetGroup {
-            source: source.to_owned(),
-            targets: vec![TargetGroup::target("h:1"); targets],
-            ..TargetGroup::default()
+impl DiscoveryResults {
+    /// See [`GroupStore::published`].
+    pub fn groups(&self) -> Option<Arc<PackedGroups>> {
+        self.store.lock().published(self.id)
+    }
+
+    /// Stores the groups of an earlier leader under their sources.
+    pub fn inherit(&self, known: &PackedGroups) {
+        let (mut groups, mut by_source) = (known.groups().peekable(), BTreeMap::<String, Vec<Block>>::new());
+        while let Some(source) = groups.peek().map(|group| self.source_of(group).to_owned()) {
+            let blocks = pack(std::iter::from_fn(|| groups.next_if(|group| self.source_of(group) == source)));
+            by_source.entry(source).or_default().extend(blocks);
+        }
+        let mut store = self.store.lock();
+        by_source.into_iter().for_each(|(source, blocks)| store.set(self.id, &source, blocks));
+        store.publish(self.id);
+    }
+
+    fn source_of<'a>(&self, group: &'a TargetGroup) -> &'a str {
+        match self.failures.kind {
+            "file" => group.labels.get("__meta_filepath"),
+            "kubernetes" => group.labels.get(NAMESPACE),
+            "dns" | "consul" => &group.source,
+            _ => "",
+        }
+    }
+
+    /// Replaces the groups of a source.
+    pub fn set(&self, source: &str, blocks: Vec<Block>) {
+        self.store.lock().set(self.id, source, blocks);
+    }
+
+    /// Returns whether there was an answer.
+    fn set_or_report(&self, source: &str, answer: Result<Vec<Block>, String>) -> bool {
+        answer.map(|blocks| self.set(source, blocks)).map_err(|error| self.failures.failed(&error)).is_ok()
+    }
+
+    /// Ends a refresh: drops the sources that are gone, and publishes. It `is_complete` if all sources have answered.
+    pub fn finish(&self, is_complete: bool, is_gone: impl Fn(&str) -> bool) {
+        let mut store = self.store.lock();
+        store.remove_sources(self.id, is_gone);
+        if is_complete || !store.is_empty(self.id) || store.published(self.id).is_some() {
+            store.publish(self.id);
+        }
+    }
+
+    /// The refresh of a section with a single source. Returns whether it has answered.
+    pub async fn ask(&self, asking: impl Future<Output = Result<Vec<Block>, String>>) -> bool {
+        let is_complete = self.set_or_report("", in_time(asking).await);
+        self.finish(is_complete, |_| false);
+        is_complete
+    }
+
+    /// The refresh of a section with these `sources`. Returns whether all have answered.
+    pub async fn ask_each<F>(&self, sources: BTreeSet<String>, ask: impl Fn(String) -> F) -> bool
+    where
+        F: Future<Output = Result<Vec<Block>, String>>,
+    {
+        let refresh = |source: String| {
+            let answer = in_time(ask(source.clone()));
+            async move { self.set_or_report(&source, answer.await.map_err(|error| format!("{source:.512}: {error}"))) }
         };
-        let known = Arc::new(vec![group("large", 1)]);
-        let results = DiscoveryResults::new("consul", DiscoveryBudget::new(1 << 20), Some(known), Arc::default());
-        let ask = |source: String| std::future::ready(Ok(group(&source, if source == "large" { 1000 } else { 2 })));
-        results.found(results.ask_each(&["large".to_owned(), "small".to_owned()], ask).await);
-        let expected = Some(Arc::new(vec![group("small", 2), group("large", 1)]));
-        assert_eq!(results.groups(), expected);
-        results.found(vec![group("only", 1000)].into());
-        assert_eq!(results.groups(), expected);
+        let answered: Vec<bool> = futures::stream::iter(sources.clone()).map(refresh).buffer_unordered(AT_ONCE).collect().await;
+        let is_complete = !answered.contains(&false);
+        self.finish(is_complete, |source| !sources.contains(source));
+        is_complete
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::Target;
+use scraping::target_group::NAMESPACE;
 
 use super::parsers::{NodeParsers, Parsers};
 use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, Share};
@@ -64,7 +65,7 @@ impl Quotas {
     pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
         // Other sources could invent a namespace for each target.
         let is_kubernetes = !job.service_discovery.kubernetes_sd_configs.is_empty();
-        let holder = match target.discovered.find("__meta_kubernetes_namespace").filter(|_| is_kubernetes) {
+        let holder = match target.discovered.find(NAMESPACE).filter(|_| is_kubernetes) {
             Some(namespace) => Holder::Namespace(namespace.to_owned()),
             None => Holder::Job(job.job_name.clone()),
         };

@@ -4,7 +4,6 @@
 //! list, and a new leader begins with the newest that any of them has.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,9 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::cluster_targets::ClusterTargets;
-use super::target_list::{FoundGroups, MESSAGE_BYTES_MAX, TargetList, fit, pack, shared, unpack};
-use crate::scrape::discovery::{Discoverer, Provider, providers};
-use crate::scrape::metrics::ScrapeMetrics;
+use super::target_list::{FoundGroups, MESSAGE_BYTES_MAX, TargetList, decode, encode};
+use crate::scrape::discovery::{Discoverer, DiscoveryManager, Provider, providers};
 use crate::scrape::scrape_loop::request::Job;
 use crate::system::blocking::spawn_blocking;
 
@@ -26,8 +24,6 @@ use crate::system::blocking::spawn_blocking;
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum time between two lists.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
-/// The labels of all jobs' targets may take this multiple of `scraping.discovery_bytes_max`.
-const LIST_FACTOR: usize = 8;
 /// How many rounds of probes a new leader without a list waits for silent nodes, which may have one.
 const SILENT_ROUNDS_MAX: usize = 6;
 
@@ -46,7 +42,7 @@ pub async fn receive_list(node: &Node, cluster_targets: &ClusterTargets, message
     let known = cluster_targets.list();
     if version > known.version {
         // A long list takes time, and these threads may carry Raft's heartbeats.
-        let found = spawn_blocking(move || unpack(&list, &known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
+        let found = spawn_blocking(move || decode(&list, &known.found)).await.map_err(|error| Status::internal(error.to_string()))?;
         cluster_targets.set_list(TargetList { version, found: found.map_err(|error| Status::invalid_argument(error.to_string()))? });
     }
     report(node, version);
@@ -93,7 +89,7 @@ async fn catch_up(node: &Node, cluster_targets: &ClusterTargets) {
 }
 
 /// Runs discovery for one leadership; cancel it when that ends.
-pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<ScrapeMetrics>, discovery_bytes_max: usize) {
+pub async fn run(node: &Node, cluster_targets: &ClusterTargets, manager: &DiscoveryManager) {
     tracing::info!("this node leads the meta group; starting service discovery");
     if tokio::time::timeout(LIST_TIMEOUT, catch_up(node, cluster_targets)).await.is_err() {
         tracing::warn!("the previous list of targets cannot be fetched; targets are missing until service discovery has found them");
@@ -101,13 +97,11 @@ pub async fn run(node: &Node, cluster_targets: &ClusterTargets, metrics: &Arc<Sc
     let mut discovery = Discovery {
         node,
         cluster_targets,
-        metrics,
-        discovery_bytes_max,
+        manager,
         discoverers: Vec::new(),
         jobs: Arc::default(),
         packed: None,
         sending: BTreeMap::new(),
-        size_warnings: RateLimitedLog::default(),
         send_warnings: Arc::default(),
     };
     let mut rounds = node.probes().watch_rounds();
@@ -135,15 +129,13 @@ fn sections(jobs: &[Arc<Job>]) -> Vec<((String, u32), Provider)> {
 struct Discovery<'a> {
     node: &'a Node,
     cluster_targets: &'a ClusterTargets,
-    metrics: &'a Arc<ScrapeMetrics>,
-    discovery_bytes_max: usize,
+    manager: &'a DiscoveryManager,
     discoverers: Vec<Discoverer>,
     jobs: Arc<Vec<Arc<Job>>>,
     /// This leader's latest list.
     packed: Option<PackedList>,
     /// At most one transfer to each node.
     sending: BTreeMap<NodeId, AbortOnDropHandle<()>>,
-    size_warnings: RateLimitedLog,
     send_warnings: Arc<RateLimitedLog>,
 }
 
@@ -151,21 +143,6 @@ struct PackedList {
     version: ListVersion,
     bytes: Bytes,
     created: Instant,
-    /// With the groups that did not fit.
-    found: FoundGroups,
-}
-
-/// The message, and the results of [`fit`]. Labels that do not compress get a lower limit.
-fn pack_what_fits(found: &FoundGroups, known: &FoundGroups, bytes_max: usize) -> io::Result<(Bytes, FoundGroups, Vec<String>)> {
-    let (mut fitting, left_out) = fit(found, bytes_max);
-    fitting.iter_mut().for_each(|(key, groups)| *groups = shared(Arc::clone(groups), known.get(key)));
-    match pack(&fitting) {
-        Err(error) if error.kind() == io::ErrorKind::FileTooLarge && bytes_max > 0 => {
-            drop(fitting);
-            pack_what_fits(found, known, bytes_max / 2)
-        }
-        packed => Ok((packed?, fitting, left_out)),
-    }
 }
 
 impl Discovery<'_> {
@@ -179,11 +156,13 @@ impl Discovery<'_> {
         let inherited = if self.packed.is_none() { self.cluster_targets.list() } else { Arc::default() };
         let wanted = sections(&jobs);
         self.discoverers.retain(|search| wanted.iter().any(|(_, provider)| provider == search.provider()));
-        for (key, provider) in wanted {
-            if self.discoverers.iter().all(|search| *search.provider() != provider) {
-                let known = inherited.found.get(&key).cloned();
-                self.discoverers.push(Discoverer::begin(provider, known, Arc::clone(self.metrics), self.discovery_bytes_max));
+        for (key, provider) in &wanted {
+            if self.discoverers.iter().all(|search| search.provider() != provider) {
+                self.discoverers.push(self.manager.begin(provider.clone(), inherited.found.get(key).cloned()));
             }
+        }
+        for search in &self.discoverers {
+            search.set_jobs(wanted.iter().filter(|(_, provider)| provider == search.provider()).count());
         }
         self.jobs = jobs;
     }
@@ -207,32 +186,16 @@ impl Discovery<'_> {
         let status = self.node.status();
         let Some(meta) = status.groups.iter().find(|group| group.group == META_GROUP && group.role == "leader") else { return Ok(()) };
         let (term, known, found) = (meta.term, self.cluster_targets.list(), self.found());
-        let is_same = |packed: &PackedList| {
-            found.len() == packed.found.len()
-                && found.iter().zip(&packed.found).all(|(one, other)| one.0 == other.0 && Arc::ptr_eq(one.1, other.1))
-        };
-        if known.version.term == term && self.packed.as_ref().is_some_and(is_same) {
+        let is_same = found.keys().eq(known.found.keys()) && found.values().map(Arc::as_ptr).eq(known.found.values().map(Arc::as_ptr));
+        if known.version.term == term && self.packed.is_some() && is_same {
             return Ok(());
         }
-        let (all, before, bytes_max) = (found.clone(), Arc::clone(&known), self.discovery_bytes_max.saturating_mul(LIST_FACTOR));
-        let packing = spawn_blocking(move || pack_what_fits(&all, &before.found, bytes_max).map_err(|error| error.to_string()));
-        let (bytes, fitting, left_out) = packing.await.map_err(|error| error.to_string())??;
-        let has_lost = |key: &_| found.get(key).zip(fitting.get(key)).is_some_and(|(all, kept)| all.len() > kept.len());
-        sections(&self.jobs)
-            .iter()
-            .filter(|(key, _)| has_lost(key))
-            .for_each(|(_, provider)| self.metrics.discovery_failed(provider.kind()));
-        if !left_out.is_empty() && self.size_warnings.is_due() {
-            tracing::warn!(
-                count = left_out.len(),
-                groups = format!("{:.2048}", left_out.join(", ")),
-                "the targets of all jobs are too large, and these groups are skipped; use selectors or raise scraping.discovery_bytes_max"
-            );
-        }
+        let all = found.clone();
+        let bytes = spawn_blocking(move || encode(&all).map_err(|error| error.to_string())).await.map_err(|error| error.to_string())??;
         let number = if known.version.term == term { known.version.number + 1 } else { 1 };
         let version = ListVersion { term, number };
-        self.packed = Some(PackedList { version, bytes, created: Instant::now(), found });
-        self.cluster_targets.set_list(TargetList { version, found: fitting });
+        self.packed = Some(PackedList { version, bytes, created: Instant::now() });
+        self.cluster_targets.set_list(TargetList { version, found });
         report(self.node, version);
         Ok(())
     }

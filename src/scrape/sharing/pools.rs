@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use super::target_list::FoundGroups;
 use crate::fairness::Lease;
+use crate::scrape::discovery::packed::PackedGroups;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::scrape::scrape_loop::quota::{Quota, Quotas};
 use crate::scrape::scrape_loop::request::Job;
@@ -31,10 +32,10 @@ const THREADS: usize = 2;
 pub struct Pool {
     pub job: Arc<Job>,
     /// The discovered groups, by the index of their section.
-    found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
+    found: Vec<(u32, Arc<PackedGroups>)>,
     pub active: Vec<Arc<Target>>,
     /// See `Targets::dropped`.
-    dropped: Vec<(usize, usize)>,
+    dropped: Vec<usize>,
     pub dropped_count: usize,
     /// Targets with invalid labels or addresses.
     pub failed_count: usize,
@@ -159,7 +160,8 @@ impl PoolUpdates {
             started.insert(name.clone());
             let memory = before.as_ref().map(|pool| std::mem::take(&mut *pool.memory.lock())).unwrap_or_default();
             let (job, quotas, targets) = (Arc::clone(job), Arc::clone(&self.quotas), TargetsBuilder::default());
-            let builder = PoolBuilder { job, found, before, quotas, memory, targets };
+            let remaining = discovered(Arc::clone(&job), found.clone());
+            let builder = PoolBuilder { job, found, remaining, before, quotas, memory, targets };
             let (threads, metrics) = (Arc::clone(&self.threads), Arc::clone(&self.metrics));
             self.tasks.spawn(async move {
                 let (begin, pool) = (Instant::now(), builder.run(&threads).await);
@@ -174,14 +176,20 @@ impl PoolUpdates {
     }
 }
 
-fn groups<'g>(job: &'g Job, found: &'g [(u32, Arc<Vec<TargetGroup>>)]) -> impl Iterator<Item = &'g TargetGroup> {
-    job.config.service_discovery.static_configs.iter().chain(found.iter().flat_map(|(_, groups)| groups.iter()))
+/// The labels of each target's group, and its own.
+type Discovered = Box<dyn Iterator<Item = (Arc<LabelSet>, LabelSet)> + Send>;
+
+/// Copies and decompresses nothing until it is read.
+fn discovered(job: Arc<Job>, found: Vec<(u32, Arc<PackedGroups>)>) -> Discovered {
+    let configured = (0..).map_while(move |at| job.config.service_discovery.static_configs.get(at).cloned());
+    Box::new(configured.flat_map(TargetGroup::into_targets).chain(found.into_iter().flat_map(|(_, groups)| groups.targets())))
 }
 
 /// A pool that is being computed.
 struct PoolBuilder {
     job: Arc<Job>,
-    found: Vec<(u32, Arc<Vec<TargetGroup>>)>,
+    found: Vec<(u32, Arc<PackedGroups>)>,
+    remaining: Discovered,
     before: Option<Arc<Pool>>,
     quotas: Arc<Quotas>,
     memory: PoolMemory,
@@ -202,16 +210,17 @@ impl PoolBuilder {
 
     fn take_turn(mut self) -> ControlFlow<Pool, PoolBuilder> {
         let (config, began) = (&self.job.config, Instant::now());
-        // Jobs with only static targets have no limit.
-        let admit = |target: &Target| self.found.is_empty() || self.memory.admit(self.quotas.of(config, target), target);
-        match self.targets.advance(config, groups(&self.job, &self.found), admit, || began.elapsed() > TURN) {
-            true => ControlFlow::Break(self.finish()),
-            false => ControlFlow::Continue(self),
+        while began.elapsed() < TURN {
+            let Some((group, own)) = self.remaining.next() else { return ControlFlow::Break(self.finish()) };
+            // Jobs with only static targets have no limit.
+            let admit = |target: &Target| self.found.is_empty() || self.memory.admit(self.quotas.of(config, target), target);
+            self.targets.add(config, &group, &own, admit);
         }
+        ControlFlow::Continue(self)
     }
 
     fn finish(self) -> Pool {
-        let PoolBuilder { job, found, before, quotas, mut memory, targets } = self;
+        let PoolBuilder { job, found, before, quotas, mut memory, targets, .. } = self;
         let targets = targets.finish(&job.config);
         memory.finish();
         let (name, failed, skipped) = (&job.config.job_name, targets.failed_count, targets.skipped_count);
@@ -248,11 +257,13 @@ impl PoolBuilder {
 }
 
 impl Pool {
-    /// Discovered labels of a target that relabeling dropped. `None` after the last one, or beyond `keep_dropped_targets`.
-    pub fn dropped(&self, index: usize) -> Option<LabelSet> {
-        let (group, at) = *self.dropped.get(index)?;
-        let group = groups(&self.job, &self.found).nth(group)?;
-        Some(discovered_labels(&self.job.config, &group.labels, &group.targets[at]))
+    /// Discovered labels of the targets that relabeling dropped, up to `keep_dropped_targets`. It keeps only the compressed groups alive.
+    pub fn dropped(&self) -> impl Iterator<Item = LabelSet> + use<> {
+        let (job, mut all) = (Arc::clone(&self.job), discovered(Arc::clone(&self.job), self.found.clone()).enumerate());
+        self.dropped.clone().into_iter().map_while(move |wanted| {
+            let (_, (group, own)) = all.find(|(index, _)| *index == wanted)?;
+            Some(discovered_labels(&job.config, &group, &own))
+        })
     }
 
     /// Targets before relabelling.
@@ -290,7 +301,7 @@ mod tests {
         let jobs = jobs(&config("scrape_configs: [{job_name: a}, {job_name: b}]"), &[]);
         let found = |count| {
             let group = TargetGroup { targets: vec![TargetGroup::target("h:1"); count], ..TargetGroup::default() };
-            FoundGroups::from([(("a".to_owned(), 0), Arc::new(vec![group]))])
+            FoundGroups::from([(("a".to_owned(), 0), Arc::new(PackedGroups::from_iter([group])))])
         };
         let (mut updates, newer) = (new_updates(), found(1));
         updates.threads.forget_permits(THREADS - 1);
@@ -299,15 +310,17 @@ mod tests {
         updates.update(&jobs, &newer, Duration::from_secs(600)).await;
         assert_eq!(Vec::from_iter(updates.pools.keys()), ["b"]);
         updates.next_done().await;
-        assert_eq!(updates.pools["a"].found[0].1[0].targets.len(), 100_000);
+        assert_eq!(updates.pools["a"].found[0].1.targets().count(), 100_000);
         updates.update(&jobs[..1], &newer, Duration::from_secs(600)).await;
-        assert_eq!((updates.pools.len(), updates.pools["a"].found[0].1[0].targets.len()), (1, 1));
+        assert_eq!((updates.pools.len(), updates.pools["a"].found[0].1.targets().count()), (1, 1));
     }
 
     #[tokio::test]
     async fn only_what_has_changed_is_computed_anew() {
         let text = "scrape_configs: [{job_name: a, static_configs: [{targets: ['h:1']}]}, {job_name: b}]";
-        let found = |address: &str| Arc::new(vec![TargetGroup { targets: vec![TargetGroup::target(address)], ..TargetGroup::default() }]);
+        let found = |address: &str| {
+            Arc::new(PackedGroups::from_iter([TargetGroup { targets: vec![TargetGroup::target(address)], ..TargetGroup::default() }]))
+        };
         let first = jobs(&config(text), &[]);
         let mut groups = FoundGroups::from([(("a".to_owned(), 0), found("h:2")), (("b".to_owned(), 1), found("h:3"))]);
         let (pools, computed) = compute(&first, &groups, &Pools::new()).await;
@@ -331,7 +344,7 @@ mod tests {
         };
         let jobs = jobs(&config(&format!("scrape_configs: [{}]", ["a", "b", "c"].map(job).join(","))), &[]);
         let found = || {
-            let groups = Arc::new(Vec::from([("heavy", 500), ("light", 20)].map(|(namespace, count)| TargetGroup {
+            let groups = Arc::new(PackedGroups::from_iter([("heavy", 500), ("light", 20)].map(|(namespace, count)| TargetGroup {
                 labels: [("__meta_kubernetes_namespace", namespace)].into_iter().collect(),
                 targets: (0..count).map(|port| TargetGroup::target(format!("{namespace}:{port}"))).collect(),
                 ..TargetGroup::default()
@@ -344,7 +357,7 @@ mod tests {
             let count = |host| updates.pools.values().flat_map(|pool| &pool.active).filter(|target| target.url.contains(host)).count();
             assert!((540..700).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
             assert!(updates.pools.values().all(|pool| pool.discovered_count() == 520));
-            assert_eq!(updates.pools["c"].dropped(501).expect("dropped").get("__address__"), "light:1");
+            assert_eq!(updates.pools["c"].dropped().nth(501).expect("dropped").get("__address__"), "light:1");
         }
         let short = Vec::from_iter(updates.pools.values().find(|pool| pool.skipped_count > 0).map(|pool| Arc::clone(&pool.job)));
         assert_eq!(updates.update(&short, &lists[1], Duration::from_secs(600)).await, 1, "the other job has left room");
@@ -352,16 +365,15 @@ mod tests {
         assert_eq!(Vec::from_iter(updates.pools.values().map(|pool| pool.active.len())), [520]);
     }
 
-    #[test]
-    fn pauses_change_no_target() {
-        let groups = "[{targets: [a, b, c/]}, {targets: []}, {targets: [a, d, b]}]";
-        let rules = "[{source_labels: [__address__], regex: b, action: drop}]";
-        let job = config(&format!("scrape_configs: [{{job_name: a, static_configs: {groups}, relabel_configs: {rules}}}]"))
-            .scrape_configs
-            .remove(0);
-        let mut builder = TargetsBuilder::default();
-        let pauses = (0..100).take_while(|_| !builder.advance(&job, &job.service_discovery.static_configs, |_| true, || true)).count();
-        let targets = builder.finish(&job);
-        assert_eq!((pauses, targets.active.len(), targets.failed_count, targets.dropped), (6, 2, 1, vec![(0, 1), (2, 2)]));
+    #[tokio::test]
+    async fn dropped_targets_are_found_among_the_others() {
+        let groups = "[{targets: [a, b1, c/]}, {targets: []}, {targets: [a, d, b2]}]";
+        let rules = "[{source_labels: [__address__], regex: b.*, action: drop}]";
+        let jobs = jobs(&config(&format!("scrape_configs: [{{job_name: a, static_configs: {groups}, relabel_configs: {rules}}}]")), &[]);
+        let group = TargetGroup { targets: ["e", "b3"].map(TargetGroup::target).into(), ..TargetGroup::default() };
+        let found = FoundGroups::from([(("a".to_owned(), 0), Arc::new(PackedGroups::from_iter([group])))]);
+        let pool = &compute(&jobs, &found, &Pools::new()).await.0["a"];
+        assert_eq!((pool.active.len(), pool.failed_count), (3, 1));
+        assert_eq!(Vec::from_iter(pool.dropped().map(|labels| labels.get("__address__").to_owned())), ["b1", "b2", "b3"]);
     }
 }

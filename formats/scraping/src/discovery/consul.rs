@@ -5,18 +5,20 @@ use serde_json::Value;
 
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::json::{DiscoveryError, MetaLabels, STRING_BYTES_MAX, address, list, parse, parse_list, text};
+use super::json::{DiscoveryError, MetaLabels, STRING_BYTES_MAX, address, list, parse_list, raw_parts, raw_text, text};
 use super::limits::DiscoveryBudget;
 
-/// The services of a catalogue to watch: those in `wanted` (all if it is empty) that have all the tags.
-pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<Vec<String>, DiscoveryError> {
-    let catalogue = parse(body, "the list of services")?;
-    let services = catalogue.as_object().ok_or_else(|| DiscoveryError("the list of services is no object".to_owned()))?;
-    let is_wanted = |name: &String, service_tags: &Value| {
-        let has = |tag: &String| list(service_tags, "").iter().any(|found| found.as_str() == Some(tag));
-        name.len() <= STRING_BYTES_MAX && (wanted.is_empty() || wanted.contains(name)) && tags.iter().all(has)
-    };
-    Ok(services.iter().filter(|(name, service_tags)| is_wanted(name, service_tags)).map(|(name, _)| name.clone()).collect())
+/// The services of a catalogue to watch: those in `wanted` (all if it is empty) that have all the tags. No tree is built, so the tags of
+/// one service cannot make the catalogue too large to parse.
+pub fn services(body: &[u8], wanted: &[String], tags: &[String]) -> Result<impl Iterator<Item = String>, DiscoveryError> {
+    let services = raw_parts(body, b'{', b'}').ok_or_else(|| DiscoveryError("the list of services is no object".to_owned()))?;
+    Ok(services.filter_map(|service| {
+        let mut strings = serde_json::Deserializer::from_slice(service).into_iter::<String>();
+        let name = strings.next()?.ok().filter(|name| name.len() <= STRING_BYTES_MAX && (wanted.is_empty() || wanted.contains(name)))?;
+        let own_tags = service.get(strings.byte_offset()..)?.trim_ascii().strip_prefix(b":")?;
+        let has = |tag: &String| raw_parts(own_tags, b'[', b']').into_iter().flatten().any(|own| raw_text(own, &[]) == *tag);
+        tags.iter().all(has).then_some(name)
+    }))
 }
 
 /// The instances of one service. The tag list starts and ends with the separator, so that a relabel rule need not consider a tag's
@@ -28,12 +30,14 @@ pub fn group(
     body: &[u8],
     mut budget: DiscoveryBudget,
 ) -> Result<TargetGroup, DiscoveryError> {
+    budget.check_json(body)?;
     let instances = parse_list(body, "the list of instances")?;
     let mut common = MetaLabels::new("__meta_consul_");
     common.set("service", service);
     common.set("dc", datacenter);
-    let targets = budget.collect(instances.iter().map(|instance| target(instance, tag_separator)))?;
-    Ok(TargetGroup { source: service.to_owned(), labels: common.labels, targets })
+    let mut for_targets = budget;
+    let targets = for_targets.collect(instances.iter().map(|instance| target(instance, tag_separator)))?;
+    budget.admit(TargetGroup { source: service.to_owned(), labels: common.labels, targets })
 }
 
 fn target(instance: &Value, tag_separator: &str) -> LabelSet {

@@ -25,22 +25,37 @@ pub fn parse_list(body: &[u8], what: &str) -> Result<Vec<Value>, DiscoveryError>
     }
 }
 
+/// Follows the brackets of a JSON text, which need not be valid.
+#[derive(Default)]
+pub struct Nesting {
+    /// The lists and objects that are open.
+    pub depth: isize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Nesting {
+    #[inline]
+    pub fn push(&mut self, byte: u8) {
+        match byte {
+            _ if self.is_escaped => self.is_escaped = false,
+            b'\\' => self.is_escaped = true,
+            b'"' => self.is_in_string = !self.is_in_string,
+            _ if self.is_in_string => {}
+            b'{' | b'[' => self.depth += 1,
+            b'}' | b']' => self.depth -= 1,
+            _ => {}
+        }
+    }
+}
+
 /// Splits the text of a list or an object at its own commas, without parsing the parts. `None` if it has other brackets.
 pub fn raw_parts(text: &[u8], open: u8, close: u8) -> Option<impl Iterator<Item = &[u8]>> {
     let inner = text.trim_ascii().strip_prefix(&[open])?.strip_suffix(&[close])?;
-    let (mut depth, mut in_string, mut is_escaped) = (0_isize, false, false);
+    let mut nesting = Nesting::default();
     let parts = inner.split(move |byte| {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => in_string = !in_string,
-            _ if in_string => {}
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth -= 1,
-            b',' => return depth == 0,
-            _ => {}
-        }
-        false
+        nesting.push(*byte);
+        *byte == b',' && nesting.depth == 0 && !nesting.is_in_string
     });
     Some(parts.map(<[u8]>::trim_ascii).filter(|part| !part.is_empty()))
 }

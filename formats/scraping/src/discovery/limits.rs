@@ -38,6 +38,20 @@ pub fn value_bytes(value: &Value) -> usize {
     }
 }
 
+/// The quoted values before the `>` that ends a tag. `text` is what follows its `<`.
+fn attributes_of_tag(text: &str) -> usize {
+    let (mut quote, mut count) = (None, 0);
+    for byte in text.bytes() {
+        match (quote, byte) {
+            (None, b'>') => break,
+            (None, b'"' | b'\'') => (quote, count) = (Some(byte), count + 1),
+            _ if quote == Some(byte) => quote = None,
+            _ => {}
+        }
+    }
+    count
+}
+
 /// A memory budget.
 #[derive(Clone, Copy, Debug)]
 pub struct DiscoveryBudget {
@@ -76,18 +90,13 @@ impl DiscoveryBudget {
         built_bytes / (BUILT_BUDGETS_MAX + 1) >= self.bytes_max || failed >= FAILED_GROUPS_MAX
     }
 
-    pub(super) fn bytes_max(self) -> usize {
+    pub fn bytes_max(self) -> usize {
         self.bytes_max
     }
 
     /// The budget for the targets of a single namespace.
     pub fn for_one_namespace(self) -> DiscoveryBudget {
         DiscoveryBudget::new(self.bytes_max / NAMESPACE_SHARE)
-    }
-
-    /// What is left when this many bytes are in use elsewhere.
-    pub fn without(self, bytes: usize) -> DiscoveryBudget {
-        DiscoveryBudget { taken: self.taken.saturating_add(bytes), ..self }
     }
 
     /// Fails if this many bytes would not fit. Reserves nothing.
@@ -110,10 +119,10 @@ impl DiscoveryBudget {
         self.take(text.len() + outside_strings(text).map(bytes).sum::<usize>())
     }
 
-    /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a `=` and a quote. Attributes count in pairs too,
+    /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a quoted value. Attributes count in pairs too,
     /// because their cost is not linear; an answer of EC2 has only a few.
     pub fn check_xml(self, text: &str) -> Result<(), DiscoveryError> {
-        let attributes = text.split('=').skip(1).filter(|rest| rest.trim_ascii_start().starts_with(['"', '\''])).count();
+        let attributes: usize = text.split('<').map(attributes_of_tag).sum();
         let nodes = text.bytes().filter(|byte| *byte == b'<').count() + attributes;
         self.check_bytes(nodes.saturating_mul(XML_NODE_BYTES).saturating_add(attributes.saturating_pow(2).saturating_mul(XML_PAIR_BYTES)))
     }

@@ -6,7 +6,6 @@
 
 mod json;
 pub mod limits;
-pub mod fair_groups;
 pub mod target_list;
 pub mod dns;
 pub mod consul;

@@ -1,15 +1,16 @@
 //! Shortened responses of the real services, and the targets that they produce.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use model::labels::LabelSet;
 use proptest::prelude::*;
 
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
 use crate::prometheus_config::service_discovery::DockerSd;
-use crate::target_group::ADDRESS;
+use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::kubernetes::{Change, Cluster, Kind};
+use super::kubernetes::{Cluster, Event, Item, Kind, ListReader, Object};
 use super::limits::DiscoveryBudget;
 use super::*;
 
@@ -36,8 +37,8 @@ fn dns_records_have_a_port_or_get_one() {
 #[test]
 fn consul_services_have_framed_tags_and_the_worst_health() {
     let catalogue = br#"{"web": ["a", "b"], "db": ["a"]}"#;
-    assert_eq!(consul::services(catalogue, &[], &["b".into()]).unwrap(), ["web"]);
-    assert_eq!(consul::services(catalogue, &["db".into()], &[]).unwrap(), ["db"]);
+    assert_eq!(consul::services(catalogue, &[], &["b".into()]).unwrap().collect::<Vec<_>>(), ["web"]);
+    assert_eq!(consul::services(catalogue, &["db".into()], &[]).unwrap().collect::<Vec<_>>(), ["db"]);
     let body = br#"[{"Node": {"Node": "n1", "Address": "10.0.0.1", "Meta": {"rack-no": "7"}, "TaggedAddresses": {"lan": "10.0.0.1"}},
         "Service": {"ID": "web1", "Tags": ["a", "b"], "Address": "", "Port": 80, "Meta": {"v": "2"}},
         "Checks": [{"Status": "passing"}, {"Status": "warning"}]}]"#;
@@ -148,8 +149,35 @@ fn list_of(object: &str) -> Vec<u8> {
     format!(r#"{{"kind": "List", "metadata": {{"resourceVersion": "5"}}, "items": [{object}]}}"#).into_bytes()
 }
 
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::new(ample());
+/// The items and the version of a list that arrives in pieces of `step` bytes.
+fn read_list(body: &[u8], step: usize, budget: DiscoveryBudget) -> Result<(Vec<Item>, String), DiscoveryError> {
+    let (mut reader, mut items) = (ListReader::default(), Vec::new());
+    body.chunks(step).for_each(|piece| reader.push(piece, budget, |item| items.push(item)));
+    reader.finish().map(|version| (items, version))
+}
+
+/// By kind and namespace, then by name.
+#[derive(Default)]
+struct Objects(BTreeMap<(Kind, String), BTreeMap<String, Arc<Object>>>);
+
+impl Objects {
+    fn add(&mut self, kind: Kind, list: &[u8]) -> Result<String, DiscoveryError> {
+        let (items, version) = read_list(list, usize::MAX, ample())?;
+        for Item { namespace, name, object } in items {
+            self.0.entry((kind, namespace)).or_default().extend(object.map(|object| (name, Arc::new(object))));
+        }
+        Ok(version)
+    }
+
+    fn groups(&self, role: KubernetesRole, attach: &AttachMetadata, budget: DiscoveryBudget) -> Vec<Result<TargetGroup, String>> {
+        let find = |kind, namespace: &str, name: &str| self.0.get(&(kind, namespace.to_owned()))?.get(name).cloned();
+        let namespaces = self.0.iter().filter(|((kind, _), _)| *kind == role.kind());
+        namespaces.flat_map(|(_, all)| Vec::from_iter(Cluster::new(&find, budget).groups(role, attach, all.values().cloned()))).collect()
+    }
+}
+
+fn cluster() -> Objects {
+    let mut cluster = Objects::default();
     let service = r#"{"metadata": {"name": "cart", "namespace": "shop", "labels": {"tier": "web"}},
         "spec": {"type": "ClusterIP", "clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 80, "protocol": "TCP"}]}}"#;
     let replica_set = r#"{"metadata": {"name": "cart-7", "namespace": "shop",
@@ -176,7 +204,7 @@ fn cluster() -> Cluster {
         (Kind::Namespace, r#"{"metadata": {"name": "shop", "labels": {"team": "core"}}}"#),
     ];
     for (kind, object) in objects {
-        assert_eq!(cluster.replace(kind, None, &list_of(object)).unwrap(), "5");
+        assert_eq!(cluster.add(kind, &list_of(object)).unwrap(), "5");
     }
     cluster
 }
@@ -186,7 +214,7 @@ const META: &str = "__meta_kubernetes_";
 #[test]
 fn pods_have_a_target_for_each_port() {
     let attach = AttachMetadata { deployment: true, node: true, namespace: true, ..AttachMetadata::default() };
-    let group = cluster().groups(KubernetesRole::Pod, &attach, ample(), |_, _| ()).remove(0);
+    let group = cluster().groups(KubernetesRole::Pod, &attach, ample()).remove(0).unwrap();
     let of_group = [
         ("namespace", "shop"),
         ("pod_name", "cart-7f"),
@@ -209,13 +237,13 @@ fn pods_have_a_target_for_each_port() {
 #[test]
 fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
     let cluster = cluster();
-    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
+    let group = cluster.groups(KubernetesRole::Endpoints, &AttachMetadata::default(), ample()).remove(0).unwrap();
     expect(&group.labels, META, &[("endpoints_name", "cart"), ("service_label_tier", "web"), ("namespace", "shop")]);
     let addresses: Vec<&str> = group.targets.iter().map(|target| target.get(ADDRESS)).collect();
     assert_eq!(addresses, ["10.2.0.7:80", "10.2.0.8:80", "10.2.0.7:81"], "the last one is a port of the pod that no endpoint covers");
     expect(&group.targets[0], META, &[("endpoint_ready", "true"), ("pod_name", "cart-7f"), ("pod_container_port_name", "http")]);
     expect(&group.targets[1], META, &[("endpoint_ready", "false"), ("pod_name", "")]);
-    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
+    let group = cluster.groups(KubernetesRole::EndpointSlice, &AttachMetadata::default(), ample()).remove(0).unwrap();
     expect(&group.labels, META, &[("endpointslice_name", "cart-x"), ("endpointslice_address_type", "IPv4"), ("service_name", "cart")]);
     let of_first =
         [("endpointslice_port", "80"), ("endpointslice_endpoint_conditions_ready", "true"), ("endpointslice_endpoint_zone", "a")];
@@ -226,7 +254,7 @@ fn endpoints_and_slices_bring_the_labels_of_their_pods_and_services() {
 #[test]
 fn services_nodes_and_ingresses_are_targets_too() {
     let cluster = cluster();
-    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ()).remove(0);
+    let first = |role| cluster.groups(role, &AttachMetadata::default(), ample()).remove(0).unwrap();
     let service = first(KubernetesRole::Service);
     expect(&service.targets[0], META, &[(ADDRESS, "cart.shop.svc:80"), ("service_cluster_ip", "10.9.0.1"), ("service_port_number", "80")]);
     let node = first(KubernetesRole::Node);
@@ -243,21 +271,18 @@ fn services_nodes_and_ingresses_are_targets_too() {
 
 #[test]
 fn a_watch_changes_single_objects_and_says_when_to_list_again() {
-    let mut cluster = cluster();
-    let mut change =
-        |kind: &str, object: &str| cluster.change(Kind::Pod, format!(r#"{{"type": "{kind}", "object": {object}}}"#).as_bytes());
-    assert_eq!(change("DELETED", POD).unwrap().0, Change::Deleted("shop/cart-7f".into()));
-    assert_eq!(change("BOOKMARK", r#"{"metadata": {"resourceVersion": "9"}}"#).unwrap(), (Change::Bookmark, "9".into()));
-    assert_eq!(change("ERROR", r#"{"code": 410}"#).unwrap().0, Change::Expired);
-    assert!(change("ERROR", r#"{"code": 500, "message": "m"}"#).unwrap_err().to_string().ends_with("m"));
-    assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, ample()), (vec![], vec![]), "the pod is gone");
+    let event = |kind: &str, object: &str| Event::read(format!(r#"{{"type": "{kind}", "object": {object}}}"#).as_bytes(), ample());
+    assert!(matches!(event("DELETED", POD).unwrap().0, Event::Deleted(item) if item.namespace == "shop" && item.name == "cart-7f"));
+    assert_eq!(event("BOOKMARK", r#"{"metadata": {"resourceVersion": "9"}}"#).unwrap(), (Event::Bookmark, "9".into()));
+    assert_eq!(event("ERROR", r#"{"code": 410}"#).unwrap().0, Event::Expired);
+    assert!(event("ERROR", r#"{"code": 500, "message": "m"}"#).unwrap_err().to_string().ends_with("m"));
 }
 
 /// The sources of the groups that have targets, and the objects that are skipped.
-fn found_and_skipped(cluster: &Cluster, role: KubernetesRole, budget: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
-    let mut skipped = Vec::new();
-    let groups = cluster.groups(role, &AttachMetadata::default(), budget, |_, key| skipped.push(key.to_owned()));
-    (groups.into_iter().filter(|group| !group.targets.is_empty()).map(|group| group.source).collect(), skipped)
+fn found_and_skipped(cluster: &Objects, role: KubernetesRole, budget: DiscoveryBudget) -> (Vec<String>, Vec<String>) {
+    let groups = cluster.groups(role, &AttachMetadata::default(), budget);
+    let found = groups.iter().flatten().filter(|group| !group.targets.is_empty()).map(|group| group.source.clone()).collect();
+    (found, groups.into_iter().filter_map(Result::err).collect())
 }
 
 #[test]
@@ -273,8 +298,8 @@ fn an_object_with_too_large_targets_is_skipped_by_itself() {
     };
     use KubernetesRole::{EndpointSlice, Endpoints, Ingress, Pod, Service};
     for role in [Pod, Service, Ingress, Endpoints, EndpointSlice] {
-        let mut cluster = Cluster::new(ample());
-        cluster.replace(role.kind(), None, &list_of(&format!("{},{}", object("bad", 300), object("good", 1)))).unwrap();
+        let mut cluster = Objects::default();
+        cluster.add(role.kind(), &list_of(&format!("{},{}", object("bad", 300), object("good", 1)))).unwrap();
         let expected = (vec![format!("{}/good", role.as_str())], vec!["bad".to_owned()]);
         assert_eq!(found_and_skipped(&cluster, role, DiscoveryBudget::new(4 << 20)), expected);
     }
@@ -288,8 +313,8 @@ fn a_namespace_with_many_huge_objects_keeps_only_its_small_ones() {
     };
     let mut services: Vec<String> = (0..8).map(|number| service("a", &number.to_string(), 600)).collect();
     services.extend([service("a", "medium", 200), service("a", "small", 1), service("b", "medium", 200)]);
-    let mut cluster = Cluster::new(ample());
-    cluster.replace(Kind::Service, None, &list_of(&services.join(","))).unwrap();
+    let mut cluster = Objects::default();
+    cluster.add(Kind::Service, &list_of(&services.join(","))).unwrap();
     let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Service, DiscoveryBudget::new(16 << 20));
     assert_eq!(found, ["service/a/small", "service/b/medium"]);
     assert_eq!(skipped.len(), 9);
@@ -307,9 +332,9 @@ fn a_namespace_whose_slices_keep_copying_a_large_service_is_given_up() {
         let service = format!(r#"{{"metadata": {{"namespace": "a", "name": "large", "{field}": {{"x": "{}"}}}}}}"#, "x".repeat(bytes));
         let mut slices: Vec<String> = (0..600).map(|number| slice("a", &number.to_string(), "large")).collect();
         slices.extend([slice("a", "last", "none"), slice("b", "other", "none")]);
-        let mut cluster = Cluster::new(ample());
-        cluster.replace(Kind::Service, None, &list_of(&service)).unwrap();
-        cluster.replace(Kind::EndpointSlice, None, &list_of(&slices.join(","))).unwrap();
+        let mut cluster = Objects::default();
+        cluster.add(Kind::Service, &list_of(&service)).unwrap();
+        cluster.add(Kind::EndpointSlice, &list_of(&slices.join(","))).unwrap();
         let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::EndpointSlice, DiscoveryBudget::new(64 << 20));
         assert!(skipped.iter().any(|name| name.ends_with("a/last")), "{bytes}");
         assert!(found.iter().any(|name| name.ends_with("b/other")), "{bytes}");
@@ -318,77 +343,37 @@ fn a_namespace_whose_slices_keep_copying_a_large_service_is_given_up() {
 }
 
 #[test]
-fn pods_with_large_annotations_take_no_other_pods_along() {
-    let pod = |namespace: &str, name: &str, bytes: usize| {
-        POD.replace("shop", namespace).replace("cart-7f", name).replace(r#""9""#, &format!(r#""{}""#, "x".repeat(bytes)))
+fn a_slice_whose_pods_are_too_large_together_is_skipped_by_itself() {
+    let pod = |number| POD.replace("cart-7f", &format!("{number}")).replace(r#""u""#, &format!("[{}0]", "{},".repeat(300)));
+    let slice = |pods: usize| {
+        let endpoint = |pod| serde_json::json!({"addresses": ["1"], "targetRef": {"kind": "Pod", "namespace": "shop", "name": pod}});
+        serde_json::json!({"metadata": {"name": pods.to_string()}, "ports": [{}], "endpoints": Vec::from_iter((0..pods).map(endpoint))})
     };
-    // Each fits by itself, and the ordinary pods come after them.
-    let mut pods: Vec<String> = (0..100).map(|number| pod("a", &number.to_string(), 40_000)).collect();
-    pods.extend([pod("a", "ordinary", 1), pod("b", "ordinary", 1)]);
-    let (mut cluster, budget) = (Cluster::new(ample()), DiscoveryBudget::new(8 << 20));
-    cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
-    let (found, skipped) = found_and_skipped(&cluster, KubernetesRole::Pod, budget);
-    assert_eq!(found[found.len() - 2..], ["pod/a/ordinary", "pod/b/ordinary"]);
-    assert!(found.len() + skipped.len() == pods.len() && skipped.iter().all(|key| key.starts_with("a/")), "{skipped:?}");
-    assert!((found.len() - 2) * 3 * 40_000 <= 1 << 20, "the labels of a namespace take an eighth of the budget at most: {found:?}");
+    let mut cluster = Objects::default();
+    cluster.add(Kind::Pod, &list_of(&Vec::from_iter((0..10).map(pod)).join(","))).unwrap();
+    cluster.add(Kind::EndpointSlice, &list_of(&format!("{},{}", slice(10), slice(2)))).unwrap();
+    let expected = (vec!["endpointslice/2".to_owned()], vec!["10".to_owned()]);
+    assert_eq!(found_and_skipped(&cluster, KubernetesRole::EndpointSlice, DiscoveryBudget::new(16 << 20)), expected);
 }
 
 #[test]
 fn an_object_that_cannot_be_parsed_is_skipped_by_itself() {
-    let budget = DiscoveryBudget::new(1 << 20);
     for field in [r#"{"": 0},"#.repeat(5000) + "0", "[".repeat(130) + &"]".repeat(130), "1e999".to_owned()] {
         let bad = POD.replace("cart-7f", "bad").replace(r#""uid": "u""#, &format!(r#""x": [{field}]"#));
-        let expected = (vec!["pod/shop/cart-7f".to_owned()], vec!["shop/bad".to_owned()]);
-        let mut cluster = Cluster::new(budget);
-        cluster.replace(Kind::Pod, None, &list_of(&format!("{bad},{POD}"))).unwrap();
-        assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
-        cluster.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {bad}}}"#).as_bytes()).unwrap();
-        assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget), expected);
+        let (items, _) = read_list(&list_of(&format!("{bad},{POD}")), 100, DiscoveryBudget::new(1 << 20)).unwrap();
+        assert_eq!(Vec::from_iter(items.iter().map(|item| (&*item.name, item.object.is_some()))), [("bad", false), ("cart-7f", true)]);
     }
 }
 
 #[test]
-fn the_objects_of_a_cluster_are_charged_while_they_are_kept() {
-    let mut cluster = Cluster::new(DiscoveryBudget::new(1 << 20));
-    let pod = |number: usize| POD.replace("cart-7f", &number.to_string());
-    let mut change =
-        |kind: &str, number| cluster.change(Kind::Pod, format!(r#"{{"type": "{kind}", "object": {}}}"#, pod(number)).as_bytes());
-    let refused = (0..1000).find(|number| change("ADDED", *number).is_err()).unwrap();
-    change("MODIFIED", 10).unwrap();
-    change("DELETED", 10).unwrap();
-    change("DELETED", 11).unwrap();
-    change("ADDED", refused).unwrap();
-    let list = |count| list_of(&(0..count).map(pod).collect::<Vec<_>>().join(","));
-    assert!(cluster.replace(Kind::Pod, None, &list(1000)).unwrap_err().to_string().contains("scraping.discovery_bytes_max"));
-    let whole = list(2);
-    assert!((0..whole.len()).all(|end| cluster.replace(Kind::Pod, None, &whole[..end]).is_err()), "a list that is cut off");
-    assert_eq!(cluster.all(Kind::Pod).count(), refused - 1);
-    cluster.replace(Kind::Pod, None, &list(refused)).unwrap();
-}
-
-#[test]
-fn the_objects_of_one_namespace_leave_room_for_those_of_another() {
-    let large = POD.replace("shop", "heavy").replace(r#""uid": "u""#, &format!(r#""x": [{}0]"#, "{},".repeat(200)));
-    let pods = Vec::from_iter((0..100).map(|number| large.replace("cart-7f", &number.to_string())).chain([POD.to_owned()]));
-    let [mut listed, mut watched] = [(); 2].map(|()| Cluster::new(DiscoveryBudget::new(4 << 20)));
-    listed.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
-    for pod in pods.iter().chain(&pods) {
-        watched.change(Kind::Pod, format!(r#"{{"type": "MODIFIED", "object": {pod}}}"#).as_bytes()).unwrap();
-    }
-    let (found, skipped) = found_and_skipped(&listed, KubernetesRole::Pod, ample());
-    assert!(found.contains(&"pod/shop/cart-7f".to_owned()) && (70..90).contains(&skipped.len()), "{found:?}");
-    assert_eq!(found_and_skipped(&watched, KubernetesRole::Pod, ample()), (found, skipped));
-
-    let all_sections = super::kubernetes::NamespaceMemory::default();
-    let section = || Cluster::beside_others(DiscoveryBudget::new(4 << 20), all_sections.clone());
-    let (mut first, mut second) = (section(), section());
-    let kept = |cluster: &mut Cluster| {
-        cluster.replace(Kind::Pod, None, &list_of(&pods[90..].join(","))).unwrap();
-        11 - found_and_skipped(cluster, KubernetesRole::Pod, ample()).1.len()
-    };
-    assert!(matches!([kept(&mut first), kept(&mut second), kept(&mut first)], [11, 1..6, 11]), "all sections count together");
-    drop(first);
-    assert_eq!(kept(&mut second), 11);
+fn a_list_may_arrive_in_any_pieces_but_must_be_whole() {
+    let odd = POD.replace(r#""9""#, r#""]}\"[,\\""#);
+    let body = format!(r#"{{"kind": "[", "items": [ {odd} , {POD} ], "metadata": {{"x": [{{}}], "resourceVersion": "5"}}}}"#).into_bytes();
+    let whole = read_list(&body, usize::MAX, ample()).unwrap();
+    assert_eq!((whole.0.iter().filter(|item| item.object.is_some()).count(), whole.1.as_str()), (2, "5"));
+    assert!([1, 2, 7].into_iter().all(|step| read_list(&body, step, ample()).unwrap() == whole));
+    assert!((0..body.len()).all(|end| read_list(&body[..end], usize::MAX, ample()).is_err()));
+    assert!(read_list(br#"{"items": null}"#, 1, ample()).is_ok());
 }
 
 #[test]
@@ -398,8 +383,8 @@ fn ordinary_pods_fit_in_large_numbers() {
     let pod = |number: usize| POD.replace("cart-7f", &number.to_string()).replace("shop", &(number % 2).to_string());
     let pods: Vec<String> = (0..500).map(|number| pod(number).replace(r#""uid": "u""#, &managed)).collect();
     let budget = DiscoveryBudget::new((2 << 30) / 100);
-    let mut cluster = Cluster::new(budget);
-    cluster.replace(Kind::Pod, None, &list_of(&pods.join(","))).unwrap();
+    let mut cluster = Objects::default();
+    cluster.add(Kind::Pod, &list_of(&pods.join(","))).unwrap();
     assert_eq!(found_and_skipped(&cluster, KubernetesRole::Pod, budget).0.len(), 500);
 }
 
@@ -433,9 +418,9 @@ proptest! {
         let place = (0..=place % pod.len()).rev().find(|place| pod.is_char_boundary(*place)).unwrap();
         pod.replace_range(place..place + 1, &byte);
         for (kind, role) in [(Kind::Pod, KubernetesRole::Pod), (Kind::Service, KubernetesRole::Service), (Kind::Ingress, KubernetesRole::Ingress)] {
-            let mut cluster = Cluster::new(ample());
-            if cluster.replace(kind, None, &list_of(&pod)).is_ok() {
-                cluster.groups(role, &AttachMetadata::default(), ample(), |_, _| ());
+            let mut cluster = Objects::default();
+            if cluster.add(kind, &list_of(&pod)).is_ok() {
+                cluster.groups(role, &AttachMetadata::default(), ample());
             }
         }
         let _ = consul::group("a", "b", ",", format!("[{pod}]").as_bytes(), ample());
@@ -456,9 +441,9 @@ fn instances_nodes_and_attributes_count_against_the_budget() {
     for (count, fits) in [(10, true), (1000, false)] {
         assert_eq!(consul::group("a", "b", ",", list(count).as_bytes(), budget).is_ok(), fits);
         assert_eq!(docker_swarm::nodes(80, list(count).as_bytes(), budget).is_ok(), fits);
-        assert_eq!(budget.check_xml(&format!("<a>{}</a>", "<b c = 'd'/>".repeat(count))).is_ok(), fits);
+        assert_eq!(budget.check_xml(&format!("<a>{}</a>", "<b a='>' c = 'd'/>".repeat(count))).is_ok(), fits);
     }
-    assert!(budget.check_xml(&"<value>a=b</value>".repeat(1000)).is_ok(), "the text of a tag has no attributes");
+    assert!(budget.check_xml(&"<value>a='b'</value>".repeat(1000)).is_ok(), "the text of a tag has no attributes");
 }
 
 #[test]
@@ -467,27 +452,19 @@ fn a_long_string_is_not_quoted_and_takes_no_other_service_along() {
     let errors = [
         target_list::read_answer("url", format!(r#"[{{"{long}": 1}}]"#).as_bytes(), ample()).err(),
         target_list::read_answer("url", format!(r#"[{{"labels": {{"{long}": 1}}}}]"#).as_bytes(), ample()).err(),
-        Cluster::new(ample()).replace(Kind::Pod, None, format!(r#"{{"message": "{long}"}}"#).as_bytes()).err(),
+        Objects::default().add(Kind::Pod, format!(r#"{{"message": "{long}"}}"#).as_bytes()).err(),
         ec2::page("r", 80, &HashMap::new(), &format!("<a><nextToken>{long}</nextToken></a>"), &mut ample()).err(),
     ];
     assert_eq!(errors.map(|error| error.is_some_and(|error| error.0.len() < 400)), [true; 4]);
     let catalogue = format!(r#"{{"{long}": [], "good": [], "tagged": ["{long}"]}}"#);
-    assert!(ample().check_json(catalogue.as_bytes()).is_ok());
-    assert!(consul::services(catalogue.as_bytes(), &[], &[]).unwrap() == ["good", "tagged"]);
+    assert!(consul::services(catalogue.as_bytes(), &[], &[]).unwrap().eq(["good", "tagged"]));
 }
 
 #[test]
-fn of_annotations_that_become_one_label_only_the_last_is_kept() {
-    let service = r#"{"metadata": {"name": "s", "annotations": {"a-b": "1", "a.b": "2", "a_b": "3", "c": "", "d": 0}}}"#;
-    let mut cluster = Cluster::new(ample());
-    cluster.replace(Kind::Service, None, &list_of(service)).unwrap();
-    assert_eq!(cluster.get(Kind::Service, "s").unwrap()["metadata"]["annotations"], serde_json::json!({"a_b": "3", "c": ""}));
-}
-
-#[test]
-fn a_reference_to_a_namespace_that_cannot_exist_is_not_kept() {
-    let slice = serde_json::json!({"metadata": {"name": "s"}, "endpoints": [{"targetRef": {"namespace": "x".repeat(10_000)}}]});
-    let mut cluster = Cluster::new(ample());
-    cluster.replace(Kind::EndpointSlice, None, &list_of(&slice.to_string())).unwrap();
-    assert!(cluster.get(Kind::EndpointSlice, "s").unwrap().to_string().len() < 100);
+fn what_becomes_no_label_is_not_kept() {
+    let kept = |object: &str| read_list(&list_of(object), usize::MAX, ample()).unwrap().0;
+    let shadowed = r#"{"metadata": {"resourceVersion": "1", "annotations": {"a-b": "1", "a.b": "2", "a_b": "3", "c": "", "d": 0}}}"#;
+    assert_eq!(kept(shadowed), kept(r#"{"metadata": {"resourceVersion": "2", "annotations": {"a_b": "3", "c": ""}}}"#));
+    let reference = |namespace: &str| kept(&format!(r#"{{"endpoints": [{{"targetRef": {{"namespace": "{namespace}"}}}}]}}"#));
+    assert!(reference(&"x".repeat(10_000)) == reference("") && reference("x") != reference(""));
 }

@@ -9,7 +9,7 @@ use crate::duration;
 use crate::exposition::HistogramOptions;
 use crate::prometheus_config::ScrapeConfig;
 use crate::relabel::{LabelsTooLarge, try_relabel};
-use crate::target_group::{ADDRESS, META, TargetGroup};
+use crate::target_group::{ADDRESS, META, NAMESPACE, TargetGroup};
 use model::labels::LabelSet;
 use storage::labels::LABELS_MAX;
 
@@ -91,8 +91,8 @@ impl fmt::Display for TargetFailure {
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
     pub active: Vec<Target>,
-    /// Those that relabelling dropped, at most `keep_dropped_targets`: the indexes of a group, and of a target in it. See [`discovered_labels`].
-    pub dropped: Vec<(usize, usize)>,
+    /// Those that relabelling dropped, at most `keep_dropped_targets`: their indexes among all discovered ones. See [`discovered_labels`].
+    pub dropped: Vec<usize>,
     pub dropped_count: usize,
     /// The beginning of the address, and the reason, of the first target that failed.
     pub first_failure: Option<(String, TargetFailure)>,
@@ -131,50 +131,35 @@ impl Targets {
 /// Makes the targets of a job. Of targets with equal labels and URL, the first is kept.
 pub fn targets_of<'g>(job: &ScrapeConfig, groups: impl IntoIterator<Item = &'g TargetGroup>) -> Targets {
     let mut builder = TargetsBuilder::default();
-    builder.advance(job, groups, |_| true, || false);
+    for group in groups {
+        group.targets.iter().for_each(|target| builder.add(job, &group.labels, target, |_| true));
+    }
     builder.finish(job)
 }
 
-/// [`targets_of`] in steps, for jobs whose relabelling takes long.
+/// [`targets_of`], one target at a time.
 #[derive(Default)]
 pub struct TargetsBuilder {
     targets: Targets,
     /// The index of each active target, by its hash.
     seen: HashMap<u64, usize>,
-    /// The next group, and the next target in it.
-    next: (usize, usize),
+    added: usize,
 }
 
 impl TargetsBuilder {
-    /// Goes on until `must_pause` is true after a target, and returns whether all are done. Each call must get the same job and groups.
-    /// Targets that `admit` refuses are skipped; only admitted ones keep memory for their labels.
-    pub fn advance<'g>(
-        &mut self,
-        job: &ScrapeConfig,
-        groups: impl IntoIterator<Item = &'g TargetGroup>,
-        mut admit: impl FnMut(&Target) -> bool,
-        must_pause: impl Fn() -> bool,
-    ) -> bool {
-        let TargetsBuilder { targets, seen, next } = self;
-        for group in groups.into_iter().skip(next.0) {
-            while let Some(own_labels) = group.targets.get(next.1) {
-                match populate(job, &group.labels, own_labels) {
-                    Ok(Some(target)) => targets.add(target, seen, &mut admit),
-                    Ok(None) => {
-                        let limit = job.keep_dropped_targets as usize;
-                        targets.dropped.extend((limit == 0 || targets.dropped_count < limit).then_some(*next));
-                        targets.dropped_count += 1;
-                    }
-                    Err(failure) => targets.fail(own_labels, failure),
-                }
-                next.1 += 1;
-                if must_pause() {
-                    return false;
-                }
+    /// Relabels a target that has the labels of its `group` and its `own`. It is skipped if `admit` refuses it.
+    pub fn add(&mut self, job: &ScrapeConfig, group: &LabelSet, own: &LabelSet, admit: impl FnOnce(&Target) -> bool) {
+        let TargetsBuilder { targets, seen, added } = self;
+        match populate(job, group, own) {
+            Ok(Some(target)) => targets.add(target, seen, admit),
+            Ok(None) => {
+                let limit = job.keep_dropped_targets as usize;
+                targets.dropped.extend((limit == 0 || targets.dropped_count < limit).then_some(*added));
+                targets.dropped_count += 1;
             }
-            *next = (next.0 + 1, 0);
+            Err(failure) => targets.fail(own, failure),
         }
-        true
+        *added += 1;
     }
 
     pub fn finish(mut self, job: &ScrapeConfig) -> Targets {
@@ -183,16 +168,25 @@ impl TargetsBuilder {
     }
 }
 
-/// Fails the targets with the shortest intervals until the others keep to [`SHORT_SCRAPES_MAX`].
+/// Fails targets until the others keep to [`SHORT_SCRAPES_MAX`]: of the namespace with the most scrapes, those with the shortest intervals.
 fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
+    let rate =
+        |target: &Target| (1 + (target.labels.bytes() + target.url.len()) / SHORT_SCRAPE_BYTES) as f64 / target.interval.as_secs_f64();
     let mut short: Vec<_> = targets.active.iter().filter(|it| it.interval < job.scrape_interval.min(SHORT_INTERVAL)).collect();
     short.sort_by_key(|target| Reverse(target.interval));
+    let mut by_namespace = HashMap::new();
+    let mut short = Vec::from_iter(short.into_iter().map(|target| {
+        let scrapes: &mut f64 = by_namespace.entry(target.discovered.get(NAMESPACE)).or_default();
+        *scrapes += rate(target);
+        (*scrapes, target)
+    }));
+    short.sort_by(|one, other| one.0.total_cmp(&other.0));
     let mut scrapes = 0.0;
-    let beyond = short.into_iter().skip_while(|target| {
-        scrapes += (1 + (target.labels.bytes() + target.url.len()) / SHORT_SCRAPE_BYTES) as f64 / target.interval.as_secs_f64();
+    let beyond = short.into_iter().skip_while(|(_, target)| {
+        scrapes += rate(target);
         scrapes <= SHORT_SCRAPES_MAX
     });
-    let beyond: HashSet<u64> = beyond.map(|target| target.hash).collect();
+    let beyond: HashSet<u64> = beyond.map(|(_, target)| target.hash).collect();
     for target in Vec::from_iter(targets.active.extract_if(.., |target| beyond.contains(&target.hash))) {
         targets.fail(&target.discovered, TargetFailure::TooOften);
     }

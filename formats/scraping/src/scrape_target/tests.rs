@@ -359,6 +359,18 @@ fn discovery_cannot_have_a_job_scraped_far_more_often_than_configured() {
 }
 
 #[test]
+fn one_namespace_cannot_take_all_short_intervals() {
+    let job = Bench::new("scrape_interval: 1m\nscrape_timeout: 1ms").job;
+    let groups = [("heavy", "4s", 4100), ("light", "2s", 1)].map(|(namespace, interval, count)| TargetGroup {
+        labels: [("__meta_kubernetes_namespace", namespace), ("__scrape_interval__", interval)].into_iter().collect(),
+        targets: (0..count).map(|port| TargetGroup::target(format!("{namespace}:{port}"))).collect(),
+        ..TargetGroup::default()
+    });
+    let active = targets_of(&job, &groups).active;
+    assert_eq!((active.len(), active.last().unwrap().labels.get("instance")), (3999, "light:0"));
+}
+
+#[test]
 fn discovery_cannot_make_every_scrape_copy_long_labels() {
     let failure = |name: &str, bytes: usize, interval: &str| {
         let (job, value) = (Bench::new("scrape_timeout: 1ms").job, "x".repeat(bytes));

@@ -1,37 +1,40 @@
 //! Role `endpointslice`: parts of a service's addresses.
 
+use std::rc::Rc;
+
 use model::labels::LabelSet;
 use serde_json::Value;
 
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text, texts};
 use crate::target_group::ADDRESS;
 
-use super::cluster::{Cluster, Kind, PREFIX, namespaced, object_labels};
+use super::cluster::{Cluster, PREFIX, namespaced, object_labels};
 use super::endpoint_pods::EndpointPods;
+use super::object::Kind;
 use super::service::service_labels;
 
 /// The service that a slice belongs to.
-fn service_of<'c>(cluster: &'c Cluster, slice: &Value) -> Option<&'c Value> {
+fn service_of(cluster: &Cluster<'_>, slice: &Value) -> Option<Rc<Value>> {
     let name = text(slice, "/metadata/labels/kubernetes.io~1service-name");
     cluster.get(Kind::Service, &namespaced(&text(slice, "/metadata/namespace"), &name))
 }
 
-pub fn slice_labels(cluster: &Cluster, slice: &Value) -> LabelSet {
+pub fn slice_labels(cluster: &Cluster<'_>, slice: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(slice, "/metadata/namespace"));
     meta.set("endpointslice_address_type", text(slice, "/addressType"));
     object_labels(&mut meta, slice, "endpointslice");
     if let Some(service) = service_of(cluster, slice) {
-        meta.add(&service_labels(service));
+        meta.add(&service_labels(&service));
     }
     meta.labels
 }
 
 /// A dual-stack service has each endpoint twice; only those of its primary IP family are used.
-fn is_second_family(cluster: &Cluster, slice: &Value) -> bool {
+fn is_second_family(cluster: &Cluster<'_>, slice: &Value) -> bool {
     service_of(cluster, slice).is_some_and(|service| {
-        let is_dual = matches!(text(service, "/spec/ipFamilyPolicy").as_str(), "PreferDualStack" | "RequireDualStack");
-        let first = text(service, "/spec/ipFamilies/0");
+        let is_dual = matches!(text(&service, "/spec/ipFamilyPolicy").as_str(), "PreferDualStack" | "RequireDualStack");
+        let first = text(&service, "/spec/ipFamilies/0");
         is_dual && !first.is_empty() && first != text(slice, "/addressType")
     })
 }

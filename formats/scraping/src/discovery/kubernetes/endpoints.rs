@@ -6,16 +6,17 @@ use serde_json::Value;
 use crate::discovery::json::{DiscoveryError, MetaLabels, address, list, text};
 use crate::target_group::ADDRESS;
 
-use super::cluster::{Cluster, Kind, PREFIX, key, object_labels};
+use super::cluster::{Cluster, PREFIX, key, object_labels};
 use super::endpoint_pods::EndpointPods;
+use super::object::Kind;
 use super::service::service_labels;
 
-pub fn endpoints_labels(cluster: &Cluster, endpoints: &Value) -> LabelSet {
+pub fn endpoints_labels(cluster: &Cluster<'_>, endpoints: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set("namespace", text(endpoints, "/metadata/namespace"));
     // The service of the same name.
     if let Some(service) = cluster.get(Kind::Service, &key(endpoints)) {
-        meta.add(&service_labels(service));
+        meta.add(&service_labels(&service));
     }
     object_labels(&mut meta, endpoints, "endpoints");
     meta.labels

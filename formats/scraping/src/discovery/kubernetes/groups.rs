@@ -1,17 +1,17 @@
 //! From the objects of a role to groups of targets.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::discovery::fair_groups::FairGroups;
 use crate::discovery::json::{DiscoveryError, MetaLabels, text};
 use crate::discovery::limits::DiscoveryBudget;
 use crate::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole};
 use crate::target_group::TargetGroup;
 
-use super::cluster::{Cluster, Kind, PREFIX, attached_labels, key};
+use super::cluster::{Cluster, PREFIX, attached_labels, key};
 use super::endpoint_pods::EndpointPods;
+use super::object::{Kind, Object};
 use super::{endpoint_slice, endpoints, ingress, node, pod, service};
 
 impl KubernetesRole {
@@ -45,41 +45,31 @@ pub fn kinds_needed(role: KubernetesRole, attach: &AttachMetadata) -> Vec<Kind> 
     kinds
 }
 
-impl Cluster {
-    /// One group for each object of the role. An object is left out if it is too large, or to make its namespace or all groups fit into
-    /// `budget`; then `skipped` gets its kind and name.
+impl Cluster<'_> {
+    /// The group of each of `objects`, which are those of the role in one namespace. An error is the name of an object that is skipped,
+    /// because its group is too large, or because the namespace's groups have taken too long to build.
     pub fn groups(
         &self,
         role: KubernetesRole,
         attach: &AttachMetadata,
-        budget: DiscoveryBudget,
-        mut skipped: impl FnMut(Kind, &str),
-    ) -> Vec<TargetGroup> {
-        self.skipped().for_each(|(kind, key)| skipped(*kind, key));
-        let mut groups = FairGroups::new(budget, budget.for_one_namespace());
+        objects: impl Iterator<Item = Arc<Object>>,
+    ) -> impl Iterator<Item = Result<TargetGroup, String>> {
         // Only then can tiny objects copy a large one again and again.
         let is_joined = kinds_needed(role, attach).len() > 1;
-        let mut work: HashMap<String, (usize, usize)> = HashMap::new();
-        for object in self.all(role.kind()) {
-            let namespace = text(object, "/metadata/namespace");
-            let (built_bytes, failed) = work.entry(namespace.clone()).or_default();
-            let is_given_up = is_joined && budget.is_used_up(*built_bytes, *failed);
-            let group = (!is_given_up).then(|| budget.for_next_group(*built_bytes)).and_then(|allowed| {
-                let group = self.group(role, attach, object, allowed);
-                let group_bytes = group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes);
-                *built_bytes = built_bytes.saturating_add(group_bytes.max(self.joined_bytes.take()));
-                group.ok()
-            });
-            let Some(group) = group else {
-                *failed += 1;
-                skipped(role.kind(), &key(object));
-                continue;
-            };
-            for source in groups.add(&namespace, group) {
-                skipped(role.kind(), source.split_once('/').map_or("", |(_, key)| key));
+        let (mut built_bytes, mut failed) = (0_usize, 0);
+        objects.map(move |object| {
+            let object = object.parse();
+            if self.budget.is_used_up(built_bytes, if is_joined { failed } else { 0 }) {
+                return Err(key(&object));
             }
-        }
-        groups.finish()
+            let allowed = self.budget.for_next_group(built_bytes);
+            let (group, is_whole) = (self.group(role, attach, &object, allowed), self.end_group());
+            let group = group.ok().filter(|_| is_whole);
+            let group_bytes = group.as_ref().map_or(allowed.bytes_max(), TargetGroup::expanded_bytes);
+            built_bytes = built_bytes.saturating_add(group_bytes.max(self.joined_bytes.take()));
+            failed += usize::from(group.is_none());
+            group.ok_or_else(|| key(&object))
+        })
     }
 
     fn group(
@@ -108,8 +98,10 @@ impl Cluster {
         };
         let mut meta = MetaLabels { prefix: PREFIX, labels };
         let namespace = text(object, "/metadata/namespace");
-        if let Some(found) = self.get(Kind::Namespace, &namespace).filter(|_| attach.namespace) {
-            attached_labels(&mut meta, found, "namespace");
+        if attach.namespace
+            && let Some(found) = self.get(Kind::Namespace, &namespace)
+        {
+            attached_labels(&mut meta, &found, "namespace");
         }
         meta.set("namespace", namespace);
         let mut group = TargetGroup { source: source(role, &key(object)), labels: meta.labels, targets };
@@ -126,7 +118,7 @@ impl Cluster {
             Some(node) => {
                 let mut meta = MetaLabels { prefix: PREFIX, labels: std::mem::take(&mut group.labels) };
                 meta.set("node_name", name);
-                attached_labels(&mut meta, node, "node");
+                attached_labels(&mut meta, &node, "node");
                 group.labels = meta.labels;
             }
             None => group.targets.clear(),

@@ -1,8 +1,10 @@
 //! Kubernetes: the objects of a cluster as targets.
 //!
-//! [`Cluster`] holds the results of lists and watches; [`Cluster::groups`] returns one group per object of a role. The caller lists a
-//! [`Kind`] at [`Kind::path`], watches it from the list's resource version, and lists again when a watch returns [`Change::Expired`].
+//! The caller lists a [`Kind`] at [`Kind::path`] with a [`ListReader`], watches it from the list's resource version, and lists again after
+//! [`Event::Expired`]. It keeps the [`Object`]s; [`Cluster::groups`] makes one group of each object of a role.
 
+mod object;
+mod responses;
 mod cluster;
 mod pod;
 mod service;
@@ -13,5 +15,7 @@ mod endpoints;
 mod endpoint_slice;
 mod groups;
 
-pub use cluster::{Change, Cluster, Kind, NamespaceMemory};
+pub use cluster::{Cluster, FindObject};
 pub use groups::kinds_needed;
+pub use object::{Item, Kind, Object};
+pub use responses::{Event, ListReader};

@@ -10,10 +10,11 @@ use crate::discovery::limits::DiscoveryBudget;
 use crate::prometheus_config::kubernetes_sd::AttachMetadata;
 use crate::target_group::ADDRESS;
 
-use super::cluster::{Cluster, Kind, PREFIX, controller, namespaced, object_labels};
+use super::cluster::{Cluster, PREFIX, controller, namespaced, object_labels};
+use super::object::Kind;
 
 /// Labels that every target of a pod has, except its namespace.
-pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> LabelSet {
+pub fn pod_labels(cluster: &Cluster<'_>, attach: &AttachMetadata, pod: &Value) -> LabelSet {
     let mut meta = MetaLabels::new(PREFIX);
     meta.set_all(
         pod,
@@ -31,7 +32,7 @@ pub fn pod_labels(cluster: &Cluster, attach: &AttachMetadata, pod: &Value) -> La
     if let Some((kind, name)) = controller(pod) {
         let owner = |of: Kind, wanted: &str| {
             let object = cluster.get(of, &namespaced(&text(pod, "/metadata/namespace"), &name))?;
-            controller(object).filter(|(kind, _)| kind == wanted).map(|(_, name)| name)
+            controller(&object).filter(|(kind, _)| kind == wanted).map(|(_, name)| name)
         };
         if kind == "ReplicaSet" && attach.deployment {
             meta.set("pod_deployment_name", owner(Kind::ReplicaSet, "Deployment").unwrap_or_default());
