@@ -59,8 +59,9 @@ impl ParsedQueries {
 
 fn bytes_of(text: &str, tree: &Expr) -> usize {
     let selectors = tree.selectors();
-    let patterns = selectors.iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-    text.len() * BYTES_A_LETTER + patterns.map(|pattern| pattern.cost_bytes() + MORE_CACHES * pattern.usual_cache_bytes()).sum::<usize>()
+    let matchers = selectors.iter().flat_map(|selector| &selector.matchers);
+    let patterns = matchers.filter_map(|matcher| Some(matcher.kept_bytes() + MORE_CACHES * matcher.regex()?.usual_cache_bytes()));
+    text.len() * BYTES_A_LETTER + patterns.sum::<usize>()
 }
 
 #[cfg(test)]

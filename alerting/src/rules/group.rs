@@ -130,8 +130,8 @@ impl Rule {
         let texts = pairs.flat_map(|(name, text)| [name, text]).chain([name.as_str(), expr.as_str()]);
         let bytes =
             |text: &str| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
-        let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).filter_map(|matcher| matcher.regex());
-        RULE_BYTES + texts.map(bytes).chain(patterns.map(|pattern| pattern.cost_bytes())).sum::<usize>()
+        let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).map(|matcher| matcher.kept_bytes());
+        RULE_BYTES + texts.map(bytes).chain(patterns).sum::<usize>()
     }
 
     /// At a reload, a rule may take over the state of one with the same identity.

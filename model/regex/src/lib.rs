@@ -205,7 +205,8 @@ fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize, parse_step
     let dfa_bytes = dfa_bytes(pattern_bytes);
     let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(dfa_bytes).which_captures(captures);
     let is_one_pass = matches!(captures, WhichCaptures::All) && pattern_bytes + parse_steps <= ONE_PASS_SIZE_MAX;
-    let compiled = meta::Builder::new().configure(limits.onepass(is_one_pass)).build_from_hir(tree).ok();
+    // The backtracker's memory grows with the value, and stays with the pattern. That of the other engines depends on the pattern alone.
+    let compiled = meta::Builder::new().configure(limits.onepass(is_one_pass).backtrack(false)).build_from_hir(tree).ok();
     compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
 }
 
@@ -330,6 +331,17 @@ mod tests {
         }
         let deepest = format!("{}a*{}", "(b|c".repeat(250), ")*".repeat(250));
         assert!(AnchoredRegex::for_matching(&deepest).is_ok_and(|regex| regex.is_match("ccb")));
+    }
+
+    #[test]
+    fn the_memory_of_a_search_does_not_grow_with_the_value() {
+        let regex = AnchoredRegex::new("(.*):(.*)").unwrap().compiled;
+        let [short, long] = [10, 10_000].map(|length| {
+            let (mut cache, value) = (regex.create_cache(), format!("{}:80", "h".repeat(length)));
+            regex.search_captures_with(&mut cache, &regex_automata::Input::new(&value), &mut regex.create_captures());
+            cache.memory_usage()
+        });
+        assert_eq!(short, long);
     }
 
     #[test]

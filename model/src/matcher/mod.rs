@@ -120,6 +120,12 @@ impl Matcher {
         self.pattern.as_ref().map(|pattern| &*pattern.regex)
     }
 
+    /// What to charge for keeping its regular expression. Even the smallest has the library's structures, and may get a [`Shape`].
+    pub fn kept_bytes(&self) -> usize {
+        const LIBRARY_BYTES: usize = 8 << 10;
+        self.regex().map_or(0, |regex| LIBRARY_BYTES + pattern::LITERAL_BYTES + regex.cost_bytes())
+    }
+
     /// What its regular expression costs. The first call parses the pattern again.
     pub fn cost(&self) -> Option<&PatternCost> {
         self.pattern.as_ref().map(|pattern| pattern.cost.get_or_init(|| PatternCost::of(&pattern.regex)))

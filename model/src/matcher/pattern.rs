@@ -13,7 +13,7 @@ use super::cost::PatternCost;
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
 /// The memory limit for these literals: a fixed amount, plus an amount per byte of the pattern.
-const LITERAL_BYTES: usize = 8 << 10;
+pub(super) const LITERAL_BYTES: usize = 8 << 10;
 const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
 /// Finding them may allocate this many times as much, which also bounds its time.
 const ALLOCATED_FACTOR: usize = 8;
