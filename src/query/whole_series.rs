@@ -20,6 +20,7 @@ use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::matchers_to_wire;
+use crate::query::shards::local::select_until;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
 use crate::query::shards::source::ClusterSource;
@@ -139,7 +140,8 @@ impl Cursor {
                 let mut passes = selectors.is_empty();
                 for selector in selectors.iter() {
                     deadline.check("matching series")?;
-                    passes = selector.iter().all(|matcher| matcher.matches(series.labels.get(&matcher.name)));
+                    let all_match = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.matches(series.labels.get(&matcher.name)));
+                    passes = select_until(selector, deadline, all_match)?;
                     if passes {
                         break;
                     }
