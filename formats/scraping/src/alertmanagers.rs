@@ -36,16 +36,24 @@ pub fn alertmanager_urls(config: &AlertmanagerConfig, targets: impl Iterator<Ite
         labels.retain(|_, value| !value.is_empty());
         let discovered = url(&labels);
         if !relabel(&config.relabel_configs, &mut labels) {
-            urls.dropped.insert(shortened(&discovered));
+            insert(&mut urls.dropped, shortened(&discovered));
             continue;
         }
         let (address, url) = (labels.get(ADDRESS), url(&labels));
         match address.is_empty() || address.contains('/') || url.len() > URL_BYTES_MAX {
-            true => urls.failed.insert(shortened(address)),
-            false => urls.active.insert(url),
-        };
+            true => insert(&mut urls.failed, shortened(address)),
+            false => insert(&mut urls.active, url),
+        }
     }
     urls
+}
+
+/// Discovery may find millions of targets. Far fewer get alerts.
+fn insert(urls: &mut BTreeSet<String>, url: String) {
+    const URLS_MAX: usize = 30_000;
+    if urls.len() < URLS_MAX {
+        urls.insert(url);
+    }
 }
 
 fn shortened(text: &str) -> String {
