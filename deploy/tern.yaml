@@ -311,17 +311,15 @@ scraping:
   # three quarters of it, and one job or Kubernetes namespace about five sixths. A scrape that does not fit fails, and is counted in
   # tern_scrapes_lost_total. Requests under way, at 64 KiB each, and the labels of waiting samples have four times this setting.
   bytes_in_flight_max: 256MiB
-  # Memory for the targets of one service discovery section before relabelling: 8 KiB each, plus their labels, four times unless they
-  # begin with __meta_; at least four times all their labels. A file, an answer or a service that does not fit keeps its previous targets,
-  # as long as they fit beside the others.
-  # Kubernetes, which lists everything, may use eight times as much, and one namespace half of that; beyond it, the largest objects of the
-  # largest namespace are skipped. The Kubernetes objects that Tern keeps may take eight times as much again; one that needs over half of
-  # this setting is skipped, and so are those of a namespace beyond four times this setting, in all sections together.
-  # While objects are listed again, the old ones are kept too.
-  # The labels of all jobs' targets may take eight times this setting, and those of one namespace or other section half of that. A section
-  # counts once for each job that has it. Beyond that the largest groups are skipped.
-  # The targets that relabelling keeps may also take eight times this setting: 8 KiB each, plus twice their labels. One job or namespace
-  # gets three quarters of that. Further targets are counted in tern_scrape_skipped_targets.
+  # Memory for the targets of one file, answer or Consul service before relabelling: 8 KiB each, plus about four times their labels. One
+  # that does not fit keeps its previous targets. A Kubernetes namespace may have four times as much; beyond that its largest objects are
+  # skipped. The node has these multiples of the setting, however many sections there are:
+  # - 2 for Kubernetes objects, about 3 KB a pod. One namespace gets three quarters; further objects are skipped.
+  # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in at most 192 MiB. One namespace
+  #   or other section gets half; beyond that the largest loses its largest groups.
+  # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their labels. One job or namespace gets three quarters. Further
+  #   targets are counted in tern_scrape_skipped_targets.
+  # - Three large answers are read and parsed at once. Each may take up to twice the setting meanwhile (Docker Swarm: five times).
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:
