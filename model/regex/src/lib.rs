@@ -8,11 +8,12 @@
 mod class;
 mod syntax;
 mod template;
+mod lazy_dfa;
 mod search;
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use regex_automata::dfa::{StartKind, dense};
@@ -20,6 +21,7 @@ use regex_automata::meta;
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
+use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
 pub use search::SearchRegex;
 
 /// A pattern longer than this is rejected.
@@ -46,6 +48,8 @@ const ONE_PASS_SIZE_MAX: usize = 1 << 10;
 pub struct AnchoredRegex {
     pattern: String,
     compiled: meta::Regex,
+    /// Built for the first match that may be slow.
+    interruptible: OnceLock<Option<Arc<InterruptibleSearch>>>,
     compiled_bytes: usize,
     parse_steps: usize,
     /// The names of groups with their numbers, from the left. Several groups may share a name.
@@ -79,6 +83,7 @@ impl AnchoredRegex {
             compiled_bytes: compiled.memory_usage(),
             parse_steps: parsed.steps,
             compiled,
+            interruptible: OnceLock::new(),
             names: parsed.names.into(),
         })
     }
@@ -164,6 +169,18 @@ impl AnchoredRegex {
         self.compiled.is_match(value)
     }
 
+    /// Like [`Self::is_match`]. A match that may be slow calls `check` every few milliseconds at least, and ends with its error.
+    pub fn try_match<E>(&self, value: &str, check: impl Fn() -> Result<(), E>) -> Result<bool, E> {
+        const UNCHECKED_TIME_MAX: Duration = Duration::from_millis(50);
+        let search = (self.match_time_max(value) > UNCHECKED_TIME_MAX).then(|| self.interruptible()).flatten();
+        search.and_then(|search| search.is_match(value, check)).unwrap_or_else(|| Ok(self.is_match(value)))
+    }
+
+    fn interruptible(&self) -> Option<&InterruptibleSearch> {
+        let build = || InterruptibleSearch::new(&anchored(self.tree()?), dfa_bytes(self.pattern.len())).map(Arc::new);
+        self.interruptible.get_or_init(build).as_deref()
+    }
+
     /// Replaces the whole of `value`, if it matches, by `template`, in which `$1`, `${1}`, `$name` and `${name}` stand for groups and `$$`
     /// for a dollar sign. A name extends over all following letters, digits and underscores. An unknown name or an unmatched group expands
     /// to nothing.
@@ -202,12 +219,21 @@ fn dfa_bytes(pattern_bytes: usize) -> usize {
 }
 
 fn compile(tree: &Hir, captures: WhichCaptures, pattern_bytes: usize, parse_steps: usize) -> Result<meta::Regex, RegexError> {
-    let dfa_bytes = dfa_bytes(pattern_bytes);
-    let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(dfa_bytes).which_captures(captures);
     let is_one_pass = matches!(captures, WhichCaptures::All) && pattern_bytes + parse_steps <= ONE_PASS_SIZE_MAX;
-    // The backtracker's memory grows with the value, and stays with the pattern. That of the other engines depends on the pattern alone.
-    let compiled = meta::Builder::new().configure(limits.onepass(is_one_pass).backtrack(false)).build_from_hir(tree).ok();
-    compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
+    let build = |cache_bytes| {
+        let limits = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(cache_bytes);
+        // The backtracker's memory grows with the value, and stays with the pattern. That of the other engines depends on the pattern alone.
+        let engines = limits.which_captures(captures).onepass(is_one_pass).backtrack(false);
+        let compiled = meta::Builder::new().configure(engines).build_from_hir(tree).ok();
+        compiled.filter(|compiled| search_bytes(compiled) <= SEARCH_BYTES_MAX).ok_or_else(RegexError::too_large)
+    };
+    let compiled = build(dfa_bytes(pattern_bytes))?;
+    if !is_cache_too_small(tree, captures, compiled.memory_usage(), dfa_bytes(pattern_bytes)) {
+        return Ok(compiled);
+    }
+    drop(compiled);
+    // Without a lazy DFA.
+    build(0)
 }
 
 /// A search keeps the position of every capture group for every state of the automaton.
@@ -342,6 +368,36 @@ mod tests {
             cache.memory_usage()
         });
         assert_eq!(short, long);
+    }
+
+    #[test]
+    fn an_interruptible_search_agrees_with_the_library() {
+        let parts = ["", "a", "é?", ".", "a*?", "(a|aé)+", r"\b", r"\B", "(?m:$)", "^", "|"];
+        let values = ["", "a", "é", "aé", "a\n", "\na", "aaaaaaaé", "aaaaaaaaaaaaaaaaa", "-aaaaaaaaaaaaaaaa"];
+        for pattern in parts.into_iter().flat_map(|a| parts.into_iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))) {
+            let regex = AnchoredRegex::for_matching(&pattern).unwrap();
+            let search = InterruptibleSearch::new(&anchored(regex.tree().unwrap()), 0).unwrap();
+            for value in values {
+                assert_eq!(search.is_match(value, || Ok::<_, ()>(())), Some(Ok(regex.is_match(value))), "{pattern} on {value:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_match_that_may_be_slow_can_be_stopped_midway() {
+        let (regex, checks) = (AnchoredRegex::for_matching(r"-*\w{1000}").unwrap(), std::cell::Cell::new(0));
+        let check = || if checks.replace(checks.get() + 1) < 100 { Ok(()) } else { Err("stop") };
+        assert_eq!([100_000, 10].map(|length| regex.try_match(&"-".repeat(length), check)), [Err("stop"), Ok(false)]);
+    }
+
+    #[test]
+    fn a_pattern_whose_cache_would_be_tight_gets_no_lazy_dfa() {
+        let has_cache = |thousands: usize| {
+            let regex = AnchoredRegex::for_matching(&"[ab]{1000}".repeat(thousands)).unwrap();
+            assert!(regex.is_match(&"a".repeat(1000 * thousands)));
+            regex.compiled.create_cache().memory_usage() > 0
+        };
+        assert_eq!([1, 2, 3].map(has_cache), [true, false, false]);
     }
 
     #[test]

@@ -31,6 +31,12 @@ impl RegexDeadline {
         self.is_missed.load(Ordering::Relaxed)
     }
 
+    /// Fails if a slow match must stop. None runs under a lock, so it may sleep.
+    pub(super) fn check(&self) -> Result<(), ()> {
+        (self.checkpoint)(Instant::now());
+        if self.is_too_late_for(Duration::ZERO) { Err(()) } else { Ok(()) }
+    }
+
     /// Whether it is too late to begin a match that may take this long.
     pub(super) fn is_too_late_for(&self, time: Duration) -> bool {
         let is_canceled = self.is_canceled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));

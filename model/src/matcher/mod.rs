@@ -140,11 +140,14 @@ impl Matcher {
     #[inline]
     pub fn accepts(&self, value: &str) -> bool {
         match &self.pattern {
-            Some(pattern) => {
-                let deadline = self.deadline.as_ref().filter(|_| self.runs_pattern());
-                let is_late = deadline.is_some_and(|deadline| deadline.is_too_late_for(pattern.match_time_max(value)));
-                !is_late && pattern.accepts(value)
-            }
+            Some(pattern) => match self.deadline.as_ref().filter(|_| self.runs_pattern()) {
+                Some(deadline) => {
+                    let is_match = |regex: &AnchoredRegex| regex.try_match(value, || deadline.check()) == Ok(true);
+                    let time = pattern.match_time_max(value);
+                    !deadline.is_too_late_for(time.unwrap_or_default()) && time.is_some() && pattern.accepts(value, is_match)
+                }
+                None => pattern.accepts(value, |regex| regex.is_match(value)),
+            },
             None => *self.value == *value,
         }
     }
@@ -307,6 +310,10 @@ mod tests {
         assert_eq!(shape(&format!("[a-p]{{3}}{}", "x".repeat(400))), Shape::Opaque);
         let pods: Vec<String> = (0..1400).map(|number| format!("web-{:x}", number * 7919)).collect();
         assert!(matches!(shape(&format!("({}):9100", pods.join("|"))), Shape::Literals(literals) if literals.len() == 1400));
+        let numbers = Vec::from_iter((0..4000).map(|number| number.to_string())).join("|");
+        assert!(matches!(shape(&numbers), Shape::Literals(literals) if literals.len() == 4000));
+        // A long text does not pay for the literals of a small automaton.
+        assert_eq!(shape(&format!("[a-p]{{3}}{}[{}]", "x".repeat(200), "y".repeat(50_000))), Shape::Opaque);
     }
 
     #[test]

@@ -12,7 +12,8 @@ use super::cost::PatternCost;
 
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
-/// The memory limit for these literals: a fixed amount, plus an amount per byte of the pattern.
+/// The memory limit for these literals: a fixed amount, plus an amount per byte of the pattern. That is capped at twice the memory of the
+/// compiled pattern, which is what callers are charged for.
 pub(super) const LITERAL_BYTES: usize = 8 << 10;
 const LITERAL_BYTES_PER_PATTERN_BYTE: usize = 32;
 /// Finding them may allocate this many times as much, which also bounds its time.
@@ -46,30 +47,32 @@ pub enum Shape {
 }
 
 impl Pattern {
-    /// A value with none of the prefixes is rejected at once, and an index would not even offer it. Only a long time is worth checking that.
-    pub fn match_time_max(&self, value: &str) -> Duration {
+    /// `None` for a value with none of the prefixes, which an index would not even offer. Only a long time is worth checking that.
+    pub fn match_time_max(&self, value: &str) -> Option<Duration> {
         let time = self.regex.match_time_max(value);
         match self.shape() {
-            Shape::Prefixes(all) if time.as_millis() > 0 && !all.iter().any(|prefix| value.starts_with(&**prefix)) => Duration::ZERO,
-            _ => time,
+            Shape::Prefixes(all) if time.as_millis() > 0 && !all.iter().any(|prefix| value.starts_with(&**prefix)) => None,
+            _ => Some(time),
         }
     }
 
-    pub fn accepts(&self, value: &str) -> bool {
+    /// `is_match` runs the regular expression, if that is needed.
+    pub fn accepts(&self, value: &str, is_match: impl FnOnce(&AnchoredRegex) -> bool) -> bool {
         match self.shape.get() {
             Some(Shape::Everything) => true,
             Some(Shape::NonEmpty) => !value.is_empty(),
             Some(Shape::Literals(literals)) => literals.binary_search_by(|literal| (**literal).cmp(value)).is_ok(),
             Some(Shape::Prefixes(_) | Shape::Opaque) | None => {
                 // Callers do not charge for a value without the prefix, so it must not reach the automaton.
-                self.cost.get().is_none_or(|cost| value.as_bytes().starts_with(&cost.prefix)) && self.regex.is_match(value)
+                self.cost.get().is_none_or(|cost| value.as_bytes().starts_with(&cost.prefix)) && is_match(&self.regex)
             }
         }
     }
 
     pub fn shape(&self) -> &Shape {
         self.shape.get_or_init(|| {
-            let bytes_max = LITERAL_BYTES + LITERAL_BYTES_PER_PATTERN_BYTE * self.regex.pattern().len();
+            let bytes_max =
+                LITERAL_BYTES + (LITERAL_BYTES_PER_PATTERN_BYTE * self.regex.pattern().len()).min(2 * self.regex.memory_bytes());
             let shape = match self.regex.pattern() {
                 ".*" => Shape::Everything,
                 ".+" => Shape::NonEmpty,
