@@ -247,6 +247,8 @@ impl Gateway {
         let bytes = staged.bytes();
         let written = self.writer.write(origins, RawBody::staged(bytes), RULES, move |body, columns| {
             *columns = staged;
+            // `extra_label` is part of the grouping key.
+            columns.may_be_tenant = true;
             Ok(body)
         });
         Ok(written.await?)

@@ -69,8 +69,8 @@ pub struct SampleColumns {
     pub must_not_replace: bool,
     /// Whether timestamps were rounded to milliseconds, so that distinct points may look like duplicates.
     pub has_rounded_times: bool,
-    /// Whether [`Self::set_labels`] has set any, so that the sender may be a tenant.
-    pub has_extra_labels: bool,
+    /// The sender may be kept to its own series by labels that a proxy sets, as with [`Self::set_labels`].
+    pub may_be_tenant: bool,
     /// Series whose keys are in the arena, with their positions in the body; see [`Self::remember_place`].
     places: Vec<(u32, u32)>,
     /// Whether series are elements of a JSON array. For a series without a recorded position, the element number is its index.
@@ -108,7 +108,7 @@ impl SampleColumns {
         self.spelled_kept_bytes = 0;
         self.refused.clear();
         self.refusal_count = 0;
-        (self.must_not_replace, self.has_rounded_times, self.has_extra_labels) = (false, false, false);
+        (self.must_not_replace, self.has_rounded_times, self.may_be_tenant) = (false, false, false);
         self.places.clear();
         self.has_elements = false;
         self.exempt.clear();
@@ -253,7 +253,7 @@ impl SampleColumns {
         if labels.is_empty() {
             return Ok(());
         }
-        self.has_extra_labels = true;
+        self.may_be_tenant = true;
         // Keys in the arena stay there, and their copies may be twice as long. Their body may be gone, as with OTLP.
         let limit_bytes = arena_bytes_max(body.len()) + 3 * self.arena.len();
         let given: BTreeSet<&str> = labels.iter().map(|(name, _)| name.as_str()).collect();

@@ -52,7 +52,7 @@ impl KeyHasher {
     #[inline]
     pub fn key(&self, columns: &SampleColumns, body: &[u8], series: usize) -> u128 {
         let bytes = columns.key(body, series);
-        let hash = if columns.has_extra_labels { labels::hash(&self.tenant_key, bytes) } else { xxh3_128_with_secret(bytes, &self.secret) };
+        let hash = if columns.may_be_tenant { labels::hash(&self.tenant_key, bytes) } else { xxh3_128_with_secret(bytes, &self.secret) };
         // Into both halves, because only some bits are kept.
         let form = u128::from(columns.key_seed(series));
         hash ^ form ^ (form << 64)
