@@ -15,6 +15,7 @@ use storage::Shard;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::checkpoint::{Checkpoint, Position};
 use super::endpoint::{Endpoint, Request, RequestSize};
@@ -139,7 +140,7 @@ impl Sender {
             self.send_by_time(lease, &replica).await?;
         }
         let mut reader = EntryReader::new(Arc::clone(&replica), self.relabeling.clone(), lease.checkpoint.sent);
-        let mut metadata_due = Instant::now();
+        let mut metadata_task = None;
         let (mut reached_ms, mut abandoned) = (lease.checkpoint.backlog_ms.unwrap_or(i64::MIN), Vec::new());
         while !self.stop.is_cancelled() {
             ensure!(self.node.replica(self.shard).is_some_and(|now| Arc::ptr_eq(&now, &replica)), "its replica is gone");
@@ -169,11 +170,7 @@ impl Sender {
                 lease.checkpoint.backlog_ms = next_ms.filter(|_| end.index < self.applied());
                 self.commit(lease).await?;
             }
-            let metadata = &self.endpoint.config.metadata_config;
-            if metadata.send && Instant::now() >= metadata_due {
-                self.renewing(lease, self.stop.run_until_cancelled(self.endpoint.send_metadata(&replica.metadata(None)))).await?;
-                metadata_due = Instant::now() + metadata.send_interval;
-            }
+            metadata_task.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(send_metadata(&self.endpoint, &replica))));
             // Otherwise the endpoint would get many small requests.
             if is_caught_up && reader.queued() == 0 {
                 self.pause(POLL_INTERVAL).await;
@@ -360,5 +357,20 @@ impl Sender {
 
     async fn pause(&self, time: Duration) {
         self.stop.run_until_cancelled(sleep(time)).await;
+    }
+}
+
+/// Sends a shard's metadata at each interval. That can take hundreds of requests, for which samples must not wait.
+fn send_metadata(endpoint: &Arc<Endpoint>, replica: &Arc<Shard>) -> impl Future<Output = ()> + use<> {
+    let (endpoint, replica) = (Arc::clone(endpoint), Arc::clone(replica));
+    async move {
+        let config = &endpoint.config.metadata_config;
+        if !config.send {
+            return;
+        }
+        loop {
+            endpoint.send_metadata(&replica.metadata(None)).await;
+            sleep(config.send_interval.max(POLL_INTERVAL)).await;
+        }
     }
 }

@@ -167,3 +167,27 @@ async fn a_lookup_that_fails_does_not_lift_the_memory_limit_of_series() -> TestR
     assert!(answer.status == 503 && answer.text().contains("ingest.series_bytes_max"), "{} {}", answer.status, answer.text());
     cluster.finish()
 }
+
+#[tokio::test]
+async fn samples_are_forwarded_while_a_store_does_not_answer_for_metadata() -> TestResult {
+    static IS_HANGING: AtomicBool = AtomicBool::new(false);
+    static LATER_REQUESTS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(0);
+    let store = axum::Router::new().fallback(async |body: bytes::Bytes| {
+        if String::from_utf8_lossy(&body).contains("Explained") {
+            IS_HANGING.store(true, Ordering::SeqCst);
+            std::future::pending::<()>().await;
+        }
+        LATER_REQUESTS.add_permits(usize::from(IS_HANGING.load(Ordering::SeqCst)));
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}/", listener.local_addr()?);
+    tokio::spawn(axum::serve(listener, store).into_future());
+    let target = Target::start(|_, _| scraping::text("# HELP m Explained\n# TYPE m gauge\nm 1\n")).await?;
+    let remote_write = json!([{"url": url, "remote_timeout": "1h", "metadata_config": {"send_interval": "1s"}}]);
+    let jobs = [job("a", "1s", &target.address, 1)];
+    let configuration = Configuration::new(&json!({"scrape_configs": jobs, "remote_write": remote_write}).to_string())?;
+    let path = configuration.path().display().to_string();
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &path, "--cluster-shards-per-node", "1"]).await?;
+    let _requests = tokio::time::timeout(LIMIT, LATER_REQUESTS.acquire_many(3)).await??;
+    cluster.finish()
+}
