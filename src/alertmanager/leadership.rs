@@ -31,6 +31,7 @@ use crate::coordination::store::{self, StoreError};
 use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
+use crate::system::priority::as_batch;
 
 /// The maximum sleep, so that a stepped clock is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -310,7 +311,7 @@ async fn start_state_thread(load: impl FnOnce() -> Result<ManagerState, String> 
     let run = move || match load() {
         Ok(mut state) => {
             let _ = reply.send(Ok(jobs));
-            queue.into_iter().for_each(|job| job(&mut state));
+            as_batch(|| queue.into_iter().for_each(|job| job(&mut state)));
         }
         Err(error) => drop(reply.send(Err(error))),
     };

@@ -34,6 +34,7 @@ use crate::self_metrics::SelfMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
 use crate::system::mutex::Mutex;
+use crate::system::priority::as_batch;
 use crate::system::uncancellable::Uncancellable;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
@@ -408,7 +409,7 @@ impl Writer {
             return Ok(done);
         }
         let job = self.parser_runtime.spawn_blocking(move || {
-            let (done, took) = timed(job);
+            let (done, took) = if parser == Parser::Small { timed(job) } else { as_batch(|| timed(job)) };
             permit.charge(took);
             done
         });

@@ -8,13 +8,28 @@ const SLICE_NS: u64 = 6_000_000;
 /// Lowers the priority of the calling thread below that of the process. On Linux niceness belongs to a thread, and new threads inherit it.
 /// As a batch thread it also does not preempt the thread that wakes it, which has other requests to serve.
 pub fn lower_this_thread() {
+    set_scheduling(libc::SCHED_BATCH, niceness(std::process::id()) + NICENESS, SLICE_NS);
+}
+
+/// Runs long `work` with the long time slice, so that threads which wake up for a small request preempt it. It keeps its share of CPU time,
+/// so it may hold locks that they need. For threads that are not lowered.
+pub fn as_batch<T>(work: impl FnOnce() -> T) -> T {
+    let own = niceness(0);
+    set_scheduling(libc::SCHED_BATCH, own, SLICE_NS);
+    let result = work();
+    set_scheduling(libc::SCHED_OTHER, own, 0);
+    result
+}
+
+/// For the calling thread. A slice of 0 is the default one.
+fn set_scheduling(policy: libc::c_int, niceness: libc::c_int, slice_ns: u64) {
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
-        sched_policy: libc::SCHED_BATCH as u32,
+        sched_policy: policy as u32,
         sched_flags: 0,
-        sched_nice: niceness(std::process::id()) + NICENESS,
+        sched_nice: niceness,
         sched_priority: 0,
-        sched_runtime: SLICE_NS,
+        sched_runtime: slice_ns,
         sched_deadline: 0,
         sched_period: 0,
     };
