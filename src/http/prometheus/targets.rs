@@ -40,8 +40,8 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
         let (app, health) = (&*app, cluster_health.as_ref());
         let pool_of = |job: &str| app.scraper.pools().get(job).cloned();
         let scraped = jobs.iter().filter(|_| shows_active).flat_map(|job| {
-            let targets = pool_of(job).map_or_else(Vec::new, |pool| pool.active.iter().map(Arc::downgrade).collect());
-            targets.into_iter().filter_map(move |target| Some(active(app, job, &*target.upgrade()?, health?)))
+            let targets = pool_of(job).into_iter().flat_map(|pool| pool.active_as_discovered());
+            targets.filter_map(move |(target, discovered)| Some(active(app, job, &*target.upgrade()?, &discovered, health?)))
         });
         out.write_all(b"{\"activeTargets\":")?;
         envelope::write_array(out, scraped)?;
@@ -58,7 +58,7 @@ pub async fn targets(State(app): State<Arc<App>>, read: Read, params: Params) ->
 }
 
 /// Prometheus' fields, plus the node that scrapes the target.
-fn active(app: &App, job: &str, target: &Target, cluster_health: &ClusterHealth) -> Value {
+fn active(app: &App, job: &str, target: &Target, discovered: &LabelSet, cluster_health: &ClusterHealth) -> Value {
     let (scraper, state) = cluster_health.of(job, target.hash);
     let health = match state {
         TargetHealth::Unknown => Health::default(),
@@ -73,7 +73,7 @@ fn active(app: &App, job: &str, target: &Target, cluster_health: &ClusterHealth)
             last_duration: outcome.duration,
         },
     };
-    let mut shown = active_target(job, target, &health, &app.settings.advertise_http, app.settings.http.port());
+    let mut shown = active_target(job, target, discovered, &health, &app.settings.advertise_http, app.settings.http.port());
     shown["scraper"] = json!(scraper);
     shown
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::Target;
-use scraping::target_group::NAMESPACE;
 
 use super::parsers::{NodeParsers, Parsers};
 use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, Share};
@@ -34,10 +33,11 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// The memory for one request, apart from the body of its response.
-    pub fn request(&self) -> Result<Lease, BudgetExceeded> {
+    /// The memory for one request, apart from the body of its response. It may outlast its `target`'s place in a pool, and the target is
+    /// copied into the scrape cache and the request.
+    pub fn request(&self, target: &Target) -> Result<Lease, BudgetExceeded> {
         let mut lease = self.overhead.member().lease();
-        lease.grow(REQUEST_BYTES).map(|()| lease)
+        lease.grow(REQUEST_BYTES + 3 * target.bytes()).map(|()| lease)
     }
 }
 
@@ -65,7 +65,7 @@ impl Quotas {
     pub fn of(&self, job: &ScrapeConfig, target: &Target) -> Arc<Quota> {
         // Other sources could invent a namespace for each target.
         let is_kubernetes = !job.service_discovery.kubernetes_sd_configs.is_empty();
-        let holder = match target.discovered.find(NAMESPACE).filter(|_| is_kubernetes) {
+        let holder = match target.namespace.as_deref().filter(|_| is_kubernetes) {
             Some(namespace) => Holder::Namespace(namespace.to_owned()),
             None => Holder::Job(job.job_name.clone()),
         };

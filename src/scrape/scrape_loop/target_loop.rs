@@ -235,7 +235,7 @@ impl TargetLoop {
         let mut held = self.share.lease();
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
-            None => match self.quota.request() {
+            None => match self.quota.request(&assignment.target) {
                 Ok(_request) => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
                 Err(refusal) => Err(ScrapeError::BudgetExceeded(refusal)),
             },

@@ -82,7 +82,7 @@ impl OwnTargets {
             }
         });
         let gone = self.loops.iter().filter(|(id, _)| !listed.contains_key(id));
-        let bytes = |target: &Target| LOOP_BYTES + target.labels.bytes() + target.discovered.bytes() + target.url.len();
+        let bytes = |target: &Target| LOOP_BYTES + target.bytes();
         for id in beyond_limit(gone.map(|(id, Running { target, .. })| (target.interval, bytes(target), id.clone())).collect()) {
             // Without stale markers: its series end with the lookback delta.
             self.loops.remove(&id);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use model::labels::LabelSet;
@@ -34,7 +34,8 @@ pub struct Pool {
     /// The discovered groups, by the index of their section.
     found: Vec<(u32, Arc<PackedGroups>)>,
     pub active: Vec<Arc<Target>>,
-    /// See `Targets::dropped`.
+    /// See `Targets::indexes` and `Targets::dropped`.
+    indexes: Vec<usize>,
     dropped: Vec<usize>,
     pub dropped_count: usize,
     /// Targets with invalid labels or addresses.
@@ -65,7 +66,7 @@ impl PoolMemory {
         let held =
             self.0.entry(Arc::as_ptr(&quota).addr()).or_insert_with(|| Held { lease: quota.targets.lease(), _quota: quota, bytes: 0 });
         // Twice, because the next pool is computed beside this one.
-        let bytes = held.bytes + TARGET_BYTES + 2 * (target.discovered.bytes() + target.labels.bytes() + target.url.len());
+        let bytes = held.bytes + TARGET_BYTES + 2 * target.bytes();
         held.lease.resize(bytes.max(held.lease.bytes())).map(|()| held.bytes = bytes).is_ok()
     }
 
@@ -245,6 +246,7 @@ impl PoolBuilder {
             job,
             found,
             active: targets.active.into_iter().map(shared).collect(),
+            indexes: targets.indexes,
             dropped: targets.dropped,
             dropped_count: targets.dropped_count,
             failed_count: failed,
@@ -257,10 +259,20 @@ impl PoolBuilder {
 }
 
 impl Pool {
-    /// Discovered labels of the targets that relabeling dropped, up to `keep_dropped_targets`. It keeps only the compressed groups alive.
+    /// The active targets with their discovered labels.
+    pub fn active_as_discovered(&self) -> impl Iterator<Item = (Weak<Target>, LabelSet)> + use<> {
+        Vec::from_iter(self.active.iter().map(Arc::downgrade)).into_iter().zip(self.labels_at(self.indexes.clone()))
+    }
+
+    /// Discovered labels of the targets that relabeling dropped, up to `keep_dropped_targets`.
     pub fn dropped(&self) -> impl Iterator<Item = LabelSet> + use<> {
+        self.labels_at(self.dropped.clone())
+    }
+
+    /// It keeps only the compressed groups alive.
+    fn labels_at(&self, indexes: Vec<usize>) -> impl Iterator<Item = LabelSet> + use<> {
         let (job, mut all) = (Arc::clone(&self.job), discovered(Arc::clone(&self.job), self.found.clone()).enumerate());
-        self.dropped.clone().into_iter().map_while(move |wanted| {
+        indexes.into_iter().map_while(move |wanted| {
             let (_, (group, own)) = all.find(|(index, _)| *index == wanted)?;
             Some(discovered_labels(&job.config, &group, &own))
         })
@@ -366,14 +378,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dropped_targets_are_found_among_the_others() {
+    async fn discovered_labels_are_found_again() {
         let groups = "[{targets: [a, b1, c/]}, {targets: []}, {targets: [a, d, b2]}]";
         let rules = "[{source_labels: [__address__], regex: b.*, action: drop}]";
         let jobs = jobs(&config(&format!("scrape_configs: [{{job_name: a, static_configs: {groups}, relabel_configs: {rules}}}]")), &[]);
         let group = TargetGroup { targets: ["e", "b3"].map(TargetGroup::target).into(), ..TargetGroup::default() };
         let found = FoundGroups::from([(("a".to_owned(), 0), Arc::new(PackedGroups::from_iter([group])))]);
         let pool = &compute(&jobs, &found, &Pools::new()).await.0["a"];
-        assert_eq!((pool.active.len(), pool.failed_count), (3, 1));
+        let active =
+            pool.active_as_discovered().map(|(target, labels)| target.upgrade().expect("kept").url.clone() + labels.get("__address__"));
+        assert_eq!(Vec::from_iter(active), ["http://a/metricsa", "http://d/metricsd", "http://e/metricse"]);
         assert_eq!(Vec::from_iter(pool.dropped().map(|labels| labels.get("__address__").to_owned())), ["b1", "b2", "b3"]);
+    }
+
+    #[tokio::test]
+    async fn a_target_keeps_nothing_of_the_labels_that_relabelling_removes() {
+        let jobs = jobs(&config("scrape_configs: [{job_name: a}]"), &[]);
+        let found = |annotation: &str| {
+            let labels = [("__meta_annotation", annotation)].into_iter().collect();
+            let group = TargetGroup { labels, targets: vec![TargetGroup::target("h:1")], ..TargetGroup::default() };
+            FoundGroups::from([(("a".to_owned(), 0), Arc::new(PackedGroups::from_iter([group])))])
+        };
+        let before = compute(&jobs, &found("old"), &Pools::new()).await.0;
+        let after = compute(&jobs, &found("new"), &before).await.0;
+        assert!(Arc::ptr_eq(&before["a"].active[0], &after["a"].active[0]));
+        assert_eq!(after["a"].active_as_discovered().next().expect("a target").1.get("__meta_annotation"), "new");
     }
 }

@@ -28,9 +28,9 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// An element of `activeTargets`. `outside` is this server's external host and port, `own_port` the
 /// port that it listens on.
-pub fn active_target(job_name: &str, target: &Target, health: &Health, outside: &str, own_port: u16) -> Value {
+pub fn active_target(job_name: &str, target: &Target, discovered: &LabelSet, health: &Health, outside: &str, own_port: u16) -> Value {
     json!({
-        "discoveredLabels": target.discovered,
+        "discoveredLabels": discovered,
         "labels": target.labels,
         "scrapePool": job_name,
         "scrapeUrl": target.url,

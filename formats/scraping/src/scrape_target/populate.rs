@@ -91,7 +91,9 @@ impl fmt::Display for TargetFailure {
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
     pub active: Vec<Target>,
-    /// Those that relabelling dropped, at most `keep_dropped_targets`: their indexes among all discovered ones. See [`discovered_labels`].
+    /// The index of each active target among all discovered ones. See [`discovered_labels`].
+    pub indexes: Vec<usize>,
+    /// The same for those that relabelling dropped, at most `keep_dropped_targets`.
     pub dropped: Vec<usize>,
     pub dropped_count: usize,
     /// The beginning of the address, and the reason, of the first target that failed.
@@ -122,9 +124,9 @@ impl Targets {
         }
     }
 
-    fn fail(&mut self, discovered: &LabelSet, failure: TargetFailure) {
+    fn fail(&mut self, address: &str, failure: TargetFailure) {
         self.failed_count += 1;
-        self.first_failure.get_or_insert_with(|| (format!("{:.QUOTED_CHARS_MAX$}", discovered.get(ADDRESS)), failure));
+        self.first_failure.get_or_insert_with(|| (format!("{address:.QUOTED_CHARS_MAX$}"), failure));
     }
 }
 
@@ -157,8 +159,9 @@ impl TargetsBuilder {
                 targets.dropped.extend((limit == 0 || targets.dropped_count < limit).then_some(*added));
                 targets.dropped_count += 1;
             }
-            Err(failure) => targets.fail(own, failure),
+            Err(failure) => targets.fail(own.get(ADDRESS), failure),
         }
+        targets.indexes.resize(targets.active.len(), *added);
         *added += 1;
     }
 
@@ -176,7 +179,7 @@ fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
     short.sort_by_key(|target| Reverse(target.interval));
     let mut by_namespace = HashMap::new();
     let mut short = Vec::from_iter(short.into_iter().map(|target| {
-        let scrapes: &mut f64 = by_namespace.entry(target.discovered.get(NAMESPACE)).or_default();
+        let scrapes: &mut f64 = by_namespace.entry(&target.namespace).or_default();
         *scrapes += rate(target);
         (*scrapes, target)
     }));
@@ -187,8 +190,10 @@ fn limit_short_intervals(job: &ScrapeConfig, targets: &mut Targets) {
         scrapes <= SHORT_SCRAPES_MAX
     });
     let beyond: HashSet<u64> = beyond.map(|(_, target)| target.hash).collect();
+    let indexes = targets.active.iter().zip(&targets.indexes).filter(|(target, _)| !beyond.contains(&target.hash));
+    targets.indexes = indexes.map(|(_, index)| *index).collect();
     for target in Vec::from_iter(targets.active.extract_if(.., |target| beyond.contains(&target.hash))) {
-        targets.fail(&target.discovered, TargetFailure::TooOften);
+        targets.fail(target.labels.get("instance"), TargetFailure::TooOften);
     }
 }
 
@@ -255,8 +260,9 @@ fn populate(job: &ScrapeConfig, group: &LabelSet, target: &LabelSet) -> Result<O
         return Err(TargetFailure::TooLarge);
     }
     let histograms = HistogramOptions { native, classic_too, classic_to_custom_buckets };
-    let discovered = discovered_labels(job, group, target);
-    Ok(Some(Target { labels, discovered, url, unix_socket, interval, timeout, histograms, hash }))
+    let namespace = target.find(NAMESPACE).or(group.find(NAMESPACE)).map(|name| format!("{name:.QUOTED_CHARS_MAX$}"));
+    // The copy has no spare room from the labels that were removed.
+    Ok(Some(Target { labels: labels.clone(), namespace, url, unix_socket, interval, timeout, histograms, hash }))
 }
 
 /// The job's URL parameters; a label `__param_NAME` replaces the first value.

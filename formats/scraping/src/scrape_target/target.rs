@@ -12,8 +12,8 @@ use crate::exposition::HistogramOptions;
 pub struct Target {
     /// The labels added to its series; no name begins with `__`.
     pub labels: LabelSet,
-    /// Before relabelling, for the API.
-    pub discovered: LabelSet,
+    /// Its Kubernetes namespace before relabelling. The other discovered labels can be large, and are not kept: see `Targets::indexes`.
+    pub namespace: Option<String>,
     pub url: String,
     /// A path to connect to instead of the URL's address.
     pub unix_socket: Option<String>,
@@ -45,6 +45,11 @@ impl Target {
             digest.update([0xff]);
         }
         self.hash = u128::from_le_bytes(digest.finalize().into()) as u64;
+    }
+
+    /// The approximate memory of its labels and addresses.
+    pub fn bytes(&self) -> usize {
+        self.labels.bytes() + self.url.len() + self.namespace.iter().chain(&self.unix_socket).map(String::len).sum::<usize>()
     }
 
     /// Whether both ask the same address and write the same series.
@@ -92,7 +97,7 @@ mod tests {
     fn target(hash: u64, interval: Duration) -> Target {
         let (labels, histograms) = (LabelSet::new(), HistogramOptions::default());
         let (url, unix_socket) = ("http://h/".to_owned(), None);
-        Target { discovered: labels.clone(), labels, url, unix_socket, interval, timeout: interval, histograms, hash }
+        Target { namespace: None, labels, url, unix_socket, interval, timeout: interval, histograms, hash }
     }
 
     #[test]

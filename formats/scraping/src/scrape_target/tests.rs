@@ -366,7 +366,8 @@ fn one_namespace_cannot_take_all_short_intervals() {
         targets: (0..count).map(|port| TargetGroup::target(format!("{namespace}:{port}"))).collect(),
         ..TargetGroup::default()
     });
-    let active = targets_of(&job, &groups).active;
+    let super::Targets { active, indexes, .. } = targets_of(&job, &groups);
+    assert_eq!(indexes[3997..], [3997, 4100]);
     assert_eq!((active.len(), active.last().unwrap().labels.get("instance")), (3999, "light:0"));
 }
 
