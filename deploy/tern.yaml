@@ -314,12 +314,13 @@ scraping:
   # Memory for the targets of one file, answer or Consul service before relabelling: 8 KiB each, plus about four times their labels. One
   # that does not fit keeps its previous targets. A Kubernetes namespace may have four times as much; beyond that its largest objects are
   # skipped. The node has these multiples of the setting, however many sections there are:
-  # - 2 for Kubernetes objects, about 3 KB a pod. One namespace gets three quarters; further objects are skipped.
+  # - 3 for Kubernetes objects, about 3 KB a pod. One namespace gets a third; further objects are skipped.
   # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in at most 192 MiB. One namespace
   #   or other section gets half; beyond that the largest loses its largest groups.
-  # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their labels. One job or namespace gets three quarters. Further
-  #   targets are counted in tern_scrape_skipped_targets.
-  # - Three large answers are read and parsed at once. Each may take up to twice the setting meanwhile (Docker Swarm: five times).
+  # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or namespace gets three quarters.
+  #   Further targets are counted in tern_scrape_skipped_targets.
+  # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile
+  #   (Docker Swarm: five times).
   discovery_bytes_max: 256MiB
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:

@@ -133,6 +133,11 @@ impl Lease {
         self.bytes
     }
 
+    /// What all leases of its sender hold.
+    pub fn sender_bytes(&self) -> usize {
+        self.share.used.load(Ordering::Relaxed)
+    }
+
     fn give_back(&mut self, bytes: usize) {
         self.share.budget.used.fetch_sub(bytes, Ordering::Relaxed);
         for used in self.share.counters() {

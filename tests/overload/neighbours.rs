@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use http_body_util::BodyExt;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
@@ -172,16 +175,22 @@ async fn a_lookup_that_fails_does_not_lift_the_memory_limit_of_series() -> TestR
 async fn samples_are_forwarded_while_a_store_does_not_answer_for_metadata() -> TestResult {
     static IS_HANGING: AtomicBool = AtomicBool::new(false);
     static LATER_REQUESTS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(0);
-    let store = axum::Router::new().fallback(async |body: bytes::Bytes| {
+    let store = hyper::service::service_fn(|request: hyper::Request<hyper::body::Incoming>| async move {
+        let body = request.into_body().collect().await?.to_bytes();
         if String::from_utf8_lossy(&body).contains("Explained") {
             IS_HANGING.store(true, Ordering::SeqCst);
             std::future::pending::<()>().await;
         }
         LATER_REQUESTS.add_permits(usize::from(IS_HANGING.load(Ordering::SeqCst)));
+        hyper::Result::Ok(hyper::Response::new(String::new()))
     });
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}/", listener.local_addr()?);
-    tokio::spawn(axum::serve(listener, store).into_future());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), store));
+        }
+    });
     let target = Target::start(|_, _| scraping::text("# HELP m Explained\n# TYPE m gauge\nm 1\n")).await?;
     let remote_write = json!([{"url": url, "remote_timeout": "1h", "metadata_config": {"send_interval": "1s"}}]);
     let jobs = [job("a", "1s", &target.address, 1)];

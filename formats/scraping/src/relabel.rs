@@ -124,7 +124,7 @@ pub struct Step<'r> {
 }
 
 /// Limit on the size of a label set during relabelling. Each rule can double it, and no stored series has a sixteenth of this.
-const LABELS_BYTES_MAX: usize = 1 << 20;
+pub(crate) const LABELS_BYTES_MAX: usize = 1 << 20;
 
 /// A rule would have made the labels too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -209,7 +209,12 @@ impl Rule {
     }
 
     fn replace(&self, value: &str, labels: &mut LabelSet) -> Result<(), LabelsTooLarge> {
-        let Some(target_label) = self.regex.try_replace(value, &self.fields.target_label, check_size)? else { return Ok(()) };
+        let target_label = match self.fields.target_label.contains('$') {
+            true => self.regex.try_replace(value, &self.fields.target_label, check_size)?,
+            // Finding the groups takes many times as long.
+            false => self.regex.is_match(value).then(|| self.fields.target_label.clone()),
+        };
+        let Some(target_label) = target_label else { return Ok(()) };
         if self.names.allows_label(&target_label) {
             let fits = |bytes: usize| check_size(bytes.saturating_add(labels.bytes() + target_label.len()));
             let replaced = self.regex.try_replace(value, &self.fields.replacement, fits)?;

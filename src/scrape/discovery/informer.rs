@@ -35,10 +35,13 @@ const OBJECT_BYTES_MAX: usize = 16 << 20;
 /// The memory of an object apart from its name and its text, and that of a namespace, here and in the sections.
 const OBJECT_OVERHEAD: usize = 192;
 const NAMESPACE_OVERHEAD: usize = 2 << 10;
+/// A namespace may take this fraction of the memory. Nothing is taken back from one that was listed first.
+const NAMESPACE_SHARE: usize = 3;
 
 /// The informers of a node.
 pub struct Informers {
     memory: Arc<FairBudget>,
+    namespace_bytes_max: usize,
     /// By API server and namespace.
     shares: Mutex<HashMap<(String, String), Weak<Share>>>,
     /// With their URLs and credentials.
@@ -51,7 +54,14 @@ impl Informers {
     /// All objects may take `bytes_max`. `budget` limits the parsing of one.
     pub fn new(bytes_max: usize, budget: DiscoveryBudget, metrics: Arc<ScrapeMetrics>) -> Arc<Informers> {
         let memory = FairBudget::new(bytes_max, "the memory for Kubernetes objects");
-        Arc::new(Informers { memory, shares: Mutex::default(), running: Mutex::default(), budget, metrics })
+        Arc::new(Informers {
+            memory,
+            namespace_bytes_max: bytes_max / NAMESPACE_SHARE,
+            shares: Mutex::default(),
+            running: Mutex::default(),
+            budget,
+            metrics,
+        })
     }
 
     /// Starts an informer unless an equal one runs. `selectors` are URL parameters, each with its `&`.
@@ -144,8 +154,8 @@ impl Objects {
     }
 
     /// Returns whether the object fits. If not, call [`Self::remove`].
-    fn insert(&mut self, namespace: &str, name: &str, object: Object, lease: impl FnOnce() -> Lease) -> bool {
-        let new = || Namespace { objects: BTreeMap::new(), revision: 0, lease: lease() };
+    fn insert(&mut self, namespace: &str, name: &str, object: Object, all: &Informers, server: &str) -> bool {
+        let new = || Namespace { objects: BTreeMap::new(), revision: 0, lease: all.lease(server, namespace) };
         let namespace = self.namespaces.entry(namespace.into()).or_insert_with(new);
         let old_bytes = match namespace.objects.get_mut(name) {
             Some((list, old)) if **old == object => {
@@ -154,7 +164,9 @@ impl Objects {
             }
             old => old.map_or(0, |(_, old)| bytes_of(name, old)),
         };
-        if namespace.lease.resize(namespace.lease.bytes().max(NAMESPACE_OVERHEAD) - old_bytes + bytes_of(name, &object)).is_err() {
+        let (lease, bytes) = (&mut namespace.lease, bytes_of(name, &object));
+        let is_too_much = bytes > old_bytes && lease.sender_bytes() + bytes - old_bytes > all.namespace_bytes_max;
+        if is_too_much || lease.resize(lease.bytes().max(NAMESPACE_OVERHEAD) - old_bytes + bytes).is_err() {
             self.lacks_memory = true;
             return false;
         }
@@ -169,6 +181,7 @@ impl Objects {
         if let Some((_, old)) = known.objects.remove(name) {
             self.revision += 1;
             known.revision = self.revision;
+            // Invariant: only growing can fail.
             known.lease.resize(known.lease.bytes() - bytes_of(name, &old)).expect("it shrinks");
         }
         if known.objects.is_empty() {
@@ -277,7 +290,7 @@ impl Watch {
     /// A skipped object loses its previous version too, whose address may now be another's.
     fn store(&self, Item { namespace, name, object }: Item) {
         let mut objects = self.objects.lock();
-        if !object.is_some_and(|object| objects.insert(&namespace, &name, object, || self.all.lease(&self.server, &namespace))) {
+        if !object.is_some_and(|object| objects.insert(&namespace, &name, object, &self.all, &self.server)) {
             objects.remove(&namespace, &name);
             self.failures.skipped(&format!("{} {namespace}/{name}", self.path));
         }
@@ -300,19 +313,19 @@ mod tests {
 
     #[test]
     fn a_namespace_has_one_limit_in_all_informers_and_leaves_room_for_others() {
-        let all = Informers::new(1_000_000, DiscoveryBudget::new(1 << 30), Arc::default());
+        let all = Informers::new(2_250_000, DiscoveryBudget::new(1 << 30), Arc::default());
         let line = serde_json::json!({"type": "ADDED", "object": {"x": "x".repeat(10_000)}}).to_string();
         let list = |objects: &mut Objects, namespace: &str, count: usize| {
             objects.list += 1;
             for name in 0..count {
                 let Ok((Event::Changed(item), _)) = Event::read(line.as_bytes(), all.budget) else { panic!("an object") };
-                objects.insert(namespace, &name.to_string(), item.object.expect("small"), || all.lease("server", namespace));
+                objects.insert(namespace, &name.to_string(), item.object.expect("small"), &all, "server");
             }
             objects.end_list();
             objects.namespaces.values().map(|namespace| namespace.objects.len()).sum::<usize>()
         };
         let [first, second, third]: &mut [Objects; 3] = &mut Default::default();
-        assert_eq!([list(first, "heavy", 50), list(second, "heavy", 50), list(third, "light", 10)], [50, 23, 10]);
+        assert_eq!([list(first, "heavy", 50), list(second, "heavy", 50), list(third, "other", 70)], [50, 23, 70]);
         assert_eq!([first.lacks_memory, second.lacks_memory], [false, true]);
         let revision = first.revision_of("heavy");
         assert_eq!((list(first, "heavy", 50), first.revision_of("heavy")), (50, revision), "nothing has changed");

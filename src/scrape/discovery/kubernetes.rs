@@ -8,22 +8,26 @@ use std::time::{Duration, Instant};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scraping::discovery::kubernetes::{Cluster, Kind, kinds_needed};
-use scraping::prometheus_config::kubernetes_sd::{KubernetesRole, KubernetesSd};
+use scraping::prometheus_config::kubernetes_sd::{AttachMetadata, KubernetesRole, KubernetesSd};
+use tokio::task::JoinSet;
 
 use super::informer::{Informer, Informers, PAUSE};
 use super::kubernetes_access::Access;
 use super::packed::pack_within;
 use super::results::DiscoveryResults;
-use super::turns::in_turn;
+use super::turns::{in_slow_turn, in_turn};
+use crate::system::cpu_time::CpuTimer;
 use crate::web_client::WebClient;
 
 /// Changes are batched for this long, because the pods of a deployment change one after the other.
 const DEBOUNCE: Duration = Duration::from_millis(500);
+/// A namespace that needs more CPU time is built in a task of its own, so that the others do not wait for it.
+const QUICK_BUILD: Duration = Duration::from_millis(200);
 /// After this time, groups for which the store had no room are built again.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// Runs until it is aborted.
-pub async fn follow(config: &KubernetesSd, informers: &Arc<Informers>, results: &DiscoveryResults) {
+pub async fn follow(config: &KubernetesSd, informers: &Arc<Informers>, results: &Arc<DiscoveryResults>) {
     let access = loop {
         match tokio::task::block_in_place(|| Access::find(config)) {
             Ok(access) => break access,
@@ -31,43 +35,65 @@ pub async fn follow(config: &KubernetesSd, informers: &Arc<Informers>, results: 
         }
         tokio::time::sleep(PAUSE).await;
     };
-    let section = Section::new(config, &access, informers, results);
-    let (mut built, mut seen, mut retried) = (Built::new(), 0, Instant::now());
+    let section = Arc::new(Section::new(config, &access, informers, Arc::clone(results)));
+    let (mut built, mut seen, mut retried) = (Built::default(), 0, Instant::now());
     loop {
         tokio::time::sleep(DEBOUNCE).await;
         if retried.elapsed() > RETRY {
             retried = Instant::now();
             if results.store.lock().take_has_lost(results.id) {
-                (built, seen) = (Built::new(), 0);
+                (built.done, seen) = (BTreeMap::new(), 0);
             }
         }
         let revision: u64 = section.informers.values().flat_map(BTreeMap::values).map(|informer| informer.objects.lock().revision).sum();
-        if std::mem::replace(&mut seen, revision) != revision {
-            section.refresh(&mut built).await;
+        let has_slow_ended = built.collect_slow();
+        if std::mem::replace(&mut seen, revision) != revision || has_slow_ended {
+            section.refresh(revision, &mut built).await;
         }
     }
 }
 
-/// What the groups of each namespace were built from.
-type Built = BTreeMap<Arc<str>, Inputs>;
-
-struct Inputs {
-    /// See [`Section::revisions`].
-    revisions: Vec<u64>,
-    /// It refers to pods of another namespace, so any change may affect it.
-    has_foreign_pods: bool,
+/// By namespace.
+#[derive(Default)]
+struct Built {
+    done: BTreeMap<Arc<str>, Build>,
+    /// Those that have one of the `slow_builds`.
+    running: BTreeSet<Arc<str>>,
+    slow_builds: JoinSet<(Arc<str>, Option<Build>)>,
 }
 
-struct Section<'s> {
-    config: &'s KubernetesSd,
+impl Built {
+    /// Returns whether a slow build has ended. Passes on its panic, so that the section is restarted.
+    fn collect_slow(&mut self) -> bool {
+        let before = self.running.len();
+        while let Some(ended) = self.slow_builds.try_join_next() {
+            let (namespace, build) = ended.unwrap_or_else(|error| std::panic::resume_unwind(Box::new(error)));
+            self.running.remove(&namespace);
+            self.done.extend(build.map(|build| (namespace, build)));
+        }
+        self.running.len() < before
+    }
+}
+
+/// What the groups of a namespace were built from.
+struct Build {
+    /// See [`Section::revisions`].
+    revisions: Vec<u64>,
+    /// Set if it refers to pods of another namespace, so that any change may affect it.
+    section_revision: Option<u64>,
+    was_slow: bool,
+}
+
+struct Section {
+    attach: AttachMetadata,
     role: KubernetesRole,
     /// By kind and namespace. An empty namespace stands for all.
     informers: BTreeMap<Kind, BTreeMap<String, Arc<Informer>>>,
-    results: &'s DiscoveryResults,
+    results: Arc<DiscoveryResults>,
 }
 
-impl<'s> Section<'s> {
-    fn new(config: &'s KubernetesSd, access: &Access, informers: &Arc<Informers>, results: &'s DiscoveryResults) -> Self {
+impl Section {
+    fn new(config: &KubernetesSd, access: &Access, informers: &Arc<Informers>, results: Arc<DiscoveryResults>) -> Self {
         let (role, client) = (config.role.unwrap_or_default(), Arc::new(WebClient::new(&access.http)));
         let named = Vec::from_iter(config.namespaces.names.iter().chain(&access.own_namespace).map(String::as_str));
         let of_kind = |kind: Kind| {
@@ -75,7 +101,12 @@ impl<'s> Section<'s> {
             let informer = |namespace| informers.get(access, &client, kind.path(namespace), selectors(config, kind));
             (kind, namespaces.iter().map(|&namespace| (namespace.to_owned(), informer(namespace))).collect())
         };
-        Section { config, role, informers: kinds_needed(role, &config.attach_metadata).into_iter().map(of_kind).collect(), results }
+        Section {
+            attach: config.attach_metadata.clone(),
+            role,
+            informers: kinds_needed(role, &config.attach_metadata).into_iter().map(of_kind).collect(),
+            results,
+        }
     }
 
     fn informer(&self, kind: Kind, namespace: &str) -> Option<&Arc<Informer>> {
@@ -92,8 +123,8 @@ impl<'s> Section<'s> {
         self.informers.keys().filter_map(revision).collect()
     }
 
-    /// A namespace keeps its targets until all its lists have arrived.
-    async fn refresh(&self, built: &mut Built) {
+    /// A namespace keeps its targets until all its lists have arrived. `revision` is the sum over all informers.
+    async fn refresh(self: &Arc<Self>, revision: u64, built: &mut Built) {
         let waiting = self.informers.values().flatten().filter(|(_, informer)| !informer.objects.lock().has_synced);
         let waiting = BTreeSet::from_iter(waiting.map(|(namespace, _)| namespace.as_str()));
         if waiting.contains("") {
@@ -101,20 +132,37 @@ impl<'s> Section<'s> {
         }
         let namespaces = self.informers[&self.role.kind()].values().flat_map(|informer| informer.objects.lock().namespaces());
         let namespaces = BTreeSet::from_iter(namespaces.filter(|namespace| !waiting.contains(&**namespace)));
-        built.retain(|namespace, _| namespaces.contains(namespace));
-        for namespace in namespaces {
-            if built.get(&namespace).is_none_or(|inputs| inputs.has_foreign_pods || inputs.revisions != self.revisions(&namespace)) {
-                let inputs = in_turn(&namespace, || self.build(&namespace)).await;
-                built.insert(namespace, inputs);
-                // An aborted section ends here.
-                tokio::task::yield_now().await;
+        built.done.retain(|namespace, _| namespaces.contains(namespace));
+        for namespace in &namespaces {
+            let last = built.done.get(namespace);
+            let is_current =
+                |last: &Build| last.section_revision.is_none_or(|last| last == revision) && last.revisions == self.revisions(namespace);
+            if last.is_some_and(is_current) || built.running.contains(namespace) {
+                continue;
             }
+            let namespace = Arc::clone(namespace);
+            if last.is_none_or(|last| !last.was_slow)
+                && let Some(build) = in_turn(&namespace, || self.build(&namespace, revision, QUICK_BUILD)).await
+            {
+                built.done.insert(namespace, build);
+            } else {
+                built.running.insert(Arc::clone(&namespace));
+                let section = Arc::clone(self);
+                built.slow_builds.spawn(async move {
+                    let build = in_slow_turn(&namespace, || section.build(&namespace, revision, Duration::MAX)).await;
+                    (namespace, build)
+                });
+            }
+            // An aborted section ends here.
+            tokio::task::yield_now().await;
         }
-        self.results.finish(waiting.is_empty(), |namespace| !built.contains_key(namespace) && !waiting.contains(namespace));
+        let is_complete = waiting.is_empty() && built.running.is_empty();
+        self.results.finish(is_complete, |namespace| !namespaces.contains(namespace) && !waiting.contains(namespace));
     }
 
-    /// Reads one object at a time, so it neither holds up the informers nor keeps replaced objects alive.
-    fn build(&self, namespace: &str) -> Inputs {
+    /// Reads one object at a time, so it neither holds up the informers nor keeps replaced objects alive. Gives up after `cpu_time_max`.
+    fn build(&self, namespace: &str, revision: u64, cpu_time_max: Duration) -> Option<Build> {
+        let timer = CpuTimer::start();
         let (revisions, has_foreign_pods) = (self.revisions(namespace), Cell::new(false));
         let find = |kind: Kind, of: &str, name: &str| {
             has_foreign_pods.update(|has| has || (kind.is_namespaced() && of != namespace));
@@ -122,12 +170,14 @@ impl<'s> Section<'s> {
         };
         let first = |start: Bound<&str>| self.informer(self.role.kind(), namespace)?.objects.lock().first(namespace, start);
         let objects = std::iter::successors(first(Bound::Unbounded), |(name, _)| first(Bound::Excluded(name))).map(|(_, object)| object);
-        let DiscoveryResults { budget, failures, .. } = self.results;
+        let DiscoveryResults { budget, failures, .. } = &*self.results;
         let cluster = Cluster::new(&find, *budget);
-        let groups = cluster.groups(self.role, &self.config.attach_metadata, objects);
+        let groups = cluster.groups(self.role, &self.attach, objects.take_while(|_| timer.elapsed() < cpu_time_max));
         let groups = groups.filter_map(|group| group.map_err(|name| failures.skipped(&format!("{}/{name}", self.role.as_str()))).ok());
-        self.results.set(namespace, pack_within(groups, budget.for_one_namespace().bytes_max(), |name| failures.skipped(name)));
-        Inputs { revisions, has_foreign_pods: has_foreign_pods.get() }
+        let blocks = pack_within(groups, budget.for_one_namespace().bytes_max(), |name| failures.skipped(name));
+        let took = Some(timer.elapsed()).filter(|took| *took < cpu_time_max)?;
+        self.results.set(namespace, blocks);
+        Some(Build { revisions, section_revision: has_foreign_pods.get().then_some(revision), was_slow: took > QUICK_BUILD })
     }
 }
 

@@ -20,7 +20,7 @@ use crate::system::supervision::supervised;
 
 /// Multiples of `scraping.discovery_bytes_max`: for the labels of all jobs' targets, and for all Kubernetes objects.
 const LABELS_FACTOR: usize = 8;
-const OBJECTS_FACTOR: usize = 2;
+const OBJECTS_FACTOR: usize = 3;
 /// Kubernetes lists every port of every pod with all annotations, before relabeling drops most of them.
 const KUBERNETES_FACTOR: usize = 8;
 
@@ -62,7 +62,7 @@ impl DiscoveryManager {
         };
         let id = self.store.lock().add_section(provider.kind(), cluster, known);
         let failures = Failures::new(provider.kind(), Arc::clone(&self.metrics));
-        let results = DiscoveryResults { id, store: Arc::clone(&self.store), budget, failures };
+        let results = Arc::new(DiscoveryResults { id, store: Arc::clone(&self.store), budget, failures });
         let section = Arc::new(Section { provider, results, informers: Arc::clone(&self.informers) });
         let discovery = supervised("service discovery", &section, &CancellationToken::new(), |section, _| Arc::clone(section).run());
         let runtime = RUNTIME.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone());
@@ -72,7 +72,7 @@ impl DiscoveryManager {
 
 struct Section {
     provider: Provider,
-    results: DiscoveryResults,
+    results: Arc<DiscoveryResults>,
     informers: Arc<Informers>,
 }
 

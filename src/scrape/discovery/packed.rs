@@ -36,6 +36,7 @@ impl Block {
         let name = groups.first().map(|group| format!("{:.512}", group.source)).unwrap_or_default();
         let label_bytes = groups.iter().map(TargetGroup::label_bytes).sum();
         let encoded = wire::FoundGroups { groups: groups.into_iter().map(to_wire).collect(), ..Default::default() }.encode_to_vec();
+        // Invariant: compressing into memory fails only for lack of room.
         let frame = zstd::bulk::compress(&encoded, ZSTD_LEVEL).expect("the buffer has room for the worst case");
         Block { frame: Bytes::copy_from_slice(&frame), encoded_bytes: encoded.len() as u64, label_bytes, name }
     }

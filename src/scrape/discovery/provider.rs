@@ -63,7 +63,7 @@ impl Provider {
     }
 
     /// Discovers targets until it is aborted.
-    pub(super) async fn run(&self, informers: &Arc<Informers>, results: &DiscoveryResults) {
+    pub(super) async fn run(&self, informers: &Arc<Informers>, results: &Arc<DiscoveryResults>) {
         let budget = results.budget;
         match self {
             Provider::File(config) => files::follow(config, results).await,

@@ -17,6 +17,8 @@ const COMPRESSED_BYTES_MAX: usize = 192 << 20;
 const BLOCK_OVERHEAD: usize = 256;
 /// A refresh is published when it ends, or once it has replaced this fraction of the store: published groups keep their memory.
 const OUTDATED_SHARE: usize = 256;
+/// Sources are sorted by size in steps of this, and then by name.
+const SIZE_STEP_BYTES: usize = 32 << 10;
 
 pub type SectionId = u64;
 
@@ -125,10 +127,14 @@ impl GroupStore {
         }
     }
 
-    /// Makes the changes to a section visible to [`Self::published`].
+    /// Makes the changes to a section visible to [`Self::published`]. Large sources come last, because a pool without room skips its last
+    /// targets.
     pub fn publish(&mut self, id: SectionId) {
         let Some(section) = self.sections.get_mut(&id) else { return };
-        let groups = PackedGroups(section.blocks.values().map(|(_, block)| Arc::clone(block)).collect());
+        let blocks = Vec::from_iter(section.blocks.iter().map(|((source, _), (_, block))| (source, block)));
+        let mut sources = Vec::from_iter(blocks.chunk_by(|one, other| one.0 == other.0));
+        sources.sort_by_cached_key(|blocks| blocks.iter().map(|(_, block)| block.label_bytes).sum::<usize>() / SIZE_STEP_BYTES);
+        let groups = PackedGroups(sources.into_iter().flatten().map(|(_, block)| Arc::clone(block)).collect());
         section.outdated_bytes = 0;
         if section.published.as_deref() != Some(&groups) {
             section.published = Some(Arc::new(groups));
@@ -176,9 +182,10 @@ impl GroupStore {
 
     fn insert(&mut self, id: SectionId, block_id: BlockId, block: Arc<Block>) {
         let Some(section) = self.sections.get_mut(&id) else { return };
-        let memory = block.frame.len() + block.name.len() + block_id.0.len() + BLOCK_OVERHEAD;
+        let copies =
+            block.frame.len().saturating_mul(section.jobs).max(block.frame.len() + block.name.len() + block_id.0.len() + BLOCK_OVERHEAD);
         let bytes =
-            block.label_bytes.max(memory.saturating_mul(self.bytes_max.div_ceil(COMPRESSED_BYTES_MAX))).saturating_mul(section.jobs);
+            block.label_bytes.saturating_mul(section.jobs).max(copies.saturating_mul(self.bytes_max.div_ceil(COMPRESSED_BYTES_MAX)));
         let owner = section.owner(id, &block_id.0);
         section.blocks.insert(block_id.clone(), (bytes, block));
         self.change_usage(owner, |usage| {
@@ -280,5 +287,16 @@ mod tests {
         set(&mut store, id, "a", &[2]);
         store.publish(id);
         assert!(Arc::ptr_eq(&published, &store.published(id).expect("published")));
+    }
+
+    #[test]
+    fn large_sources_come_last() {
+        let mut store = GroupStore::new(1_000_000, Arc::default());
+        let id = store.add_section("", None, None);
+        [("a", &[30, 30, 30][..]), ("b", &[50]), ("c", &[2]), ("d", &[1])]
+            .into_iter()
+            .for_each(|(source, sizes)| set(&mut store, id, source, sizes));
+        store.publish(id);
+        assert_eq!(names(&store, id), "c2 d1 b50 a30 a30 a30");
     }
 }

@@ -145,6 +145,26 @@ async fn a_namespace_is_built_again_when_an_object_outside_it_changes() {
 }
 
 #[tokio::test]
+async fn a_namespace_that_is_slow_to_build_delays_no_other() {
+    static LIST: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+        let slice = |namespace: &str, name: usize, size: usize| {
+            let (ports, endpoints) = (vec![0; size], [serde_json::json!({"addresses": vec!["1"; size]})]);
+            serde_json::json!({"metadata": {"namespace": namespace, "name": name.to_string()}, "ports": ports, "endpoints": endpoints})
+        };
+        serde_json::json!({"items": Vec::from_iter((0..15).map(|name| slice("a", name, 100)).chain([slice("b", 0, 1)]))}).to_string()
+    });
+    let (address, _) = serve(|line| match () {
+        () if line.contains("watch=1") => Some(HANG),
+        () => Some(if line.contains("/endpointslices") { &LIST } else { r#"{"items": []}"# }),
+    })
+    .await;
+    let provider = Provider::Kubernetes(section(&format!("{{api_server: 'http://{address}', role: endpointslice}}")));
+    let discoverer = DiscoveryManager::new(256 << 20, Arc::default()).begin(provider, None);
+    assert_eq!(sources(&groups_when(&discoverer, |groups| !groups.is_empty()).await), ["endpointslice/b/0"]);
+    groups_when(&discoverer, |groups| groups.len() > 1).await;
+}
+
+#[tokio::test]
 async fn many_tags_or_a_long_name_of_one_consul_service_hide_no_other() {
     static CATALOG: std::sync::LazyLock<String> =
         std::sync::LazyLock::new(|| serde_json::json!({"a".repeat(200_000): [], "good": [], "tagged": vec![""; 300_000]}).to_string());

@@ -2,7 +2,6 @@
 //! a few are parsed. A small answer too can become targets of many megabytes.
 
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
 
 use crate::fairness::{FairSemaphore, Permit};
 use crate::web_client::answer::{ReadFailure, Response, next_piece};
@@ -12,14 +11,19 @@ const SMALL_BYTES: usize = 256 << 10;
 /// Shared fairly among servers, so that one that hangs does not hold up the others.
 static LARGE_ANSWERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
 static PARSERS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(2, usize::MAX));
+static SLOW_BUILDS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(1, usize::MAX));
 
 /// Parses an answer or builds targets, once it is the turn of `source`. Meanwhile another thread runs the other sections. `work` must not
 /// wait for anything, and should return groups only when they are packed.
 pub async fn in_turn<T>(source: &str, work: impl FnOnce() -> T) -> T {
-    let (turn, began) = (PARSERS.acquire(source.to_owned()).await, Instant::now());
-    let result = tokio::task::block_in_place(work);
-    turn.into_iter().for_each(|turn| turn.charge(began.elapsed()));
-    result
+    let _turn = PARSERS.acquire(source.to_owned()).await;
+    tokio::task::block_in_place(work)
+}
+
+/// Like [`in_turn`], for work that may take many seconds. It waits apart from the other.
+pub async fn in_slow_turn<T>(source: &str, work: impl FnOnce() -> T) -> T {
+    let _turn = SLOW_BUILDS.acquire(source.to_owned()).await;
+    tokio::task::block_in_place(work)
 }
 
 /// Reads answers of one server. Keep it until they are parsed, and use no second one meanwhile: it would wait for this one.

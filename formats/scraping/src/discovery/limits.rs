@@ -4,6 +4,7 @@ use model::json::outside_strings;
 use model::labels::LabelSet;
 use serde_json::Value;
 
+use crate::relabel::LABELS_BYTES_MAX;
 use crate::target_group::{LIST_COPIES, TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
@@ -150,6 +151,13 @@ impl DiscoveryBudget {
 
     /// Reserves memory for a group, and returns the group.
     pub fn admit(&mut self, group: TargetGroup) -> Result<TargetGroup, DiscoveryError> {
+        // Every job that is relabelling holds a copy of them.
+        if group.labels.bytes() > LABELS_BYTES_MAX {
+            return Err(DiscoveryError(format!(
+                "the labels of {:.200} have more than {LABELS_BYTES_MAX} bytes; shorten them",
+                group.source
+            )));
+        }
         self.take(group.expanded_bytes()).map(|()| group)
     }
 

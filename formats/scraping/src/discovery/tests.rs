@@ -398,6 +398,12 @@ fn labels_that_outlast_relabelling_are_charged_with_their_copies() {
 }
 
 #[test]
+fn the_common_labels_of_a_group_are_limited() {
+    let body = |bytes| serde_json::json!([{"labels": {"__meta_a": "x".repeat(bytes)}}]).to_string();
+    assert_eq!([1 << 19, 1 << 20].map(|bytes| target_list::read_answer("u", body(bytes).as_bytes(), ample()).is_ok()), [true, false]);
+}
+
+#[test]
 fn the_tree_of_xml_is_charged_before_it_is_built() {
     let fits = |items: usize| DiscoveryBudget::new(1 << 20).check_xml(&"<item>a</item>".repeat(items)).is_ok();
     assert_eq!([1_000, 10_000].map(fits), [true, false]);
