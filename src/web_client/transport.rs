@@ -15,6 +15,9 @@ use super::proxy::Proxies;
 use super::request::Request;
 use super::tls_files::TlsFiles;
 
+/// After a longer path and query a connection is closed, because it would keep a buffer of that size.
+const KEPT_PATH_BYTES_MAX: usize = 8 << 10;
+
 /// The connections of one `http_config`.
 pub struct Transport {
     pub limits: Limits,
@@ -66,7 +69,7 @@ impl Transport {
             let sent = connection.send(&route, request).await;
             if !(is_kept && may_be_repeated(&request.method, &sent)) {
                 let response = sent.map_err(|broken| broken.cause)?;
-                if !connection.has_unsent_body() {
+                if !connection.has_unsent_body() && request.address.path.len() <= KEPT_PATH_BYTES_MAX {
                     self.pool.put(key, connection, self.limits.leaves_file_reserve);
                 }
                 return Ok(response);

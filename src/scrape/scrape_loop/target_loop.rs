@@ -232,12 +232,13 @@ impl TargetLoop {
             true => assignment.target.sample_time_ms(planned_ms, began_ms),
             false => planned_ms,
         };
-        let mut held = self.share.lease();
+        // The request counts until its answer is parsed, because the target may have left its pool by then.
+        let (mut held, request) = (self.share.lease(), self.quota.request(&assignment.target));
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
-            None => match self.quota.request(&assignment.target) {
-                Ok(_request) => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
-                Err(refusal) => Err(ScrapeError::BudgetExceeded(refusal)),
+            None => match &request {
+                Ok(_) => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
+                Err(refusal) => Err(ScrapeError::BudgetExceeded(*refusal)),
             },
         };
         let had_no_response = is_unreachable(&answer);
@@ -245,6 +246,7 @@ impl TargetLoop {
             Ok(parsed) => parsed,
             Err(cause) => return self.recover(assignment, &cause),
         };
+        drop(request);
         let failure = parsed.report.failure.as_ref().map(ToString::to_string);
         metrics.scraped(&parsed.report);
         if let Some(failure) = &failure {
