@@ -51,10 +51,11 @@ async fn refresh(config: &FileSd, results: &DiscoveryResults, known: &mut KnownF
     }
     known.retain(|path, _| there.contains(path));
     let sources = BTreeSet::from_iter(there.iter().map(|path| path.to_string_lossy().into_owned()));
+    results.remove_sources(|source| !sources.contains(source) && !unlisted.contains(&Path::new(source).parent()));
     for (path, found) in block_in_place(|| Vec::from_iter(there.iter().map(|path| (path, std::fs::metadata(path))))) {
         errors.extend(refresh_file(path, found, config.refresh_interval, results, known).await.err());
     }
-    results.finish(errors.is_empty(), |source| !sources.contains(source) && !unlisted.contains(&Path::new(source).parent()));
+    results.finish(errors.is_empty());
     errors
 }
 
@@ -147,6 +148,17 @@ mod tests {
             refreshed(folder.path().join("*.json"), &mut leader).0
         };
         assert_eq!([after("a.json", 80), after("a.json", 200), after("b.json", 70)], [vec![80], vec![80], vec![80, 70]]);
+    }
+
+    #[test]
+    fn a_renamed_file_gets_the_room_that_it_had() {
+        let (folder, mut leader) = (tempfile::tempdir().expect("temporary folder"), section(None));
+        let file = |name: &str| folder.path().join(name);
+        leader.0.store.lock().set_jobs(leader.0.id, 30);
+        std::fs::write(file("a.json"), serde_json::json!([{"targets": ["h".repeat(100_000)]}]).to_string()).expect("write");
+        assert_eq!(refreshed(file("*.json"), &mut leader).0, [1]);
+        std::fs::rename(file("a.json"), file("b.json")).expect("rename");
+        assert_eq!(refreshed(file("*.json"), &mut leader).0, [1]);
     }
 
     #[test]

@@ -132,6 +132,7 @@ impl Section {
         }
         let namespaces = self.informers[&self.role.kind()].values().flat_map(|informer| informer.objects.lock().namespaces());
         let namespaces = BTreeSet::from_iter(namespaces.filter(|namespace| !waiting.contains(&**namespace)));
+        self.results.remove_sources(|namespace| !namespaces.contains(namespace) && !waiting.contains(namespace));
         built.done.retain(|namespace, _| namespaces.contains(namespace));
         for namespace in &namespaces {
             let last = built.done.get(namespace);
@@ -157,7 +158,7 @@ impl Section {
             tokio::task::yield_now().await;
         }
         let is_complete = waiting.is_empty() && built.running.is_empty();
-        self.results.finish(is_complete, |namespace| !namespaces.contains(namespace) && !waiting.contains(namespace));
+        self.results.finish(is_complete);
     }
 
     /// Reads one object at a time, so it neither holds up the informers nor keeps replaced objects alive. Gives up after `cpu_time_max`.

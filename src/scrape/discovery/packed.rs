@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::io::{self, BufReader, Read, Take};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, Bytes};
 use model::labels::LabelSet;
@@ -17,6 +17,8 @@ pub const ZSTD_LEVEL: i32 = 1;
 /// Field numbers of `Group`.
 const LABELS: u64 = 2;
 const TARGETS: u64 = 3;
+/// The first byte of the field `LabelSet.labels`.
+const LABEL_KEY: u8 = 0x0a;
 
 /// Groups of one source that are kept or skipped together.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -103,16 +105,28 @@ impl PackedGroups {
 
     /// Like [`TargetGroup::into_targets`], for all groups.
     pub fn targets(&self) -> impl Iterator<Item = (Arc<LabelSet>, LabelSet)> + Send + use<> {
+        self.encoded_targets().map(EncodedTarget::decode)
+    }
+
+    /// For callers that skip many: decoding takes most of the time.
+    pub fn encoded_targets(&self) -> impl Iterator<Item = EncodedTarget> + Send + use<> {
         // A group's labels are encoded before its targets.
-        let (mut after_group, mut labels, mut common) = (u64::MAX, Vec::new(), None);
+        let (mut after_group, mut labels, mut common) = (u64::MAX, Vec::<u8>::new(), None::<Arc<CommonLabels>>);
         self.read(move |stream| {
             let is_new_group = stream.limit() <= after_group;
             match read_field_head(stream)? {
                 (_, length) if is_new_group => (after_group, labels, common) = (stream.limit().saturating_sub(length), Vec::new(), None),
-                (LABELS, length) => labels.push(read_message(stream, length)?),
+                (LABELS, length) => {
+                    labels.push(LABEL_KEY);
+                    prost::encode_length_delimiter(length as usize, &mut labels)?;
+                    labels.extend_from_slice(&read_bytes(stream, length)?);
+                }
                 (TARGETS, length) => {
-                    let common = common.get_or_insert_with(|| Arc::new(from_wire(std::mem::take(&mut labels))));
-                    return Ok(Some((Arc::clone(common), from_wire(read_message::<wire::LabelSet>(stream, length)?.labels))));
+                    let new = || Arc::new(CommonLabels { encoded: std::mem::take(&mut labels), decoded: OnceLock::new() });
+                    return Ok(Some(EncodedTarget {
+                        common: Arc::clone(common.get_or_insert_with(new)),
+                        own: read_bytes(stream, length)?,
+                    }));
                 }
                 (_, length) => drop(read_bytes(stream, length)?),
             }
@@ -126,6 +140,25 @@ impl PackedGroups {
         let frames = Frames(self.0.iter().map(|block| block.frame.clone()).collect());
         let mut stream = zstd::Decoder::new(frames).map(|decoder| BufReader::new(decoder).take(self.encoded_bytes())).map_err(log).ok();
         std::iter::from_fn(move || step(stream.as_mut().filter(|stream| stream.limit() > 0)?).map_err(log).ok()).flatten()
+    }
+}
+
+/// The labels of a target's group and its own, each as a protobuf `LabelSet`.
+pub struct EncodedTarget {
+    common: Arc<CommonLabels>,
+    own: Vec<u8>,
+}
+
+struct CommonLabels {
+    encoded: Vec<u8>,
+    decoded: OnceLock<Arc<LabelSet>>,
+}
+
+impl EncodedTarget {
+    /// Labels that cannot be decoded are empty. Without an address, the target is then reported as invalid.
+    pub fn decode(self) -> (Arc<LabelSet>, LabelSet) {
+        let decode = |encoded: &[u8]| from_wire(wire::LabelSet::decode(encoded).unwrap_or_default().labels);
+        (Arc::clone(self.common.decoded.get_or_init(|| Arc::new(decode(&self.common.encoded)))), decode(&self.own))
     }
 }
 

@@ -104,10 +104,14 @@ impl DiscoveryResults {
         answer.map(|blocks| self.set(source, blocks)).map_err(|error| self.failures.failed(&error)).is_ok()
     }
 
-    /// Ends a refresh: drops the sources that are gone, and publishes. It `is_complete` if all sources have answered.
-    pub fn finish(&self, is_complete: bool, is_gone: impl Fn(&str) -> bool) {
+    /// Call at the start of a refresh, so that new sources get the room of those that are gone.
+    pub fn remove_sources(&self, is_gone: impl Fn(&str) -> bool) {
+        self.store.lock().remove_sources(self.id, is_gone);
+    }
+
+    /// Ends a refresh, and publishes it. It `is_complete` if all sources have answered.
+    pub fn finish(&self, is_complete: bool) {
         let mut store = self.store.lock();
-        store.remove_sources(self.id, is_gone);
         if is_complete || !store.is_empty(self.id) || store.published(self.id).is_some() {
             store.publish(self.id);
         }
@@ -116,7 +120,7 @@ impl DiscoveryResults {
     /// The refresh of a section with a single source. Returns whether it has answered.
     pub async fn ask(&self, asking: impl Future<Output = Result<Vec<Block>, String>>) -> bool {
         let is_complete = self.set_or_report("", in_time(asking).await);
-        self.finish(is_complete, |_| false);
+        self.finish(is_complete);
         is_complete
     }
 
@@ -125,13 +129,14 @@ impl DiscoveryResults {
     where
         F: Future<Output = Result<Vec<Block>, String>>,
     {
+        self.remove_sources(|source| !sources.contains(source));
         let refresh = |source: String| {
             let answer = in_time(ask(source.clone()));
             async move { self.set_or_report(&source, answer.await.map_err(|error| format!("{source:.512}: {error}"))) }
         };
-        let answered: Vec<bool> = futures::stream::iter(sources.clone()).map(refresh).buffer_unordered(AT_ONCE).collect().await;
+        let answered: Vec<bool> = futures::stream::iter(sources).map(refresh).buffer_unordered(AT_ONCE).collect().await;
         let is_complete = !answered.contains(&false);
-        self.finish(is_complete, |source| !sources.contains(source));
+        self.finish(is_complete);
         is_complete
     }
 }

@@ -271,9 +271,11 @@ impl Pool {
 
     /// It keeps only the compressed groups alive.
     fn labels_at(&self, indexes: Vec<usize>) -> impl Iterator<Item = LabelSet> + use<> {
-        let (job, mut all) = (Arc::clone(&self.job), discovered(Arc::clone(&self.job), self.found.clone()).enumerate());
+        let configured = Arc::new(PackedGroups::from_iter(self.job.config.service_discovery.static_configs.iter().cloned()));
+        let sections = std::iter::once(configured).chain(self.found.clone().into_iter().map(|(_, groups)| groups));
+        let (job, mut all) = (Arc::clone(&self.job), sections.flat_map(|groups| groups.encoded_targets()).enumerate());
         indexes.into_iter().map_while(move |wanted| {
-            let (_, (group, own)) = all.find(|(index, _)| *index == wanted)?;
+            let (group, own) = all.find(|(index, _)| *index == wanted)?.1.decode();
             Some(discovered_labels(&job.config, &group, &own))
         })
     }
@@ -292,7 +294,7 @@ mod tests {
 
     use super::*;
 
-    /// With memory for about 800 targets.
+    /// With memory for about 1000 targets.
     fn new_updates() -> PoolUpdates {
         let budget = || crate::fairness::FairBudget::new(8 << 20, "test");
         PoolUpdates::new(Arc::new(Quotas::new(budget(), budget(), budget(), budget())), Arc::default())
@@ -367,7 +369,7 @@ mod tests {
         for found in &lists {
             updates.update(&jobs, found, Duration::from_secs(600)).await;
             let count = |host| updates.pools.values().flat_map(|pool| &pool.active).filter(|target| target.url.contains(host)).count();
-            assert!((540..700).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
+            assert!((640..770).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
             assert!(updates.pools.values().all(|pool| pool.discovered_count() == 520));
             assert_eq!(updates.pools["c"].dropped().nth(501).expect("dropped").get("__address__"), "light:1");
         }
