@@ -17,7 +17,7 @@ const LABEL_COPIES: usize = 4;
 /// Memory of a target apart from its discovered labels: the job's labels, its URL, its entries in lists, and its scrape loop. One node may
 /// own all targets.
 pub const TARGET_BYTES: usize = 8 << 10;
-/// A discovered label is copied when its group is encoded, and into the old and the new pool while a list changes.
+/// A discovered label is in its group, in the encoded group, in the buffer for compressing that, and in the target that is relabelled.
 pub(crate) const LIST_COPIES: usize = 4;
 
 /// Targets with common labels. An update replaces the group of the same source; a group without targets
