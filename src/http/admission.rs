@@ -44,8 +44,6 @@ const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// A query whose parameters are longer than this gets no attempt.
 const ATTEMPT_BYTES_MAX: usize = 32 << 10;
-/// One call of these PromQL functions can take seconds.
-const UNINTERRUPTIBLE: [&str; 2] = ["label_replace", "sort_by_label"];
 /// The attempt is cancelled after this time. The query then waits for its turn and starts again.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 /// The same for a client without a slot, if the query must ask other nodes: it has to wait for an attempt there too.
@@ -103,7 +101,7 @@ impl Lane {
 pub struct Lanes {
     query: Admission,
     query_attempt: Admission,
-    /// For queries that may be slow to parse, or call [`UNINTERRUPTIBLE`] functions. Neither can be cancelled.
+    /// For queries that may be slow to parse, which cannot be cancelled.
     parsing_attempt: Admission,
     bulk_read: Admission,
     federation: Admission,
@@ -190,12 +188,11 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let body = Received::read(body, lane.body_bytes_max(), app.settings.web.read_timeout, held).await?;
     let may_attempt = matches!(lane, Lane::Query | Lane::Metadata) && parameter_bytes(&parts, &body) <= ATTEMPT_BYTES_MAX;
     let is_quick = may_attempt && read_if_quick(app, &mut parts, &body)?;
-    let is_cancellable = is_quick && !has_uninterruptible_call(&parts);
     let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_inline: is_quick && lane == Lane::Query };
     let mut turn = pin!(admission.enter_evicting(&delivery.client, || app.read_budget.give_up_stalled_writer(admission.name())));
     let attempt = async {
         tokio::time::sleep(ATTEMPT_AFTER).await;
-        if is_cancellable { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt }.enter(&delivery.client).await
+        if is_quick { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt }.enter(&delivery.client).await
     };
     let mut attempt = tokio::select! {
         biased;
@@ -251,11 +248,6 @@ fn read_if_quick(app: &App, parts: &mut Parts, body: &Received) -> Result<bool, 
 
 fn parameter_bytes(parts: &Parts, body: &Received) -> usize {
     body.bytes().len() + parts.uri.query().map_or(0, str::len)
-}
-
-fn has_uninterruptible_call(parts: &Parts) -> bool {
-    let mut params = parts.extensions.get::<Params>().into_iter().flat_map(Params::iter);
-    params.any(|(_, value)| UNINTERRUPTIBLE.into_iter().any(|function| value.contains(function)))
 }
 
 fn has_new_pattern(app: &App, parts: &Parts) -> bool {

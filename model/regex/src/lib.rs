@@ -9,6 +9,7 @@ mod class;
 mod syntax;
 mod template;
 mod lazy_dfa;
+mod captures;
 mod search;
 
 use std::convert::Infallible;
@@ -17,8 +18,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use regex_automata::dfa::{StartKind, dense};
-use regex_automata::meta;
-use regex_automata::nfa::thompson::{self, WhichCaptures};
+use regex_automata::nfa::thompson::backtrack::BoundedBacktracker;
+use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
+use regex_automata::util::captures::Captures;
+use regex_automata::{PatternID, meta};
 use regex_syntax::hir::{Hir, Look};
 
 use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
@@ -43,6 +46,13 @@ const DFA_BYTES_MAX: usize = 2 << 20;
 /// bounds the time to build one.
 const ONE_PASS_SIZE_MAX: usize = 1 << 10;
 
+/// The work of finding groups is the length of the value times [`search_bytes`]; a unit takes a nanosecond at worst. Up to this much, a
+/// small pattern backtracks, which takes up to two bytes a unit.
+const BACKTRACK_WORK_MAX: usize = 4 << 20;
+const BACKTRACK_COMPILED_BYTES_MAX: usize = 64 << 10;
+/// With more work than this, a search can be stopped.
+const UNCHECKED_WORK_MAX: usize = 32 << 20;
+
 /// A regular expression that matches a whole value or nothing; the dot matches newlines too, as in Prometheus 3.
 #[derive(Clone)]
 pub struct AnchoredRegex {
@@ -50,6 +60,10 @@ pub struct AnchoredRegex {
     compiled: meta::Regex,
     /// Built for the first match that may be slow.
     interruptible: OnceLock<Option<Arc<InterruptibleSearch>>>,
+    /// Built for the first search for groups that may be slow.
+    nfa: OnceLock<Option<NFA>>,
+    /// Built for the first search for groups in a short value.
+    backtracker: OnceLock<Option<Arc<BoundedBacktracker>>>,
     compiled_bytes: usize,
     parse_steps: usize,
     /// The names of groups with their numbers, from the left. Several groups may share a name.
@@ -84,6 +98,8 @@ impl AnchoredRegex {
             parse_steps: parsed.steps,
             compiled,
             interruptible: OnceLock::new(),
+            nfa: OnceLock::new(),
+            backtracker: OnceLock::new(),
             names: parsed.names.into(),
         })
     }
@@ -171,8 +187,7 @@ impl AnchoredRegex {
 
     /// Like [`Self::is_match`]. A match that may be slow calls `check` every few milliseconds at least, and ends with its error.
     pub fn try_match<E>(&self, value: &str, check: impl Fn() -> Result<(), E>) -> Result<bool, E> {
-        const UNCHECKED_TIME_MAX: Duration = Duration::from_millis(50);
-        let search = (self.match_time_max(value) > UNCHECKED_TIME_MAX).then(|| self.interruptible()).flatten();
+        let search = (value.len().saturating_mul(self.compiled_bytes) > UNCHECKED_WORK_MAX).then(|| self.interruptible()).flatten();
         search.and_then(|search| search.is_match(value, check)).unwrap_or_else(|| Ok(self.is_match(value)))
     }
 
@@ -193,9 +208,55 @@ impl AnchoredRegex {
 
     /// Like [`Self::replace`], but calls `reserve` with the result's length in bytes before allocating it, and passes on its error.
     pub fn try_replace<E>(&self, value: &str, template: &str, reserve: impl FnOnce(usize) -> Result<(), E>) -> Result<Option<String>, E> {
-        let mut groups = self.compiled.create_captures();
-        self.compiled.captures(value, &mut groups);
+        self.replace_interruptibly(value, template, || Ok(()), reserve)
+    }
+
+    /// Like [`Self::try_replace`], and calls `check` as [`Self::try_match`] does.
+    pub fn replace_interruptibly<E>(
+        &self,
+        value: &str,
+        template: &str,
+        check: impl Fn() -> Result<(), E>,
+        reserve: impl FnOnce(usize) -> Result<(), E>,
+    ) -> Result<Option<String>, E> {
+        let groups = self.groups(value, check)?;
         groups.is_match().then(|| template::expand(template, value, &groups, &self.names, reserve)).transpose()
+    }
+
+    fn groups<E>(&self, value: &str, check: impl Fn() -> Result<(), E>) -> Result<Captures, E> {
+        let mut groups = self.compiled.create_captures();
+        let work = value.len().saturating_mul(search_bytes(&self.compiled));
+        // Matching without groups is much faster, so it comes first.
+        let is_match = if work > UNCHECKED_WORK_MAX
+            && let Some(nfa) = self.nfa.get_or_init(|| self.build_nfa())
+        {
+            Some(self.try_match(value, &check)? && captures::search_interruptibly(nfa, value, groups.slots_mut(), check)?)
+        } else if work <= BACKTRACK_WORK_MAX
+            && let Some(backtracker) = self.backtracker()
+        {
+            if self.is_match(value) { captures::backtrack(backtracker, value, groups.slots_mut()) } else { Some(false) }
+        } else {
+            None
+        };
+        match is_match {
+            Some(is_match) => groups.set_pattern(is_match.then_some(PatternID::ZERO)),
+            None => self.compiled.captures(value, &mut groups),
+        }
+        Ok(groups)
+    }
+
+    fn backtracker(&self) -> Option<&BoundedBacktracker> {
+        let build = || {
+            let is_small = self.compiled.get_config().get_onepass() && self.compiled_bytes <= BACKTRACK_COMPILED_BYTES_MAX;
+            (is_small && self.compiled.captures_len() > 1).then(|| captures::backtracker(self.build_nfa()?).map(Arc::new))?
+        };
+        self.backtracker.get_or_init(build).as_deref()
+    }
+
+    /// The library does not show the one that it has built.
+    fn build_nfa(&self) -> Option<NFA> {
+        let config = thompson::Config::new().which_captures(self.compiled.get_config().get_which_captures());
+        thompson::Compiler::new().configure(config).build_from_hir(&anchored(self.tree()?)).ok()
     }
 }
 
@@ -492,5 +553,35 @@ mod tests {
         for pattern in ["[ab]*a[ab]{12}", ".{500}"] {
             assert!(!is_small(pattern), "{pattern}");
         }
+    }
+
+    #[test]
+    fn all_searches_find_the_groups_that_the_library_finds() {
+        let parts = ["", "(a)", "(é)?", "(.*)", "(a*?)", "(a|aé)+", r"\b", "((?m:$))", "(|a)*", "((a)|(.)|)+", "(a){0}", "|"];
+        let values = ["", "a", "é", "aé", "a\n", "\na", "aaéaaé", "aaaa", "-aa"];
+        for pattern in parts.into_iter().flat_map(|a| parts.into_iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))) {
+            let regex = AnchoredRegex::new(&pattern).unwrap();
+            let (nfa, go_on) = (regex.build_nfa().unwrap(), || Ok::<_, ()>(()));
+            for value in values {
+                let (mut expected, mut slow) = (regex.compiled.create_captures(), regex.compiled.create_captures());
+                regex.compiled.captures(value, &mut expected);
+                let is_match = captures::search_interruptibly(&nfa, value, slow.slots_mut(), go_on).unwrap();
+                slow.set_pattern(is_match.then_some(PatternID::ZERO));
+                for found in [slow, regex.groups(value, go_on).unwrap()] {
+                    assert_eq!(Vec::from_iter(found.iter()), Vec::from_iter(expected.iter()), "{pattern} on {value:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_slow_search_for_groups_can_be_stopped_midway() {
+        let (regex, value) = (AnchoredRegex::new("(.*):(.*)").unwrap(), format!("{}:80", "h".repeat(100_000)));
+        let replace = |checks_max: usize| {
+            let checks = std::cell::Cell::new(0);
+            let check = || if checks.replace(checks.get() + 1) < checks_max { Ok(()) } else { Err("stop") };
+            regex.replace_interruptibly(&value, "$2", check, |_| Ok(()))
+        };
+        assert_eq!([50_000, usize::MAX].map(replace), [Err("stop"), Ok(Some("80".to_owned()))]);
     }
 }

@@ -1,6 +1,8 @@
 //! Converts columns to the values of a query result.
 
+use super::budget::Budget;
 use super::column::{Column, is_absent};
+use super::error::QueryError;
 use super::grid::Grid;
 use crate::value::{Sample, Series};
 
@@ -14,10 +16,10 @@ pub fn samples(columns: Vec<Column>, time_ms: i64) -> Vec<Sample> {
 }
 
 /// A matrix, sorted by labels.
-pub fn matrix(columns: Vec<Column>, grid: &Grid) -> Vec<Series> {
+pub fn matrix(columns: Vec<Column>, grid: &Grid, budget: &Budget) -> Result<Vec<Series>, QueryError> {
     let mut matrix: Vec<Series> = columns.into_iter().map(|column| series_of_column(column, grid)).collect();
-    matrix.sort_by(|left, right| left.labels.cmp(&right.labels));
-    matrix
+    budget.sort(&mut matrix, |left, right| Ok(left.labels.cmp(&right.labels)))?;
+    Ok(matrix)
 }
 
 /// The values of one series with their times.

@@ -5,9 +5,11 @@
 //! The measure is too low by what a query has received from other nodes: it frees those frames, but other threads allocated them.
 
 use std::cell::Cell;
+use std::cmp;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use model::heap;
 use model::histogram::{BUCKETS_MAX, FloatHistogram};
@@ -182,12 +184,16 @@ impl Budget {
         Ok(())
     }
 
-    /// Like [`Self::check`], before work that may take `time` and cannot be interrupted.
-    pub fn check_time_for(&self, time: Duration) -> Result<(), QueryError> {
-        match self.deadline.is_some_and(|deadline| Instant::now() + time >= deadline) {
-            true => Err(QueryError::Timeout(EVALUATION)),
-            false => self.check(),
-        }
+    /// A stable sort that ends when the query does, or at the first error of `compare`. The order of `items` is then unspecified.
+    pub fn sort<T>(&self, items: &mut [T], mut compare: impl FnMut(&T, &T) -> Result<cmp::Ordering, QueryError>) -> Result<(), QueryError> {
+        const SAMPLES_PER_COMPARISON: usize = 100;
+        let mut ticker = self.ticker();
+        // Unwinding is the only way out of the standard library's sorts. `resume_unwind` does not run the panic hook.
+        let compare = |left: &T, right: &T| {
+            ticker.tick(SAMPLES_PER_COMPARISON).and_then(|()| compare(left, right)).unwrap_or_else(|error| resume_unwind(Box::new(error)))
+        };
+        let sorted = catch_unwind(AssertUnwindSafe(|| items.sort_by(compare)));
+        sorted.map_err(|cause| *cause.downcast::<QueryError>().unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     /// Like [`Ticker::tick`], for work that adds up across operators and series.
@@ -370,5 +376,19 @@ mod tests {
     fn small_pieces_of_work_add_up_to_a_check() {
         let budget = Budget { cancel: Some(Arc::new(AtomicBool::new(true))), ..Budget::new(&EngineOptions::default()) };
         assert_eq!((1..=20).find(|_| budget.check_work(SAMPLES_BETWEEN_CHECKS / 10).is_err()), Some(10));
+    }
+
+    #[test]
+    fn a_sort_ends_soon_after_its_query_is_canceled() {
+        let cancel = Arc::new(AtomicBool::new(false));
+        let budget = Budget { cancel: Some(Arc::clone(&cancel)), ..Budget::new(&EngineOptions::default()) };
+        let (mut items, mut comparisons) = (Vec::from_iter((0..10_000).map(|number| number.to_string())), 0);
+        let sorted = budget.sort(&mut items, |left, right| {
+            comparisons += 1;
+            cancel.store(comparisons >= 1000, Ordering::Relaxed);
+            Ok(left.cmp(right))
+        });
+        assert_eq!(sorted, Err(QueryError::Canceled(EVALUATION)));
+        assert!(comparisons <= 1100, "{comparisons}");
     }
 }

@@ -91,7 +91,7 @@ impl Engine {
                 }
                 (ValueType::Matrix, Node::Range(source)) => {
                     let mut series = evaluator.range_vector(source, time_ms, notes)?;
-                    series.sort_by(|left, right| left.labels.cmp(&right.labels));
+                    evaluator.budget.sort(&mut series, |left, right| Ok(left.labels.cmp(&right.labels)))?;
                     Value::Matrix(series)
                 }
                 (_, node) => {
@@ -126,13 +126,13 @@ impl Engine {
         self.run(source, (&node, times), &grid, options, start, |evaluator, notes| {
             if value_type == ValueType::Scalar {
                 let floats = evaluator.scalar(&node, &grid, notes)?;
-                let matrix = answer::matrix(vec![Column { floats, ..Column::default() }], &grid);
+                let matrix = answer::matrix(vec![Column { floats, ..Column::default() }], &grid, evaluator.budget)?;
                 return Ok((Value::Matrix(matrix), Duration::ZERO));
             }
             let vector = evaluator.vector(&node, &grid, notes)?;
             let columns = evaluator.remove_names(vector.columns)?;
             let start = Instant::now();
-            Ok((Value::Matrix(answer::matrix(columns, &grid)), start.elapsed()))
+            Ok((Value::Matrix(answer::matrix(columns, &grid, evaluator.budget)?), start.elapsed()))
         })
     }
 

@@ -198,3 +198,19 @@ fn info_begins_no_match_that_may_outlast_the_query() {
     let engine = Engine::new(EngineOptions { timeout: std::time::Duration::from_secs(3), ..EngineOptions::default() });
     assert!(matches!(engine.instant(&source(), &expr, 0, &QueryOptions::default()), Err(QueryError::Timeout(_))));
 }
+
+#[test]
+fn functions_of_long_labels_check_the_deadline_within_one_call() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let (mut source, long) = (MemorySource::new(), "1a".repeat(10_000));
+    (0..100).for_each(|number| source.push(&Labels::from_pairs([("__name__", "m"), ("long", &long), ("n", &number.to_string())]), 0, 1.0));
+    let checkpoint: fn(std::time::Instant) = |_| _ = CHECKS.fetch_add(1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    let checks = |query: &str| {
+        let parsed = parse(query, ParserOptions { experimental_functions: true, ..ParserOptions::default() }).unwrap();
+        Engine::default().instant(&source, &parsed, 0, &options).expect(query);
+        CHECKS.swap(0, Ordering::Relaxed)
+    };
+    assert!(checks(r#"sort_by_label(m, "long")"#) >= checks("sort(m)") + 90);
+    assert!(checks(r#"label_replace(m{n="1"}, "x", "$2", "long", "(.*)1(.*)")"#) >= 1000);
+}

@@ -32,7 +32,7 @@ impl<'a> Evaluator<'a> {
             (Function::LabelReplace, [vector, target, replacement, source, pattern]) => {
                 let (target, replacement, source) = (text(target)?, text(replacement)?, text(source)?);
                 let change = LabelReplacement::new(target, replacement, source, text(pattern)?)?;
-                self.change_labels(&vector.node, grid, notes, |column, charge| change.apply(column, charge))
+                self.change_labels(&vector.node, grid, notes, |column, charge| change.apply(column, charge, self.budget))
             }
             (Function::LabelJoin, [vector, target, separator, sources @ ..]) => {
                 let sources = sources.iter().map(text).collect::<Result<Vec<_>, _>>()?;
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
                 columns.retain(Column::has_floats);
             }
         } else if by_value {
-            sort_by_value(call.function, &mut columns);
+            sort_by_value(call.function, &mut columns, self.budget)?;
         } else {
             let labels: Vec<&Text> = labels.iter().map(text).collect::<Result<_, _>>()?;
             sort_by_label(call.function, &mut columns, &labels, self.budget)?;

@@ -45,7 +45,7 @@ impl InfoQuery {
         let name = labels.metric_name();
         for matcher in &self.name_matchers {
             // `label_join` can make a name of megabytes.
-            budget.check_time_for(matcher.regex().map(|regex| regex.match_time_max(name)).unwrap_or_default())?;
+            budget.check()?;
             let accepts = matcher.regex().map_or_else(|| Ok(matcher.accepts(name)), |regex| regex.try_match(name, || budget.check()))?;
             if accepts != matcher.op.is_equal() {
                 return Ok(false);

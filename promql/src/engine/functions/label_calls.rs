@@ -5,13 +5,11 @@ use std::sync::Arc;
 use go_regex::AnchoredRegex;
 use model::labels::METRIC_NAME;
 
-use super::super::budget::Charge;
+use super::super::budget::{Budget, Charge};
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::plan::Text;
 
-/// Limit on the length of a value times the size of the pattern. A single match cannot be canceled, and this limits it to seconds.
-const MATCH_WORK_MAX: usize = 1 << 32;
 /// Limit on a new label, which errors and annotations may quote. It is as long as a query can be.
 const LABEL_BYTES_MAX: usize = 1 << 20;
 
@@ -37,13 +35,9 @@ impl LabelReplacement {
     }
 
     /// The new label is charged before it is made.
-    pub fn apply(&self, column: &mut Column, charge: &mut Charge) -> Result<(), QueryError> {
-        let source = column.labels.get(&self.source);
-        if source.len().saturating_mul(self.pattern.memory_bytes()) > MATCH_WORK_MAX {
-            let text = format!("a label of {} bytes is too long for the regular expression in label_replace(); shorten it", source.len());
-            return Err(QueryError::execution(text));
-        }
-        if let Some(value) = self.pattern.try_replace(source, &self.replacement, |bytes| reserve(charge, self.target.len() + bytes))? {
+    pub fn apply(&self, column: &mut Column, charge: &mut Charge, budget: &Budget) -> Result<(), QueryError> {
+        let (source, reserve) = (column.labels.get(&self.source), |bytes| reserve(charge, self.target.len() + bytes));
+        if let Some(value) = self.pattern.replace_interruptibly(source, &self.replacement, || budget.check_time(), reserve)? {
             set(column, &self.target, value);
         }
         Ok(())
