@@ -14,7 +14,7 @@ use std::time::Instant;
 use model::heap;
 use model::histogram::{BUCKETS_MAX, FloatHistogram};
 
-use super::column::{Column, SAMPLE_BYTES};
+use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
 use super::options::{EngineOptions, QueryOptions};
 
@@ -87,6 +87,18 @@ impl Ticker<'_> {
         }
         self.samples = 0;
         self.budget.check()
+    }
+
+    /// Replaces the value of each step that has one. A subquery can have millions of steps, and `%` or `tan` can take 200 ns.
+    #[inline]
+    pub fn map_floats(&mut self, floats: &mut [f64], change: impl Fn(usize, f64) -> f64) -> Result<(), QueryError> {
+        for (number, chunk) in floats.chunks_mut(SAMPLES_BETWEEN_CHECKS).enumerate() {
+            self.tick(chunk.len())?;
+            for (at, value) in chunk.iter_mut().enumerate().filter(|(_, value)| !is_absent(**value)) {
+                *value = change(number * SAMPLES_BETWEEN_CHECKS + at, *value);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -119,14 +119,6 @@ impl Column {
         !self.has_floats() && !self.has_histograms()
     }
 
-    /// Replaces every float; steps without one stay so. Histograms are dropped.
-    pub fn map_floats(&mut self, change: impl Fn(f64) -> f64) {
-        self.histograms.clear();
-        for value in self.floats.iter_mut().filter(|value| !is_absent(**value)) {
-            *value = change(*value);
-        }
-    }
-
     /// Its approximate memory. A histogram that repeats over several steps counts once.
     pub fn bytes(&self) -> usize {
         let mut histograms = 0;

@@ -214,3 +214,17 @@ fn functions_of_long_labels_check_the_deadline_within_one_call() {
     assert!(checks(r#"sort_by_label(m, "long")"#) >= checks("sort(m)") + 90);
     assert!(checks(r#"label_replace(m{n="1"}, "x", "$2", "long", "(.*)1(.*)")"#) >= 1000);
 }
+
+#[test]
+fn an_operation_on_one_long_series_checks_the_deadline_midway() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let checkpoint: fn(std::time::Instant) = |_| _ = CHECKS.fetch_add(1, Ordering::Relaxed);
+    let options = QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() };
+    let checks = |query: &str| {
+        Engine::default().range(&MemorySource::new(), &parse(query, ParserOptions::default()).unwrap(), 0, 500_000, 1, &options).unwrap();
+        CHECKS.swap(0, Ordering::Relaxed)
+    };
+    for query in ["time() % 7", "vector(time()) % 7", "vector(time()) % vector(7)", "tan(vector(time()))", "year(vector(time()))"] {
+        assert!(checks(query) >= 50, "{query}");
+    }
+}

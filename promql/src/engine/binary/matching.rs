@@ -147,11 +147,11 @@ impl SeriesPairs<'_> {
         let (left, right) = if swapped { (one, many) } else { (many, one) };
         let mut column = Column { drop_name: operation.return_bool, ..Column::empty(Labels::empty(), self.grid.steps) };
         if left.histograms.is_empty() && right.histograms.is_empty() && changes_meaning(operation.op) {
-            for ((result, &left), &right) in column.floats.iter_mut().zip(&left.floats).zip(&right.floats) {
-                if !is_absent(left) && !is_absent(right) {
-                    *result = arithmetic(operation.op, left, right).unwrap_or(ABSENT);
-                }
-            }
+            column.floats.clone_from(&left.floats);
+            self.charge.ticker().map_floats(&mut column.floats, |step, left| {
+                let right = right.floats.get(step).filter(|right| !is_absent(**right));
+                right.and_then(|right| arithmetic(operation.op, left, *right)).unwrap_or(ABSENT)
+            })?;
         } else {
             let mut ticker = self.charge.ticker();
             for step in (0..self.grid.steps).filter(|step| left.is_present(*step) && right.is_present(*step)) {

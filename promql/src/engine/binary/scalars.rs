@@ -3,7 +3,7 @@
 use model::sample::SampleValue;
 
 use super::super::budget::Ticker;
-use super::super::column::{ABSENT, Column, is_absent};
+use super::super::column::{ABSENT, Column};
 use super::super::error::QueryError;
 use super::super::notes::Notes;
 use super::super::plan::{ScalarSide, VectorScalar};
@@ -17,8 +17,15 @@ pub fn apply(
     mut ticker: Ticker,
     notes: &mut Notes,
 ) -> Result<(), QueryError> {
-    if !column.has_histograms() && !operation.return_bool && apply_arithmetic(operation, column, scalars) {
-        return Ok(());
+    if !column.has_histograms() && !operation.return_bool && arithmetic(operation.op, 1.0, 1.0).is_some() {
+        column.histograms.clear();
+        return ticker.map_floats(&mut column.floats, |step, value| {
+            let (left, right) = match operation.side {
+                ScalarSide::Left => (scalars[step], value),
+                ScalarSide::Right => (value, scalars[step]),
+            };
+            arithmetic(operation.op, left, right).unwrap_or(ABSENT)
+        });
     }
     let element = Operation { op: operation.op, position: operation.position };
     for (step, scalar) in scalars.iter().enumerate() {
@@ -40,20 +47,4 @@ pub fn apply(
         column.set(step, result);
     }
     Ok(())
-}
-
-/// The fast path for float arithmetic. Returns false for other operators.
-fn apply_arithmetic(operation: &VectorScalar, column: &mut Column, scalars: &[f64]) -> bool {
-    if arithmetic(operation.op, 1.0, 1.0).is_none() {
-        return false;
-    }
-    column.histograms.clear();
-    for (value, scalar) in column.floats.iter_mut().zip(scalars).filter(|(value, _)| !is_absent(**value)) {
-        let (left, right) = match operation.side {
-            ScalarSide::Left => (*scalar, *value),
-            ScalarSide::Right => (*value, *scalar),
-        };
-        *value = arithmetic(operation.op, left, right).unwrap_or(ABSENT);
-    }
-    true
 }

@@ -28,7 +28,7 @@ impl Evaluator<'_> {
                 let mut values = self.scalar(left, grid, notes)?;
                 let _held = self.budget.hold_numbers(grid.steps, 1)?;
                 let right = self.scalar(right, grid, notes)?;
-                values.iter_mut().zip(right).for_each(|(left, right)| *left = of_scalars(*op, *left, right));
+                self.budget.ticker().map_floats(&mut values, |step, left| of_scalars(*op, left, right[step]))?;
                 Ok(values)
             }
             Node::StepInvariant(inner) => {

@@ -107,7 +107,7 @@ impl Evaluator<'_> {
                 let scalars = call.args[1..].iter().map(|arg| self.scalar(&arg.node, grid, notes)).collect::<Result<Vec<_>, _>>()?;
                 let apply = |state: &mut S, column: &mut Column, notes: &mut Notes| {
                     self.budget.check_column(column)?;
-                    elementwise::apply(call.function, column, &scalars);
+                    elementwise::apply(call.function, column, &scalars, self.budget.ticker())?;
                     if column.is_empty() {
                         return Ok(());
                     }

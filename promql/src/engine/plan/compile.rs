@@ -309,7 +309,8 @@ impl Compiler {
             Expr::Call(call) if call.function == Function::Info => {
                 call.args.iter().take(1).try_for_each(|vector| self.selector_times(vector, outer, times))?;
             }
-            _ if expr.value_type() == ValueType::Scalar => {}
+            // Other scalars have selectors only within such calls, and finding their type would walk the tree again.
+            Expr::Call(_) if expr.value_type() == ValueType::Scalar => {}
             _ => expr.children().into_iter().try_for_each(|child| self.selector_times(child, outer, times))?,
         }
         Ok(())

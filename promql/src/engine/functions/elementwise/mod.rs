@@ -5,7 +5,9 @@ mod civil_time;
 use model::histogram::FloatHistogram;
 use model::labels::Labels;
 
-use super::super::column::{ABSENT, Column, is_absent};
+use super::super::budget::Ticker;
+use super::super::column::{ABSENT, Column};
+use super::super::error::QueryError;
 use super::super::grid::Grid;
 use super::super::plan::{max_of, min_of};
 use crate::function_signatures::Function;
@@ -20,26 +22,26 @@ pub fn is_elementwise(function: Function) -> bool {
 }
 
 /// Applies a function to all values of a series. `scalars` are the other arguments, one value per step each.
-pub fn apply(function: Function, column: &mut Column, scalars: &[Vec<f64>]) {
-    if let Some(math) = math(function) {
-        return column.map_floats(math);
-    }
+pub fn apply(function: Function, column: &mut Column, scalars: &[Vec<f64>], mut ticker: Ticker) -> Result<(), QueryError> {
     if let Some(of_histogram) = of_histogram(function) {
-        return apply_to_histograms(column, of_histogram);
-    }
-    if part_of(function, 0).is_some() {
-        return column.map_floats(|value| part_of(function, value as i64).unwrap_or(f64::NAN));
+        return apply_to_histograms(column, of_histogram, ticker);
     }
     column.histograms.clear();
-    for (step, value) in column.floats.iter_mut().enumerate().filter(|(_, value)| !is_absent(**value)) {
-        let scalar = |position: usize| scalars.get(position).map(|scalar| scalar[step]);
-        *value = match function {
-            Function::Round => round(*value, scalar(0).unwrap_or(1.0)),
-            Function::ClampMin => clamp(*value, scalar(0).unwrap_or(f64::NAN), f64::INFINITY),
-            Function::ClampMax => clamp(*value, f64::NEG_INFINITY, scalar(0).unwrap_or(f64::NAN)),
-            _ => clamp(*value, scalar(0).unwrap_or(f64::NAN), scalar(1).unwrap_or(f64::NAN)),
-        };
+    if let Some(math) = math(function) {
+        return ticker.map_floats(&mut column.floats, |_, value| math(value));
     }
+    if part_of(function, 0).is_some() {
+        return ticker.map_floats(&mut column.floats, |_, value| part_of(function, value as i64).unwrap_or(f64::NAN));
+    }
+    ticker.map_floats(&mut column.floats, |step, value| {
+        let scalar = |position: usize| scalars.get(position).map(|scalar| scalar[step]);
+        match function {
+            Function::Round => round(value, scalar(0).unwrap_or(1.0)),
+            Function::ClampMin => clamp(value, scalar(0).unwrap_or(f64::NAN), f64::INFINITY),
+            Function::ClampMax => clamp(value, f64::NEG_INFINITY, scalar(0).unwrap_or(f64::NAN)),
+            _ => clamp(value, scalar(0).unwrap_or(f64::NAN), scalar(1).unwrap_or(f64::NAN)),
+        }
+    })
 }
 
 /// Evaluates a date function without an argument, on the time of each step.
@@ -51,13 +53,15 @@ pub fn part_of_step_times(function: Function, grid: &Grid) -> Column {
     column
 }
 
-fn apply_to_histograms(column: &mut Column, function: fn(&FloatHistogram) -> f64) {
+fn apply_to_histograms(column: &mut Column, function: fn(&FloatHistogram) -> f64, mut ticker: Ticker) -> Result<(), QueryError> {
     column.floats.fill(ABSENT);
     for (value, histogram) in column.floats.iter_mut().zip(column.histograms.drain(..)) {
         if let Some(histogram) = histogram {
+            ticker.tick(histogram.size_in_samples())?;
             *value = function(&histogram);
         }
     }
+    Ok(())
 }
 
 fn round(value: f64, to_nearest: f64) -> f64 {
