@@ -4,7 +4,7 @@
 //! notification is sent after it is committed as pending, and only while this node leads; its outcome is committed too. Any failed write
 //! stops the alert manager on this node, because another may have taken over. Whichever node starts it next loads the stored state.
 //!
-//! The state lives on a dedicated thread, which runs short jobs. Each [`Queue`] has at most one job there, so a flush waits for only a few
+//! The state lives on a dedicated thread, which runs short jobs. The [`Scheduler`] shares out its time, so a flush waits for only a few
 //! jobs however many callers there are. Readers only take a snapshot. It is always the same thread, because a regular expression keeps up
 //! to 2 MiB of cache for each thread that uses it.
 //!
@@ -16,20 +16,21 @@ use std::time::{Duration, Instant};
 use alerting::manager::notification::Notification;
 use alerting::manager::{AlertCounts, Outcome, Snapshot};
 use raft::Node;
-use tokio::sync::{Mutex as FairMutex, Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::commit::Commit;
 use super::keys::EPOCH;
+use super::scheduler::{Queue, Scheduler};
 use super::secret_files::SecretFiles;
 use super::sender::Sender;
 use super::state::{ManagerContext, ManagerState};
 use crate::clock;
 use crate::coordination::ownership::{Epoch, leadership_lost};
 use crate::coordination::store::{self, StoreError};
-use crate::fairness::FairSemaphore;
 use crate::system::blocking::spawn_blocking;
+use crate::system::cpu_time::CpuTimer;
 use crate::system::mutex::Mutex;
 use crate::system::priority::as_batch;
 
@@ -48,27 +49,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 #[error("this node does not run the alert manager any more")]
 pub struct NotLeader;
 
-/// The queues for the state thread, one for each kind of caller.
-#[derive(Clone, Copy)]
-pub enum Queue {
-    Flushes,
-    Commits,
-    Outcomes,
-    Rules,
-    Clients,
-    /// New silences are matched against all alerts, so they must not delay clients' alerts.
-    Silences,
-    Readers,
-}
-
 pub struct Leadership {
     node: Arc<Node>,
     epoch: Epoch,
     /// The state thread ends when this is dropped.
     jobs: mpsc::Sender<Job>,
-    queues: [Arc<FairMutex<()>>; Queue::Readers as usize + 1],
-    /// Shares each queue out by sender.
-    turns: [Arc<FairSemaphore<String>>; Queue::Readers as usize + 1],
     /// For metrics; at most [`COUNT_PAUSE_MAX`] old.
     counts: Mutex<AlertCounts>,
     context: ManagerContext,
@@ -81,7 +66,11 @@ pub struct Leadership {
     sending: TaskTracker,
 }
 
-type Job = Box<dyn FnOnce(&mut ManagerState) + Send>;
+struct Job {
+    queue: Queue,
+    sender: String,
+    work: Box<dyn FnOnce(&mut ManagerState) + Send>,
+}
 
 impl Leadership {
     /// Starts a new epoch and loads the state.
@@ -95,10 +84,9 @@ impl Leadership {
         let (kv, thread_context) = (store::read(&node, store::deadline()).await?, context.clone());
         let jobs =
             start_state_thread(move || ManagerState::load(thread_context, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
-        let (queues, counts) = Default::default();
         let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
-        let (turns, sending) = (std::array::from_fn(|_| FairSemaphore::new(1, usize::MAX)), TaskTracker::new());
-        Ok(Arc::new(Leadership { node, epoch, jobs, queues, turns, counts, context, changed, committed, ended, sending }))
+        let (counts, sending) = (Mutex::default(), TaskTracker::new());
+        Ok(Arc::new(Leadership { node, epoch, jobs, counts, context, changed, committed, ended, sending }))
     }
 
     /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
@@ -134,12 +122,12 @@ impl Leadership {
         queue: Queue,
         work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
     ) -> Result<T, NotLeader> {
-        let (answer, change_number) = self.change(queue, work).await?;
+        let (answer, change_number) = self.change(queue, "", work).await?;
         self.until_committed(change_number).await.map(|()| answer)
     }
 
     /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
-    /// uncommitted at a time, so that a flush never waits for a large write. Senders take turns.
+    /// uncommitted at a time, so that a flush never waits for a large write. Senders get equal time.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
         queue: Queue,
@@ -148,9 +136,7 @@ impl Leadership {
     ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
-            let turn = self.turns[queue as usize].acquire(sender.to_owned()).await;
-            let ((answer, rest), change_number) = self.change(queue, move |state, now_ms| (part(state, now_ms), part)).await?;
-            drop(turn);
+            let ((answer, rest), change_number) = self.change(queue, sender, move |state, now_ms| (part(state, now_ms), part)).await?;
             if let Some(answer) = answer {
                 return self.until_committed(change_number).await.map(|()| answer);
             }
@@ -174,6 +160,7 @@ impl Leadership {
     async fn change<T: Send + 'static>(
         &self,
         queue: Queue,
+        sender: &str,
         work: impl FnOnce(&mut ManagerState, i64) -> T + Send + 'static,
     ) -> Result<(T, u64), NotLeader> {
         let (node, changed) = (Arc::clone(&self.node), Arc::clone(&self.changed));
@@ -186,25 +173,25 @@ impl Leadership {
             changed.notify_one();
             (answer, state.change_number)
         };
-        self.run_job(queue, change).await
+        self.run_job(queue, sender, change).await
     }
 
     async fn run_job<T: Send + 'static>(
         &self,
         queue: Queue,
+        sender: &str,
         work: impl FnOnce(&mut ManagerState) -> T + Send + 'static,
     ) -> Result<T, NotLeader> {
-        let first = Arc::clone(&self.queues[queue as usize]).lock_owned().await;
         if self.has_ended() {
             return Err(NotLeader);
         }
-        let (reply, answer) = oneshot::channel();
-        let job = move |state: &mut ManagerState| {
-            // Held until the job ends, even if the caller is cancelled.
-            let _first = first;
-            let _ = reply.send(work(state));
-        };
-        self.jobs.send(Box::new(job)).map_err(|_| NotLeader)?;
+        let ((reply, answer), ended) = (oneshot::channel(), self.ended.clone());
+        let work = Box::new(move |state: &mut ManagerState| {
+            if !reply.is_closed() && !ended.is_cancelled() {
+                let _ = reply.send(work(state));
+            }
+        });
+        self.jobs.send(Job { queue, sender: sender.to_owned(), work }).map_err(|_| NotLeader)?;
         answer.await.map_err(|_| NotLeader)
     }
 
@@ -218,7 +205,7 @@ impl Leadership {
 
     async fn count_alerts(&self) {
         let look = |state: &mut ManagerState| (state.manager.snapshot(), state.manager.group_count());
-        while let Ok((snapshot, groups)) = self.run_job(Queue::Readers, look).await {
+        while let Ok((snapshot, groups)) = self.run_job(Queue::Readers, "", look).await {
             let pause = times(COUNT_PAUSE_PER_ALERT, snapshot.alert_count()).clamp(POLL_INTERVAL, COUNT_PAUSE_MAX);
             if let Ok(counts) = spawn_blocking(move || snapshot.counts(clock::now_ms())).await {
                 *self.counts.lock() = AlertCounts { groups, ..counts };
@@ -232,7 +219,7 @@ impl Leadership {
             self.changed.notified().await;
             let node = Arc::clone(&self.node);
             let take = move |state: &mut ManagerState| (state.commit(&node.meta().kv, clock::now_ms()), state.change_number);
-            let Ok((commit, count)) = self.run_job(Queue::Commits, take).await else { return };
+            let Ok((commit, count)) = self.run_job(Queue::Commits, "", take).await else { return };
             if let Err(error) = self.write(commit).await {
                 self.context.metrics.commits_failed.add(1);
                 tracing::warn!(%error, "failed to commit the state of alerts; no notifications are sent until a commit succeeds");
@@ -256,7 +243,7 @@ impl Leadership {
         let mut meta = self.node.watch_meta();
         loop {
             let look = |state: &mut ManagerState| (state.manager.next_wakeup(), state.manager.group_count());
-            let Ok((wakeup_ms, groups)) = self.run_job(Queue::Flushes, look).await else { return };
+            let Ok((wakeup_ms, groups)) = self.run_job(Queue::Flushes, "", look).await else { return };
             let wait_ms = wakeup_ms.saturating_sub(clock::now_ms());
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0)).min(POLL_INTERVAL);
             // Any commit may make the next flush due earlier.
@@ -305,16 +292,30 @@ fn times(each: Duration, count: usize) -> Duration {
     each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Loads the state on a new thread, which then runs jobs in order. A panic ends the thread, so a partial change is never committed.
+/// Loads the state on a new thread, which then runs the jobs. A panic ends the thread, so a partial change is never committed.
 async fn start_state_thread(load: impl FnOnce() -> Result<ManagerState, String> + Send + 'static) -> Result<mpsc::Sender<Job>, String> {
     let ((jobs, queue), (reply, loaded)) = (mpsc::channel::<Job>(), oneshot::channel());
     let run = move || match load() {
         Ok(mut state) => {
             let _ = reply.send(Ok(jobs));
-            as_batch(|| queue.into_iter().for_each(|job| job(&mut state)));
+            as_batch(|| run_jobs(&mut state, &queue));
         }
         Err(error) => drop(reply.send(Err(error))),
     };
     std::thread::Builder::new().name("tern-alerts".to_string()).spawn(run).map_err(|error| format!("start a thread: {error}"))?;
     loaded.await.map_err(|error| format!("load the state of alerts: {error}"))?
+}
+
+fn run_jobs(state: &mut ManagerState, arriving: &mpsc::Receiver<Job>) {
+    let mut scheduler = Scheduler::default();
+    for first in arriving {
+        scheduler.push(first.queue, first.sender, first.work);
+        while scheduler.run_next(|work| {
+            let timer = CpuTimer::start();
+            work(state);
+            timer.elapsed()
+        }) {
+            arriving.try_iter().for_each(|job| scheduler.push(job.queue, job.sender, job.work));
+        }
+    }
 }

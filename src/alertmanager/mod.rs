@@ -18,6 +18,7 @@ mod configuration;
 mod history;
 mod commit;
 mod state;
+mod scheduler;
 mod leadership;
 mod listings;
 mod handle;

@@ -11,7 +11,7 @@ use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::mail_client;
 use super::receiver_clients::ReceiverClients;
@@ -47,8 +47,8 @@ pub struct Sender {
     slots: Mutex<HashMap<&'static str, Slots>>,
     memory_kib: Arc<Semaphore>,
     holders: Mutex<Vec<MemoryHolder>>,
-    /// Large notifications are rendered one at a time, which bounds their memory and leaves time to the HTTP threads.
-    large_rendering: Semaphore,
+    /// Large notifications are rendered one at a time for a receiver and two in all, which bounds their memory and CPU time.
+    large_rendering: Arc<FairSemaphore<String>>,
     tokens: Mutex<Vec<Token>>,
 }
 
@@ -84,7 +84,7 @@ impl Sender {
             slots: Mutex::default(),
             memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
             holders: Mutex::default(),
-            large_rendering: Semaphore::new(1),
+            large_rendering: FairSemaphore::new(1, usize::MAX),
             tokens: Mutex::default(),
         }
     }
@@ -105,7 +105,7 @@ impl Sender {
                 slots = self.take_slots(kind, &notification.receiver, is_large).await?;
                 continue;
             };
-            // Reserved while holding `large_rendering`, so that at most one rendered message is not accounted for. This cannot deadlock: no
+            // Reserved while holding `large_rendering`, so that at most two rendered messages are uncounted. This cannot deadlock: no
             // task waits for `large_rendering` while it holds memory.
             let _memory = if is_large { self.reserve(kind, &notification.receiver, next.bytes()).await } else { None };
             drop(turn);
@@ -136,9 +136,9 @@ impl Sender {
 
     /// Waits for `large_rendering`, and until the receiver is within its share of the memory.
     /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
-    async fn rendering_turn(&self, kind: &str, receiver: &str, has_begun: bool) -> Option<SemaphorePermit<'_>> {
+    async fn rendering_turn(&self, kind: &str, receiver: &str, has_begun: bool) -> Option<Permit<String>> {
         loop {
-            let turn = self.large_rendering.acquire().await.ok();
+            let turn = self.large_rendering.acquire(host_or_name(receiver).to_owned()).await.ok();
             if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
                 return turn;
             }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::documents::Key;
-use super::group::Group;
+use super::group::{AlertGroupId, Group};
 use super::hash::{json_id, sha256};
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
@@ -25,6 +25,8 @@ const SMALL_BYTES: usize = 32 << 10;
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
 const POSTPONED_MS: i64 = 100;
+/// About how many documents one tick may change. All notifications and callers wait for their commit.
+const TICK_CHANGES: usize = 5000;
 
 /// The result of a notification attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ pub enum Outcome {
 }
 
 impl Manager {
-    /// Flushes the groups that are due, and returns the notifications to send now.
+    /// Flushes the groups that are due, and returns the notifications to send now. Of thousands, some are left to the next call.
     ///
     /// Commit [`Manager::changes`] before sending the first of them, and check that this node is still the leader. Report the result of
     /// every notification with [`Manager::outcome`].
@@ -48,13 +50,30 @@ impl Manager {
             self.maintenance(now_ms);
         }
         self.continue_matching();
-        let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
-        let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group)).map(|(id, _)| id.clone());
+        self.changed_max = self.changed.len() + TICK_CHANGES;
         let active = self.current.silences.active(now_ms);
-        for id in due.collect::<Vec<_>>() {
-            self.process_due_group(&id, &active, now_ms);
+        for id in self.due_groups(now_ms) {
+            if self.changed.len() < self.changed_max {
+                self.process_due_group(&id, &active, now_ms);
+            }
+        }
+        while self.changed.len() < self.changed_max
+            && let Some(id) = self.unsettled.pop_first()
+        {
+            self.settle(&id, now_ms);
         }
         self.start_attempts(now_ms)
+    }
+
+    /// Routes take turns, each with its most overdue group, so that a storm in one delays no other.
+    fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
+        let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
+        let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
+        let mut due = Vec::from_iter(due.map(|(id, group)| (group.node, group.next_ms(), id)));
+        due.sort_by_key(|(node, due_ms, _)| (*node, *due_ms));
+        let mut turns = Vec::from_iter(due.chunk_by(|one, other| one.0 == other.0).flat_map(|of_route| of_route.iter().enumerate()));
+        turns.sort_by_key(|(turn, (_, due_ms, _))| (*turn, *due_ms));
+        turns.into_iter().map(|(_, (_, _, id))| String::clone(id)).collect()
     }
 
     /// Removes alerts that resolved long ago, and records that a leader is active.
@@ -99,7 +118,7 @@ impl Manager {
             let mut entry = group.log.remove(&recipient.name).unwrap_or_default();
             if takes_over && recipient.send_resolved() {
                 let before = recipients.iter().filter(|other| other.place + 1 == recipient.place);
-                owe_missed_alerts(&mut entry, before.filter_map(|other| group.log.get(&other.name)), &visible);
+                owe_missed_alerts(&mut entry, before.filter_map(|other| group.log.get(&other.name).map(Box::as_ref)), &visible);
             }
             for fingerprint in &muted_ends {
                 changed |= entry.record_unconfirmed_end(*fingerprint);
@@ -110,7 +129,7 @@ impl Manager {
                 Some(trigger) => changed |= self.decide((id, &group), recipient, &mut entry, &visible, trigger, now_ms),
                 None => {}
             }
-            if recipient.place == 0 || entry != NotificationLogEntry::default() {
+            if recipient.place == 0 || *entry != NotificationLogEntry::default() {
                 group.log.insert(recipient.name.clone(), entry);
             }
         }
@@ -197,6 +216,10 @@ impl Manager {
             // No resolution can be sent for an alert that was evicted from a full quota.
             if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
+            }
+            if self.changed.len() >= self.changed_max {
+                self.unsettled.insert(id.to_owned());
+                break;
             }
             group.members.remove(&fingerprint);
             group.former.remove(&fingerprint);

@@ -31,8 +31,9 @@ pub struct Group {
     #[serde(default)]
     pub failed: bool,
     /// The notification log, by integration name, such as `webhook[0]`, or `backup/webhook[0]` for a fallback receiver.
+    /// Boxed, because a map allocates room for eleven entries at once.
     #[serde(rename = "told")]
-    pub log: BTreeMap<String, NotificationLogEntry>,
+    pub log: BTreeMap<String, Box<NotificationLogEntry>>,
     /// Used only in documents: the sequence number in the group's log and, for an update, the number of the whole document that it follows.
     #[serde(default)]
     pub sequence: u64,
@@ -125,7 +126,7 @@ impl Group {
 
     /// When the group is next due: for a flush, for resolved alerts, or for a fallback receiver.
     pub fn next_ms(&self) -> i64 {
-        self.log.values().filter_map(NotificationLogEntry::fallback_ms).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
+        self.log.values().filter_map(|entry| entry.fallback_ms()).chain(self.ends_due_ms).fold(self.due_ms, i64::min)
     }
 
     /// The newest flush at or before a time.

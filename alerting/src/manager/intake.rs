@@ -153,8 +153,12 @@ impl Manager {
     fn insert(&mut self, fingerprint: u64, mut record: AlertRecord, now_ms: i64) -> Result<(), String> {
         let (positions, matched) = self.silences_matching(&record.alert.labels);
         matched.map_err(|_| TOO_MUCH_WORK)?;
-        record.silences = Some(positions);
-        let (routes, roles) = (self.current.tree.try_route_indices(&record.alert.labels, &mut self.steps), self.roles(&record));
+        self.arrivals += 1;
+        (record.silences, record.arrival) = (Some(positions), self.arrivals);
+        let mut steps = 0;
+        let (routes, roles) = (self.current.tree.try_route_indices(&record.alert.labels, &mut steps), self.roles(&record, &mut steps));
+        record.routing_steps = steps;
+        self.steps += steps;
         if routes.is_err() || roles.is_err() {
             // A rule cannot react to a refusal, and the root's receiver is better than none.
             if record.sender != Sender::RULES {
@@ -198,8 +202,8 @@ impl Manager {
         Ok(())
     }
 
-    fn roles(&mut self, record: &AlertRecord) -> Result<Vec<Role>, TooMuchWork> {
-        roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, &mut self.steps)
+    fn roles(&self, record: &AlertRecord, steps: &mut u64) -> Result<Vec<Role>, TooMuchWork> {
+        roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, steps)
     }
 
     /// Adds inhibition roles and then routes to an alert while they fit; `used` bytes are already in use. Returns whether all were added.
@@ -249,17 +253,18 @@ impl Manager {
             let record = Arc::make_mut(record);
             (record.routes, record.roles, record.member_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
             record.charged_groups.clear();
+            record.routing_steps = 0;
             self.alert_quota.set(*fingerprint, record.claim());
         }
-        let mut order: Vec<(u64, bool)> = self.current.alerts.keys().map(|fingerprint| (*fingerprint, false)).collect();
-        order.sort_by_cached_key(|(fingerprint, _)| {
+        let mut order: Vec<(u64, bool, u64)> = self.current.alerts.keys().map(|fingerprint| (*fingerprint, false, 0)).collect();
+        order.sort_by_cached_key(|(fingerprint, ..)| {
             self.current.alerts.get(fingerprint).map(|record| (record.alert.is_resolved(now_ms), self.alert_quota.held(record.claim())))
         });
         // Alerts that take too long to match. Free memory does not help them, so they are no reason to route again.
         let mut too_costly = BTreeSet::new();
-        for (fingerprint, has_more) in &mut order {
+        for (fingerprint, has_more, steps) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            let routes = self.current.tree.try_route_indices(&record.alert.labels, &mut self.steps);
+            let routes = self.current.tree.try_route_indices(&record.alert.labels, steps);
             too_costly.extend(routes.is_err().then_some(*fingerprint));
             let (routes, mut used) = (routes.unwrap_or_else(|TooMuchWork| vec![0]), self.alert_quota.used());
             if let Some(&first) = routes.first()
@@ -272,12 +277,12 @@ impl Manager {
             self.put_back(*fingerprint, record, now_ms);
         }
         let mut lacking = BTreeSet::new();
-        for (fingerprint, has_more) in order {
+        for &mut (fingerprint, has_more, ref mut steps) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&fingerprint).map(Arc::unwrap_or_clone) else { continue };
             // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
             let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
             let more = routes.get(record.routes.len()..).unwrap_or_default();
-            let (used, roles) = (self.alert_quota.used(), self.roles(&record));
+            let (used, roles) = (self.alert_quota.used(), self.roles(&record, steps));
             too_costly.extend(roles.is_err().then_some(fingerprint));
             if !self.add_roles_and_routes(&mut record, roles.unwrap_or_default(), more, used) || record.is_ungrouped {
                 lacking.insert(fingerprint);
@@ -287,6 +292,14 @@ impl Manager {
         self.is_partly_routed = !lacking.is_empty();
         self.retire_groups(&mut lacking);
         self.increments.partly_routed += lacking.union(&too_costly).count() as u64;
+        // Charged last, so that no alert lacks a route because others are slow.
+        for (fingerprint, _, steps) in order {
+            self.steps += steps;
+            if let Some(record) = self.current.record_mut(fingerprint) {
+                record.routing_steps = steps;
+                self.alert_quota.set(fingerprint, record.claim());
+            }
+        }
     }
 
     fn put_back(&mut self, fingerprint: u64, record: AlertRecord, now_ms: i64) {

@@ -70,5 +70,6 @@ pub use default_templates::default_templates;
 pub use flush::Outcome;
 pub use intake::Batch;
 pub use quota::Sender;
+pub use silencing::PostedSilence;
 pub use snapshot::{AlertCounts, Setup, Snapshot};
 pub use state::{CounterIncrements, Manager, STORED_BYTES_MAX};

@@ -1,10 +1,11 @@
 //! Creates and expires silences, and tracks which silences match each alert.
 //!
-//! A new silence is matched against all alerts, and a new alert against the index of silences; either is rejected if that takes too many
-//! steps. Matches are not stored. A new leader computes them again, and if that takes long it continues in parts between flushes.
+//! A new silence is matched against all alerts, in parts, and a new alert against the index of silences; either is rejected if that takes
+//! too many steps. Matches are not stored. A new leader computes them again, and if that takes long it continues between flushes.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use model::labels::LabelSet;
@@ -18,18 +19,39 @@ use super::state::Manager;
 const ALERT_STEPS_MAX: usize = 10_000_000;
 /// The step limit for matching one new silence against all alerts.
 const SILENCE_STEPS_MAX: usize = 100_000_000;
+/// One part of that, which takes up to some tens of milliseconds.
+const SILENCE_PART_STEPS: u64 = 1_000_000;
 /// The steps that a new leader spends matching alerts before its first flush, and between later flushes.
 const LOAD_STEPS: usize = 100_000_000;
 const TICK_STEPS: usize = 20_000_000;
 /// How long a flush waits for its alerts to be matched, in milliseconds. After that, unmatched alerts count as muted.
 const MATCHING_WAIT_MS: i64 = 5_000;
 
+/// A silence that a client has sent, and how far it has been matched. A pass goes over the alerts that arrived since the previous one began.
+pub struct PostedSilence {
+    silence: Silence,
+    work: Work,
+    /// The `AlertRecord::arrival` of this pass's alerts, and the fingerprint at which it continues.
+    pass: Range<u64>,
+    next: Option<u64>,
+    /// The fingerprint and arrival of each alert that matches. After an eviction, another alert can get the same fingerprint.
+    matching: Vec<(u64, u64)>,
+}
+
+impl From<Silence> for PostedSilence {
+    fn from(silence: Silence) -> PostedSilence {
+        PostedSilence { silence, work: Work::new(SILENCE_STEPS_MAX), pass: 0..0, next: None, matching: Vec::new() }
+    }
+}
+
 impl Manager {
-    /// Creates a silence, or updates the one with the given id. Returns the id under which it is stored.
+    /// Creates a silence, or updates the one with the given id. Returns the id under which it is stored, or `None` if it must be
+    /// called again because alerts remain to be matched.
     ///
     /// `random` provides the id of a new silence. An update that would change the past expires the old silence and creates a new one. Fails
     /// if the silence is invalid, if matching it would take too long, or if its sender has used up its share of the quota.
-    pub fn silence(&mut self, mut silence: Silence, random: [u8; 16], now_ms: i64) -> Result<String, SilenceError> {
+    pub fn silence(&mut self, posted: &mut PostedSilence, random: [u8; 16], now_ms: i64) -> Result<Option<String>, SilenceError> {
+        let mut silence = posted.silence.clone();
         silence.check(now_ms)?;
         silence.updated_ms = now_ms;
         let old = self.current.silences.get(&silence.id);
@@ -43,7 +65,9 @@ impl Manager {
         }
         let id = silence.id.clone();
         let is_matched = replaced.is_none() && self.current.silences.is_indexed(&id);
-        let matching = if is_matched { Vec::new() } else { self.alerts_matching(&silence)? };
+        if !is_matched && !self.match_part(posted).map_err(|TooMuchWork| SilenceError::TooMuchWork)? {
+            return Ok(None);
+        }
         self.admit_silence(&silence, now_ms)?;
         if let Some(replaced) = replaced {
             // There is none if the silence is new.
@@ -53,25 +77,37 @@ impl Manager {
         let silences = Arc::make_mut(&mut self.current.silences);
         silences.put(silence);
         if let Some(position) = silences.index(&id) {
-            self.record_matches(position, &matching);
+            posted.matching.sort_unstable();
+            self.record_matches(position, &posted.matching);
         }
-        Ok(id)
+        Ok(Some(id))
     }
 
-    /// The fingerprints, in order, of the alerts that a silence matches.
-    fn alerts_matching(&self, silence: &Silence) -> Result<Vec<u64>, SilenceError> {
-        let (mut matching, mut work) = (Vec::new(), Work::new(SILENCE_STEPS_MAX));
-        for (fingerprint, record) in &self.current.alerts {
-            if all_match_within(&silence.matchers, &record.alert.labels, &mut work).map_err(|TooMuchWork| SilenceError::TooMuchWork)? {
-                matching.push(*fingerprint);
+    /// Returns whether all present alerts have been matched.
+    fn match_part(&self, posted: &mut PostedSilence) -> Result<bool, TooMuchWork> {
+        let PostedSilence { silence, work, pass, next, matching } = posted;
+        let until = work.steps_taken() + SILENCE_PART_STEPS;
+        while next.is_some() || pass.end <= self.arrivals {
+            if next.is_none() {
+                *pass = pass.end..self.arrivals + 1;
+            }
+            let remaining = self.current.alerts.range(next.take().unwrap_or(0)..);
+            for (fingerprint, record) in remaining.filter(|(_, record)| pass.contains(&record.arrival)) {
+                if work.steps_taken() >= until {
+                    *next = Some(*fingerprint);
+                    return Ok(false);
+                }
+                if all_match_within(&silence.matchers, &record.alert.labels, work)? {
+                    matching.push((*fingerprint, record.arrival));
+                }
             }
         }
-        Ok(matching)
+        Ok(true)
     }
 
-    fn record_matches(&mut self, position: usize, matching: &[u64]) {
+    fn record_matches(&mut self, position: usize, matching: &[(u64, u64)]) {
         for (fingerprint, record) in &mut self.current.alerts {
-            let matches = matching.binary_search(fingerprint).is_ok();
+            let matches = matching.binary_search(&(*fingerprint, record.arrival)).is_ok();
             if record.silences.as_ref().is_some_and(|positions| positions.contains(position) != matches) {
                 Arc::make_mut(record).silences.iter_mut().for_each(|positions| positions.toggle(position));
             }

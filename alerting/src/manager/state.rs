@@ -47,7 +47,13 @@ pub struct Manager {
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
     pub(super) steps: u64,
+    /// See [`AlertRecord::arrival`].
+    pub(super) arrivals: u64,
     pub(super) changed: BTreeSet<Key>,
+    /// Once so many documents have changed, flushes and the removal of resolved alerts from groups wait for the next tick.
+    pub(super) changed_max: usize,
+    /// The groups that wait for that removal.
+    pub(super) unsettled: BTreeSet<AlertGroupId>,
     group_logs: BTreeMap<AlertGroupId, GroupLog>,
     dropped: Vec<DocumentError>,
     pub(super) maintenance_ms: i64,
@@ -69,7 +75,10 @@ impl Manager {
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
             steps: 0,
+            arrivals: 0,
             changed: BTreeSet::new(),
+            changed_max: usize::MAX,
+            unsettled: BTreeSet::new(),
             group_logs: BTreeMap::new(),
             dropped: Vec::new(),
             maintenance_ms: now_ms,
@@ -215,7 +224,7 @@ impl Manager {
 
     /// When [`Manager::tick`] has to be called next.
     pub fn next_wakeup(&self) -> i64 {
-        if !self.unmatched.is_empty() {
+        if !self.unmatched.is_empty() || !self.unsettled.is_empty() {
             return i64::MIN;
         }
         let attempts = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.pending.as_ref());
@@ -358,7 +367,7 @@ impl Manager {
         let is_later = |fingerprint: &u64| self.current.alerts.get(fingerprint).is_some_and(|record| record.changed_ms > then_ms);
         view.firing.retain(|fingerprint| !is_later(fingerprint));
         view.resolved.retain(|fingerprint| !is_later(fingerprint));
-        let nothing = NotificationLogEntry::default();
+        let nothing = Box::<NotificationLogEntry>::default();
         recipients(self.config(), group).iter().any(|recipient| {
             let entry = group.log.get(&recipient.name).unwrap_or(&nothing);
             entry.pending.is_none() && recipient.due_notification(entry, &view, self.timing(group), FlushTrigger::Flush, then_ms).is_some()

@@ -17,6 +17,7 @@ mod dead_mans_switch;
 mod bounds;
 mod group_charges;
 mod storage;
+mod storms;
 
 use std::path::PathBuf;
 

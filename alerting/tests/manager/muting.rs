@@ -52,7 +52,7 @@ fn annotated(world: &mut World, second: f64, matchers: &str, seconds: i64, annot
         annotations,
         sender: Default::default(),
     };
-    let id = world.manager.silence(silence, random, now_ms).unwrap();
+    let id = world.manager.silence(&mut silence.into(), random, now_ms).unwrap().unwrap();
     world.commit();
     id
 }

@@ -16,7 +16,7 @@ pub use self::reply::{Parameters, Reply, TOO_MUCH_WORK, filter_work};
 use self::schema::time_text;
 use super::intake::Batch;
 use super::quota::Sender;
-use super::silence::Silence;
+use super::silencing::PostedSilence;
 use super::snapshot::Snapshot;
 use super::state::Manager;
 
@@ -51,7 +51,7 @@ pub struct Write<'a> {
 /// What a call changes.
 pub enum Change {
     Alerts(Batch),
-    Silence(Box<Silence>),
+    Silence(Box<PostedSilence>),
     /// The id of a silence.
     EndSilence(String),
 }
@@ -77,9 +77,9 @@ impl Write<'_> {
     pub fn read(&self) -> Result<Change, Reply> {
         match (self.method, self.path) {
             ("POST", "/alerts") => check_type(self).and_then(|()| alerts::read(self.body, self.sender)).map(Change::Alerts),
-            ("POST", "/silences") => {
-                check_type(self).and_then(|()| silences::read(self.body, self.sender)).map(|silence| Change::Silence(silence.into()))
-            }
+            ("POST", "/silences") => check_type(self)
+                .and_then(|()| silences::read(self.body, self.sender))
+                .map(|silence| Change::Silence(Box::new(silence.into()))),
             ("DELETE", path) if path.starts_with("/silence/") => Ok(Change::EndSilence(path["/silence/".len()..].to_owned())),
             _ => Err(not_allowed(self)),
         }
@@ -91,7 +91,7 @@ impl Write<'_> {
 pub fn write(manager: &mut Manager, change: &mut Change, random: [u8; 16], now_ms: i64) -> Option<Reply> {
     let reply = match change {
         Change::Alerts(batch) => return alerts::post(manager, batch, now_ms),
-        Change::Silence(silence) => silences::post(manager, Silence::clone(silence), random, now_ms),
+        Change::Silence(silence) => silences::post(manager, silence, random, now_ms).transpose()?,
         Change::EndSilence(id) => silences::delete(manager, id, now_ms),
     };
     Some(reply.unwrap_or_else(|refusal| refusal))

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::manager::matcher::{PatternBudget, matchers_json, new_matcher};
 use crate::manager::quota::Sender;
 use crate::manager::silence::{Silence, SilenceError, is_uuid};
+use crate::manager::silencing::PostedSilence;
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
 
@@ -98,10 +99,10 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
     })
 }
 
-/// `POST /silences`.
-pub fn post(manager: &mut Manager, silence: Silence, random: [u8; 16], now_ms: i64) -> Result<Reply, Reply> {
+/// One part of `POST /silences`; the last has the reply.
+pub fn post(manager: &mut Manager, silence: &mut PostedSilence, random: [u8; 16], now_ms: i64) -> Result<Option<Reply>, Reply> {
     match manager.silence(silence, random, now_ms) {
-        Ok(id) => Ok(Reply::ok(&json!({"silenceID": id}))),
+        Ok(id) => Ok(id.map(|id| Reply::ok(&json!({"silenceID": id})))),
         Err(error @ SilenceError::Unknown) => Err(Reply::refusal(404, error.to_string())),
         Err(error) => Err(Reply::refusal(400, error.to_string())),
     }

@@ -34,6 +34,9 @@ const MEMBER_ENTRY_BYTES: usize = 48;
 const GROUP_BYTES: usize = 320;
 /// Approximate bytes of an alert's role in an inhibition rule.
 pub(super) const ROLE_BYTES: usize = 64;
+/// An alert is charged at least a byte for so many steps of routing it. A reload or a new leader routes all alerts at once, and a full
+/// quota then takes about five seconds.
+const ROUTING_STEPS_PER_BYTE: u64 = 16;
 
 /// The key of a changed document. Sorted in write order: alerts come before the groups that notify about them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +68,9 @@ pub(super) struct AlertRecord {
     /// The sender of its last update.
     #[serde(default)]
     pub sender: Sender,
+    /// How many alerts this leader had added when it added this one, including it; 0 if it was loaded.
+    #[serde(skip)]
+    pub arrival: u64,
     /// The end time that is in the store.
     #[serde(skip)]
     pub stored_ends_ms: i64,
@@ -84,6 +90,9 @@ pub(super) struct AlertRecord {
     pub is_ungrouped: bool,
     #[serde(skip)]
     pub roles: Vec<Role>,
+    /// What it takes to find its routes and roles.
+    #[serde(skip)]
+    pub routing_steps: u64,
     /// The silences that match it; `None` until a new leader has found them.
     #[serde(skip)]
     pub silences: Option<SilenceSet>,
@@ -99,6 +108,7 @@ impl AlertRecord {
             changed_ms,
             left,
             sender,
+            arrival: 0,
             stored_ends_ms,
             bytes,
             member_bytes,
@@ -106,6 +116,7 @@ impl AlertRecord {
             routes,
             is_ungrouped,
             roles,
+            routing_steps: 0,
             silences,
         }
     }
@@ -122,6 +133,7 @@ impl AlertRecord {
     pub fn claim(&self) -> Claim {
         let paid_bytes: usize = self.charged_groups.iter().map(|(_, bytes)| *bytes).sum();
         let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
+        let bytes = bytes.max((self.routing_steps / ROUTING_STEPS_PER_BYTE) as usize);
         Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }
 }

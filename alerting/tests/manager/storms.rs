@@ -1,0 +1,69 @@
+//! Work for thousands of alerts is done in parts, so that other work can run in between.
+
+use std::ops::Range;
+
+use alerting::manager::Sender;
+use alerting::manager::api::{Write, write};
+use serde_json::{Value, json};
+
+use crate::world::{START_MS, World};
+
+const CONFIG: &str = "
+route: {receiver: storm, group_by: [n], group_wait: 1s, routes: [{matchers: [team=other], receiver: other}]}
+receivers: [{name: storm, webhook_configs: [{url: '${sink}/storm'}]}, {name: other, webhook_configs: [{url: '${sink}/other'}]}]";
+
+fn post(world: &mut World, numbers: Range<usize>, alert: impl Fn(String) -> Value) {
+    assert_eq!(world.call("a", "POST", "/alerts", &numbers.map(|number| alert(number.to_string())).collect()).0, 200);
+}
+
+#[test]
+fn a_slow_silence_is_matched_in_parts_and_also_against_alerts_that_arrive_meanwhile() {
+    let (mut world, mut count, alert) = (World::new(CONFIG), 3000, |number| json!({"labels": {"a": number}}));
+    post(&mut world, 0..count, alert);
+    let matchers = vec![json!({"name": "a", "value": ".*[0-4]", "isRegex": true}); 50];
+    let body =
+        json!({"matchers": matchers, "startsAt": "2027-01-01T00:00:00Z", "endsAt": "2028-01-01T00:00:00Z", "createdBy": "", "comment": ""});
+    let body = body.to_string();
+    let call = Write { method: "POST", path: "/silences", content_type: None, body: body.as_bytes(), sender: Sender::client("b") };
+    let Ok(mut change) = call.read() else { panic!("the silence is valid") };
+    while write(&mut world.manager, &mut change, [1; 16], START_MS).is_none() {
+        post(&mut world, count..count + 20, alert);
+        count += 20;
+    }
+    assert!(count > 3000, "it took one part");
+    assert_eq!(world.get("/alerts?silenced=false").1.as_array().unwrap().len(), count / 2);
+}
+
+#[test]
+fn a_storm_of_groups_is_flushed_in_parts_and_another_route_in_the_first() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..7000, |number| json!({"labels": {"n": number}}));
+    world.now_ms += 1;
+    post(&mut world, 0..50, |number| json!({"labels": {"n": number, "team": "other"}}));
+    let first = Vec::from_iter(world.manager.tick(START_MS + 2000).into_iter().map(|notification| notification.receiver));
+    assert_eq!(first.iter().filter(|receiver| *receiver == "other").count(), 50);
+    assert_eq!(world.manager.changes().len(), 5000);
+    assert!(world.manager.next_wakeup() <= START_MS + 2000);
+    assert_eq!(first.len() + world.manager.tick(START_MS + 2000).len(), 7050);
+}
+
+#[test]
+fn resolved_alerts_leave_a_large_group_in_parts() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..12_000, |number| json!({"labels": {"a": number}, "endsAt": "2027-01-15T08:00:00Z"}));
+    while world.manager.next_wakeup() <= START_MS + 2000 {
+        assert!(world.manager.tick(START_MS + 2000).is_empty());
+        assert!(world.manager.changes().len() < 5100);
+    }
+    assert_eq!(world.manager.group_count(), 0);
+}
+
+#[test]
+fn an_alert_that_is_slow_to_route_is_charged_for_that_by_every_leader() {
+    let routes = Vec::from_iter((0..300).map(|team| json!({"matchers": [format!("service=~\".*team{team}.*\"")]})));
+    let mut world = World::new(&json!({"route": {"receiver": "a", "routes": routes}, "receivers": [{"name": "a"}]}).to_string());
+    post(&mut world, 0..1, |_| json!({"labels": {"service": "x".repeat(1000)}}));
+    assert!(world.manager.alert_bytes() > 18_000);
+    world.fail_over();
+    assert!(world.manager.alert_bytes() > 18_000);
+}
