@@ -44,7 +44,7 @@ fn check_within(kv: &Kv, changes: &[KvChange], bytes_max: usize) -> Result<(), S
         _ => 0,
     };
     let growth: usize = changes.iter().map(growth).sum();
-    let reserved = || RESERVED.iter().flat_map(|prefix| kv.list(prefix)).map(|(key, entry)| size(key, &entry.value)).sum::<usize>();
+    let reserved = || RESERVED.iter().map(|prefix| kv.usage(prefix)).map(|usage| usage.bytes + ENTRY_BYTES * usage.keys).sum::<usize>();
     let bytes = kv.bytes() + ENTRY_BYTES * kv.len() + growth;
     if growth == 0 || bytes <= bytes_max || bytes <= bytes_max + reserved() {
         return Ok(());

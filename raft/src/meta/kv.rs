@@ -60,10 +60,40 @@ pub enum KvRefusal {
 
 /// The store. Readers get a copy after every write; copies share the tree, so a write costs the same however many keys there are.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredKv")]
 pub struct Kv {
     entries: RedBlackTreeMapSync<String, Arc<KvEntry>>,
     /// Bytes of all keys and values.
     bytes: usize,
+    /// By [`section`].
+    #[serde(skip)]
+    usage: RedBlackTreeMapSync<String, KvUsage>,
+}
+
+/// How many keys there are, and the bytes of these keys and their values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KvUsage {
+    pub keys: usize,
+    pub bytes: usize,
+}
+
+#[derive(Deserialize)]
+struct StoredKv {
+    entries: RedBlackTreeMapSync<String, Arc<KvEntry>>,
+    bytes: usize,
+}
+
+impl From<StoredKv> for Kv {
+    fn from(StoredKv { entries, bytes }: StoredKv) -> Kv {
+        let mut kv = Kv { entries: entries.clone(), bytes, ..Kv::default() };
+        entries.iter().for_each(|(key, entry)| kv.count(key, key.len() + entry.value.len(), usize::saturating_add));
+        kv
+    }
+}
+
+/// A key up to and including its second slash.
+fn section(key: &str) -> &str {
+    key.match_indices('/').nth(1).and_then(|(at, _)| key.get(..=at)).unwrap_or(key)
 }
 
 /// Omits the shape of the tree, which can differ between equal stores.
@@ -84,6 +114,13 @@ impl Kv {
             .range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded))
             .take_while(move |(key, _)| key.starts_with(prefix))
             .map(|(key, entry)| (key.as_str(), entry))
+    }
+
+    /// The usage of the keys that [`Self::list`] returns, without visiting them. `prefix` must end at its second slash at the latest.
+    pub fn usage(&self, prefix: &str) -> KvUsage {
+        let sections = self.usage.range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded));
+        let sections = sections.take_while(|(section, _)| section.starts_with(prefix));
+        sections.fold(KvUsage::default(), |sum, (_, usage)| KvUsage { keys: sum.keys + usage.keys, bytes: sum.bytes + usage.bytes })
     }
 
     pub fn len(&self) -> usize {
@@ -151,13 +188,24 @@ impl Kv {
     fn put(&mut self, version: u64, key: String, value: Vec<u8>) {
         self.delete(&key);
         self.bytes += key.len() + value.len();
+        self.count(&key, key.len() + value.len(), usize::saturating_add);
         self.entries.insert_mut(key, Arc::new(KvEntry { version, value }));
     }
 
     fn delete(&mut self, key: &str) {
         if let Some(old) = self.entries.get(key) {
             self.bytes -= key.len() + old.value.len();
+            self.count(key, key.len() + old.value.len(), usize::saturating_sub);
             self.entries.remove_mut(key);
+        }
+    }
+
+    fn count(&mut self, key: &str, bytes: usize, change: fn(usize, usize) -> usize) {
+        let section = section(key);
+        let old = self.usage.get(section).copied().unwrap_or_default();
+        match change(old.keys, 1) {
+            0 => _ = self.usage.remove_mut(section),
+            keys => self.usage.insert_mut(section.to_owned(), KvUsage { keys, bytes: change(old.bytes, bytes) }),
         }
     }
 }
@@ -179,4 +227,26 @@ fn check_limits(conditions: &[KvCondition], changes: &[KvChange]) -> Result<(), 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usage_of_a_prefix_follows_all_changes_and_is_restored() {
+        let (mut kv, keys) = (Kv::default(), ["a", "a/b", "a/bc", "a/b/", "a/b/c", "a/b/c/d", "b/b/c"]);
+        for (step, key) in keys.into_iter().cycle().take(50).enumerate() {
+            if step % 3 == 0 {
+                kv.delete(key)
+            } else {
+                kv.put(1, key.to_owned(), vec![0; step])
+            }
+            for prefix in ["", "a/", "a/b", "a/b/", "c"] {
+                let bytes = kv.list(prefix).map(|(key, entry)| key.len() + entry.value.len()).sum();
+                assert_eq!(kv.usage(prefix), KvUsage { keys: kv.list(prefix).count(), bytes }, "{prefix}");
+            }
+            assert_eq!(serde_json::from_slice::<Kv>(&serde_json::to_vec(&kv).unwrap()).unwrap(), kv);
+        }
+    }
 }
