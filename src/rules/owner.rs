@@ -177,7 +177,7 @@ impl Owner {
         }
         if !self.backfill(due).await {
             let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms);
-            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }).await;
+            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }, permit).await;
         }
         let start = Instant::now();
         let mut outcome = self.evaluate(eval_ms, Rules::All).await;
@@ -188,9 +188,11 @@ impl Owner {
         self.metrics.iterated(eval_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_send(eval_ms, outcome).await?;
-        self.continue_backfill().await;
-        drop(permit);
+        self.commit_and_send(eval_ms, outcome, permit).await?;
+        if !self.to_backfill.is_empty() {
+            let _permit = evaluator.permits.acquire().await.ok_or(NotOwner)?;
+            self.continue_backfill().await;
+        }
         Ok(())
     }
 
@@ -239,7 +241,8 @@ impl Owner {
         }
     }
 
-    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
+    /// Releases the `permit` before it sends, so that a slow alert manager holds up no other group.
+    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome, permit: impl Send) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
         let needs_commit = outcome.has_changes || self.has_uncommitted_changes || is_old || !outcome.alerts.is_empty();
         if !needs_commit {
@@ -258,6 +261,7 @@ impl Owner {
             }
             Err(error) => Err(error),
         };
+        drop(permit);
         match confirmed {
             // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
             Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), outcome.alerts).await,
