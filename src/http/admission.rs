@@ -67,8 +67,12 @@ pub enum Lane {
     List,
     /// Status responses of bounded size, and the web UI.
     Status,
-    /// Writes of alerts, silences, rules and documents, and admin calls.
+    /// Writes of silences and documents.
     Change,
+    /// Posted alerts. They share their route with silences, but a storm must not keep anyone from silencing it.
+    Alerts,
+    /// Changes that need the role admin.
+    Admin,
 }
 
 impl Lane {
@@ -77,7 +81,7 @@ impl Lane {
             // Prometheus' limit for a remote read request.
             Lane::Query | Lane::Metadata | Lane::BulkRead | Lane::Federation => 32 << 20,
             // Prometheus sends 256 alerts at once.
-            Lane::Change => 16 << 20,
+            Lane::Change | Lane::Alerts | Lane::Admin => 16 << 20,
             _ => 64 << 10,
         }
     }
@@ -108,6 +112,8 @@ pub struct Lanes {
     list: Admission,
     status: Admission,
     change: Admission,
+    alerts: Admission,
+    admin: Admission,
     /// A separate budget for the headers and responses of writes, so that reads cannot cause writes to be rejected.
     write_budget: Arc<ReadBudget>,
     /// Held from waking a blocking thread until it runs. When cores are scarce, requests wait here and not as runnable threads.
@@ -127,6 +133,8 @@ impl Lanes {
             status: Admission::new("requests for the status", 8, query.timeout),
             // These mostly wait for a commit.
             change: Admission::new("changes", 32, query.timeout),
+            alerts: Admission::new("posts of alerts", 32, query.timeout),
+            admin: Admission::new("admin calls", 32, query.timeout),
             write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
             starting: FairSemaphore::new(settings.web.threads, usize::MAX),
         }
@@ -141,6 +149,8 @@ impl Lanes {
             Lane::List => Some(&self.list),
             Lane::Status => Some(&self.status),
             Lane::Change => Some(&self.change),
+            Lane::Alerts => Some(&self.alerts),
+            Lane::Admin => Some(&self.admin),
         }
     }
 }
@@ -162,6 +172,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
 
 /// Runs the request through `next`, or rejects it with 503 if the client's share of the queue or of the budget is used up.
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
+    // Not by the word `alerts`, which may be percent-encoded.
+    let is_alerts = |path: &str| path.split_once("/api/v2/").is_some_and(|(_, rest)| !rest.starts_with("silence"));
+    let lane = if lane == Lane::Change && is_alerts(request.uri().path()) { Lane::Alerts } else { lane };
     let is_native = is_native(request.uri().path());
     let is_search = request.uri().path().starts_with("/api/v1/search/");
     let delivery = Delivery {
@@ -189,14 +202,14 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let may_attempt = matches!(lane, Lane::Query | Lane::Metadata) && parameter_bytes(&parts, &body) <= ATTEMPT_BYTES_MAX;
     let is_quick = may_attempt && read_if_quick(app, &mut parts, &body)?;
     let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_inline: is_quick && lane == Lane::Query };
-    let mut turn = pin!(admission.enter_evicting(&delivery.client, || app.read_budget.give_up_stalled_writer(admission.name())));
+    let mut turn = pin!(enter(app, admission, &delivery.client));
     let attempt = async {
         tokio::time::sleep(ATTEMPT_AFTER).await;
         if is_quick { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt }.enter(&delivery.client).await
     };
     let mut attempt = tokio::select! {
         biased;
-        admitted = &mut turn => return call.run(app, admitted?).await,
+        admitted = &mut turn => return call.run_in_turn(app, admission, admitted?).await,
         Ok(attempt) = attempt, if may_attempt => attempt,
     };
     // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
@@ -208,7 +221,11 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     if let Ok((response, ())) = tokio::time::timeout(time_max, first).await {
         return response;
     }
-    Box::pin(call.run(app, turn.await?)).await
+    Box::pin(call.run_in_turn(app, admission, turn.await?)).await
+}
+
+async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admitted, Failure> {
+    Ok(admission.enter_evicting(client, || app.read_budget.give_up_stalled_writer(admission.name())).await?)
 }
 
 /// Charges a request to its client's share of the budget.
@@ -269,6 +286,23 @@ struct Call {
 }
 
 impl Call {
+    /// A query that is preempted queues again, and starts from the beginning.
+    async fn run_in_turn(self, app: &App, admission: &Admission, mut admitted: Admitted) -> Result<Response, Failure> {
+        if !matches!(self.lane, Lane::Query | Lane::Metadata) {
+            return self.run(app, admitted).await;
+        }
+        let (client, began, deadline) = (&self.delivery.client.clone(), admitted.began(), admitted.deadline());
+        loop {
+            tokio::select! {
+                biased;
+                response = self.clone().run(app, admitted) => return response,
+                () = admission.preemption(client) => {}
+            }
+            let turn = tokio::time::timeout_at(deadline.into(), enter(app, admission, client)).await;
+            admitted = turn.map_err(|_| Failure::new(Kind::Timeout, "query timed out in query queue"))??.restarting(began);
+        }
+    }
+
     async fn run(self, app: &App, admitted: Admitted) -> Result<Response, Failure> {
         let Call { mut parts, body, next, delivery, lane, is_inline } = self;
         // The query may have been evicted from the parse cache while it was queued.

@@ -44,8 +44,8 @@ pub fn router(app: Arc<App>) -> Router {
         .add(Policy::new(Need::Account, Lane::Status).with_tenants(), influx_status().layer(from_fn(page::answer_old_links)))
         .add(Policy::new(WRITE, Lane::Write).with_tenants(), writes)
         .add(Policy::new(WRITE, Lane::Change), alert_writes().merge(saved_changes()))
-        .add(Policy::new(ADMIN, Lane::Change).with_tenants(), deletion())
-        .add(Policy::new(ADMIN, Lane::Change), admin_routes().merge(lifecycle()).merge(rule_changes()))
+        .add(Policy::new(ADMIN, Lane::Admin).with_tenants(), deletion())
+        .add(Policy::new(ADMIN, Lane::Admin), admin_routes().merge(lifecycle()).merge(rule_changes()))
         .finish()
         .layer(denied_writes)
 }

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use model::matcher::{Matcher, RegexDeadline};
 use promql::source::SourceError;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::query::failure::QueryFailure;
+use crate::system::mutex::Mutex;
 use crate::system::throttle;
 
 /// Queue length per slot.
@@ -22,6 +23,8 @@ const LARGE_READS: usize = 2;
 const LIST_PATTERNS_TIME_MAX: Duration = Duration::from_secs(3);
 /// While reads are queued, a slot is taken from a stalled client at this interval.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
+/// A read is preempted each time that clients without a slot have waited for so many of these intervals.
+const PREEMPTION_INTERVALS: u32 = 12;
 /// How often a read that waits checks whether its client has disconnected.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -33,7 +36,9 @@ pub struct Admission {
     /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
     /// When the next eviction is due. One queued read holds the lock: if each had a timer, thousands would keep the async workers busy.
-    next_eviction: Mutex<Instant>,
+    next_eviction: tokio::sync::Mutex<Instant>,
+    /// The reads that wait for [`Self::preemption`], oldest first.
+    preemptible: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
 }
 
 /// An admitted read. Its slot is released when the last clone is dropped, so every task that works for the read keeps one.
@@ -59,7 +64,8 @@ impl Admission {
             large_reads: FairSemaphore::new(LARGE_READS, usize::MAX),
             timeout,
             name,
-            next_eviction: Mutex::new(Instant::now()),
+            next_eviction: Instant::now().into(),
+            preemptible: Mutex::default(),
         }
     }
 
@@ -96,20 +102,46 @@ impl Admission {
         }
     }
 
-    /// Like [`Self::enter`]. Meanwhile one of the queued reads calls its `evict` at intervals, which may free a slot.
+    /// Like [`Self::enter`]. Meanwhile one of the queued reads calls its `evict` at intervals, which may free a slot, and
+    /// sees to [`Self::preemption`].
     pub async fn enter_evicting(&self, client: &Client, evict: impl Fn()) -> Result<Admitted, QueryFailure> {
         let evicting = async {
-            let mut next = self.next_eviction.lock().await;
+            let (mut next, mut awaited) = (self.next_eviction.lock().await, 0);
             loop {
                 tokio::time::sleep_until((*next).into()).await;
                 *next = Instant::now() + EVICTION_INTERVAL;
                 evict();
+                awaited = if self.slots.is_awaited() { awaited % PREEMPTION_INTERVALS + 1 } else { 0 };
+                if awaited == PREEMPTION_INTERVALS {
+                    self.preempt();
+                }
             }
         };
         tokio::select! {
             biased;
             admitted = self.enter(client) => admitted,
             never = evicting => never,
+        }
+    }
+
+    /// For a read that holds a slot and can start again. Returns when it must give up the slot, because a client without one is waiting.
+    /// That is the newest read of the client with the most; a client's oldest read is never preempted.
+    pub async fn preemption(&self, client: &Client) {
+        let (sender, receiver) = oneshot::channel();
+        {
+            let mut reads = self.preemptible.lock();
+            reads.retain(|(_, sender)| !sender.is_closed());
+            reads.push((client.clone(), sender));
+        }
+        let _ = receiver.await;
+    }
+
+    fn preempt(&self) {
+        let mut reads = self.preemptible.lock();
+        reads.retain(|(_, sender)| !sender.is_closed());
+        let older = |index: &usize| reads[..*index].iter().filter(|(client, _)| *client == reads[*index].0).count();
+        if let Some(index) = (0..reads.len()).max_by_key(older).filter(|index| older(index) > 0) {
+            reads.remove(index);
         }
     }
 }
@@ -120,6 +152,16 @@ impl Admitted {
         let (sender, receiver) = oneshot::channel();
         self.watched = Some(Arc::new(sender));
         async move { drop(receiver.await) }
+    }
+
+    /// When the read began to wait.
+    pub fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// For a read that starts again, and keeps the deadline of the one that `began` earlier.
+    pub fn restarting(self, began: Instant) -> Admitted {
+        Admitted { began, waited: began.elapsed(), ..self }
     }
 
     /// Who asks.
@@ -330,5 +372,18 @@ mod tests {
         assert!(matches!(cancel.deadline(Instant::now()).check("testing"), Err(SourceError::Timeout(_))));
         drop(cancel);
         assert!(matches!(deadline.check("testing"), Err(SourceError::Canceled(_))));
+    }
+
+    #[test]
+    fn the_newest_read_of_the_client_with_the_most_is_preempted_but_never_its_last() {
+        use futures::FutureExt;
+
+        let (admission, clients) = (Admission::new("queries", 5, Duration::from_secs(60)), [1, 1, 1, 2, 2, 3].map(Client::numbered));
+        let mut reads = clients.each_ref().map(|client| Box::pin(admission.preemption(client).fuse()));
+        let preempted = [(); 5].map(|()| {
+            admission.preempt();
+            reads.iter_mut().position(|read| read.now_or_never().is_some())
+        });
+        assert_eq!(preempted, [None, Some(2), Some(4), Some(1), None]);
     }
 }

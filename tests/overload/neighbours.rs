@@ -200,3 +200,21 @@ async fn samples_are_forwarded_while_a_store_does_not_answer_for_metadata() -> T
     let _requests = tokio::time::timeout(LIMIT, LATER_REQUESTS.acquire_many(3)).await??;
     cluster.finish()
 }
+
+/// The slow queries would run for an hour, and hold all slots. The small one is too long for an attempt.
+#[tokio::test]
+async fn a_client_without_a_slot_gets_one_from_a_client_with_two() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--query-concurrency", "2", "--query-timeout", "1h"]).await?;
+    let selector = super::reads::write_series_of_slow_selector(&cluster.client(1)).await?;
+    let url = format!("http://{}/api/v1/query", cluster.node(1)?.http.address());
+    let ask = async |host, after_seconds, query: String| {
+        wait::pace(Duration::from_secs(after_seconds)).await;
+        anyhow::Ok(client_at(host)?.post(&url).form(&[("query", query)]).send().await?.status())
+    };
+    let slow = [(2, 0), (2, 0), (3, 3)].map(|(host, after)| Box::pin(ask(host, after, format!("sum({selector})"))));
+    tokio::select! {
+        (ended, ..) = futures::future::select_all(slow) => anyhow::bail!("a slow query has ended: {ended:?}"),
+        status = tokio::time::timeout(LIMIT, ask(4, 6, format!("1{}", " ".repeat(33 << 10)))) => assert_eq!(status??, 200),
+    }
+    cluster.finish()
+}
