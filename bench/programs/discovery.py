@@ -3,7 +3,7 @@
     discovery.py TERN [--cache FOLDER] [--newest] [kubernetes] [consul]
 
 They are compared at the start, after changes, and after changes that follow a restart of the server. Relabeling drops every target, so
-none is scraped. Exits with 1 if they differ.
+none is scraped. Exits with 1 if they differ. On a busy machine Prometheus has at times lacked the labels and ports of pods behind endpoints.
 """
 
 import collections
@@ -153,7 +153,8 @@ def compare(tern, prometheus, jobs, number):
     assert any(value == f"team-{number}" for target in theirs for _, value in target), "Prometheus has not seen the change"
     for target in theirs - ours:
         nearest = min(ours, key=lambda other: len(other ^ target), default=frozenset())
-        raise AssertionError(f"job {dict(target)['job']}: {sorted(nearest - target)} here, {sorted(target - nearest)} there")
+        here, there = (sorted(f"{name}={value:.20}" for name, value in labels) for labels in (nearest - target, target - nearest))
+        raise AssertionError(f"change {number}, job {dict(target)['job']}: {here} here, {there} there")
     assert ours == theirs, f"{ours.total()} targets here, {theirs.total()} there"
     return ours.total()
 
