@@ -191,6 +191,11 @@ impl<K: Hash + Eq> FairSemaphore<K> {
 impl<K: Hash + Eq + Clone> Permit<K> {
     /// Releases the permit, and lowers the client's priority if the work `took` long.
     pub fn charge(self, took: Duration) {
+        self.lower_priority(took);
+    }
+
+    /// [`Self::charge`] without the release.
+    pub fn lower_priority(&self, took: Duration) {
         if took > TURN {
             let until = Instant::now() + took * GIVE_WAY_FACTOR;
             let mut state = self.semaphore.state.lock();

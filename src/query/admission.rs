@@ -25,6 +25,8 @@ const LIST_PATTERNS_TIME_MAX: Duration = Duration::from_secs(3);
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// A read is preempted each time that clients without a slot have waited for so many of these intervals.
 const PREEMPTION_INTERVALS: u32 = 12;
+/// An attempt that keeps its slot for longer has not ended when it was cancelled.
+const ATTEMPT_HELD_MAX: Duration = Duration::from_millis(250);
 /// How often a read that waits checks whether its client has disconnected.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -35,16 +37,33 @@ pub struct Admission {
     timeout: Duration,
     /// The queue's name for error messages: `queries (query.concurrency)`.
     name: &'static str,
+    /// See [`Slot`].
+    held_max: Duration,
     /// When the next eviction is due. One queued read holds the lock: if each had a timer, thousands would keep the async workers busy.
     next_eviction: tokio::sync::Mutex<Instant>,
     /// The reads that wait for [`Self::preemption`], oldest first.
     preemptible: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
 }
 
+/// If it is held for longer than `held_max`, its client gets no reserved slot for a while; see [`Permit::lower_priority`].
+struct Slot {
+    permit: Permit<Client>,
+    since: Instant,
+    held_max: Duration,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if self.since.elapsed() > self.held_max {
+            self.permit.lower_priority(self.since.elapsed());
+        }
+    }
+}
+
 /// An admitted read. Its slot is released when the last clone is dropped, so every task that works for the read keeps one.
 #[derive(Clone)]
 pub struct Admitted {
-    slot: Arc<Permit<Client>>,
+    slot: Arc<Slot>,
     /// See [`Self::watch_release`].
     watched: Option<Arc<oneshot::Sender<()>>>,
     /// [`Admission::name`].
@@ -64,6 +83,7 @@ impl Admission {
             large_reads: FairSemaphore::new(LARGE_READS, usize::MAX),
             timeout,
             name,
+            held_max: Duration::MAX,
             next_eviction: Instant::now().into(),
             preemptible: Mutex::default(),
         }
@@ -72,7 +92,7 @@ impl Admission {
     /// Slots for short attempts at reads that are queued in an [`Admission`] of this `concurrency`. A client's newest read goes first.
     pub fn for_attempts(name: &'static str, concurrency: usize, timeout: Duration) -> Admission {
         let slots = FairSemaphore::newest_first(concurrency.div_ceil(4), concurrency * WAITING_FACTOR);
-        Admission { slots, ..Admission::new(name, concurrency, timeout) }
+        Admission { slots, held_max: ATTEMPT_HELD_MAX, ..Admission::new(name, concurrency, timeout) }
     }
 
     pub fn name(&self) -> &'static str {
@@ -88,8 +108,8 @@ impl Admission {
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
         match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
-            Ok(Ok(slot)) => Ok(Admitted {
-                slot: Arc::new(slot),
+            Ok(Ok(permit)) => Ok(Admitted {
+                slot: Arc::new(Slot { permit, since: Instant::now(), held_max: self.held_max }),
                 watched: None,
                 queue: self.name,
                 large_reads: Arc::clone(&self.large_reads),
@@ -166,7 +186,7 @@ impl Admitted {
 
     /// Who asks.
     pub fn client(&self) -> &Client {
-        self.slot.client()
+        self.slot.permit.client()
     }
 
     /// Equal for reads of the same client and kind through any node, so that another node can queue their work by client too.
@@ -385,5 +405,17 @@ mod tests {
             reads.iter_mut().position(|read| read.now_or_never().is_some())
         });
         assert_eq!(preempted, [None, Some(2), Some(4), Some(1), None]);
+    }
+
+    #[tokio::test]
+    async fn after_an_attempt_that_ran_on_its_client_leaves_the_reserved_slot_to_others() {
+        use futures::FutureExt;
+
+        let attempts = Admission::for_attempts("queries", 4, Duration::from_secs(60));
+        let enter = |client| attempts.enter(&Client::numbered(client)).now_or_never();
+        let (_shared, mut reserved) = (enter(1), enter(2).expect("free").expect("admitted"));
+        Arc::get_mut(&mut reserved.slot).expect("no clone").since -= Duration::from_secs(10);
+        drop(reserved);
+        assert!(enter(2).is_none() && enter(3).is_some());
     }
 }

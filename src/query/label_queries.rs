@@ -2,15 +2,13 @@
 
 mod series_list;
 
-use std::hash::Hash;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use model::matcher::{MatchOp, Matcher};
+use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query as wire;
 use storage::Shard;
-use storage::index::DAY_MS;
 
 use crate::config::Consistency;
 use crate::fairness::{FairBudget, Lease};
@@ -21,6 +19,7 @@ use crate::query::shards::convert::matchers_to_wire;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::select_until;
 use crate::query::shards::source::ClusterSource;
+use crate::system::blocking::spawn_blocking;
 
 pub use series_list::SeriesList;
 
@@ -40,7 +39,7 @@ pub struct Scope {
 }
 
 /// Whether to list label names, or the values of one label.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 pub enum LabelQuery {
     Names,
     Values(String),
@@ -72,18 +71,10 @@ impl<T> DerefMut for LabelList<T> {
     }
 }
 
-impl Scope {
-    /// A key that identifies the selectors, independent of the time range.
-    fn name(&self) -> Vec<(&str, MatchOp, &str)> {
-        let matchers = self.selectors.iter().flatten();
-        matchers.map(|matcher| (&*matcher.name, matcher.op, &*matcher.value)).collect()
-    }
-}
-
 impl Runner {
     /// All series in the scope; at most `limit` of them are collected for each selector from each shard.
     pub async fn series(&self, scope: Scope, admitted: &Admitted, limit: usize) -> Result<Found<SeriesList>, QueryFailure> {
-        self.query_index(scope, admitted, ("series", limit), move |lookup| lookup.series(limit)).await
+        self.query_index(scope, admitted, move |lookup| lookup.series(limit)).await
     }
 
     /// Sorted names or values, the first `limit` of them.
@@ -94,25 +85,17 @@ impl Runner {
         question: LabelQuery,
         limit: usize,
     ) -> Result<Found<LabelList<Arc<str>>>, QueryFailure> {
-        let asked = ("labels", question.clone(), limit);
-        let answer = move |lookup: &LabelLookup<'_>| lookup.labels(&question, limit);
-        self.query_index(scope, admitted, asked, answer).await
+        self.query_index(scope, admitted, move |lookup| lookup.labels(&question, limit)).await
     }
 
     /// How many series there are in the scope. Its selectors must not overlap.
     pub async fn series_count(&self, scope: Scope, admitted: &Admitted) -> Result<Found<u64>, QueryFailure> {
-        self.query_index(scope, admitted, "series count", |lookup| lookup.series_count()).await
+        self.query_index(scope, admitted, |lookup| lookup.series_count()).await
     }
 
-    /// Runs `answer` over the shards; it should stop soon after the client disconnects. `asked` and the scope identify the work for
-    /// [`crate::query::inline_execution`].
-    pub async fn query_index<T, F>(
-        &self,
-        mut scope: Scope,
-        admitted: &Admitted,
-        asked: impl Hash,
-        answer: F,
-    ) -> Result<Found<T>, QueryFailure>
+    /// Runs `answer` over the shards; it should stop soon after the client disconnects. It never runs on an async worker, because the listing
+    /// of one shard cannot be interrupted.
+    pub async fn query_index<T, F>(&self, mut scope: Scope, admitted: &Admitted, answer: F) -> Result<Found<T>, QueryFailure>
     where
         T: Send + 'static,
         F: Fn(&LabelLookup<'_>) -> Result<T, SourceError> + Send + 'static,
@@ -120,21 +103,17 @@ impl Runner {
         let deadline = admitted.deadline();
         let cancel = Cancel::default();
         let (replicas, warnings) = self.read_barrier(scope.consistency, deadline).await?;
-        let mut source = self.source(replicas, scope.consistency, admitted, cancel.deadline(deadline));
+        let source = self.source(replicas, scope.consistency, admitted, cancel.deadline(deadline));
         scope.start_ms = scope.start_ms.max(source.oldest_ms);
         if scope.selectors.is_empty() {
             scope.selectors.push(Vec::new());
         }
-        // The index selects by whole days.
-        let name = self.inline().hash((asked, scope.name(), scope.start_ms / DAY_MS, scope.end_ms / DAY_MS));
-        let (client, is_local) = (admitted.client(), source.replicas.are_all_local());
         let (admitted, bytes_max) = (admitted.clone(), self.memory_bytes_max());
-        let work = move |deadline, _| {
-            let _held = &admitted;
-            source.deadline.at = deadline;
-            Ok(answer(&LabelLookup { source: &source, scope: &scope, bytes_max })?)
-        };
-        Ok(Found { answer: self.inline().run(name, client, is_local, deadline, work).await?, warnings })
+        let job = spawn_blocking(move || {
+            let _held = admitted;
+            answer(&LabelLookup { source: &source, scope: &scope, bytes_max })
+        });
+        Ok(Found { answer: job.await.map_err(|error| QueryFailure::Internal(format!("look up labels: {error}")))??, warnings })
     }
 }
 

@@ -358,10 +358,6 @@ impl Runner {
         &self.history
     }
 
-    pub fn inline(&self) -> &InlineExecution {
-        &self.inline
-    }
-
     pub fn names(&self) -> &NameUse {
         &self.names
     }

@@ -48,9 +48,8 @@ impl Runner {
         limit: usize,
         focus: Option<String>,
     ) -> Result<TopSeries, QueryFailure> {
-        let asked = ("top series", focus.clone());
         let count = move |inquiry: &LabelLookup<'_>| TopSeries::count(inquiry, limit, focus.as_deref());
-        Ok(self.query_index(scope, admitted, asked, count).await?.answer)
+        Ok(self.query_index(scope, admitted, count).await?.answer)
     }
 }
 
