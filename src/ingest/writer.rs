@@ -95,7 +95,7 @@ pub struct RawBody {
 enum Parser {
     Inline,
     Small,
-    /// Waits among the medium jobs, but then runs on the current thread unless that is paused.
+    /// Waits for a permit, but then runs on the current thread unless that is paused.
     Linear,
     Medium,
     Large,
@@ -172,6 +172,8 @@ pub struct Writer {
     large_parsers: Arc<FairSemaphore<Client>>,
     /// The same for medium requests.
     medium_parsers: Arc<FairSemaphore<Client>>,
+    /// The same for those of linear cost. They wait apart, because another medium request can take seconds.
+    linear_parsers: Arc<FairSemaphore<Client>>,
     /// The same for small requests that are not parsed inline.
     small_parsers: Arc<FairSemaphore<Client>>,
     /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
@@ -205,6 +207,7 @@ impl Writer {
             // Only requests that have a slot wait here, and imports, whose decompressors count against the budget.
             large_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             medium_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
+            linear_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
             small_parsers: FairSemaphore::new(cores, usize::MAX),
             committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), dry_runs, settings.timeout),
             parser_runtime,
@@ -394,7 +397,8 @@ impl Writer {
                 return Ok(done);
             }
             Parser::Small => &self.small_parsers,
-            Parser::Linear | Parser::Medium => &self.medium_parsers,
+            Parser::Linear => &self.linear_parsers,
+            Parser::Medium => &self.medium_parsers,
             Parser::Large => &self.large_parsers,
         };
         let permit = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
