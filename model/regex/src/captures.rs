@@ -2,6 +2,7 @@
 //! that can be stopped.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use regex_automata::dfa::onepass;
 use regex_automata::nfa::thompson::backtrack::BoundedBacktracker;
@@ -9,12 +10,30 @@ use regex_automata::nfa::thompson::{NFA, State};
 use regex_automata::util::primitives::{NonMaxUsize, StateID};
 use regex_automata::{Anchored, Input};
 
+/// A pattern keeps its backtracker, and nobody is charged for that.
+const BACKTRACKER_BYTES_MAX: usize = 32 << 10;
+
 /// The start or end of a group in the value.
 type Slot = Option<NonMaxUsize>;
 
-/// `None` if the library has a one-pass DFA for the pattern, which is faster still.
-pub(super) fn backtracker(nfa: NFA) -> Option<BoundedBacktracker> {
-    onepass::DFA::new_from_nfa(nfa.clone()).is_err().then(|| BoundedBacktracker::new_from_nfa(nfa).ok())?
+/// The quickest way to find the groups of a small pattern.
+#[derive(Clone)]
+pub(super) enum QuickSearch {
+    /// The library's one-pass DFA, which takes a few nanoseconds a byte.
+    OnePass,
+    Backtracker(Arc<BoundedBacktracker>),
+}
+
+impl QuickSearch {
+    pub fn of(nfa: NFA) -> Option<QuickSearch> {
+        // Half of the library's limit, so that the library certainly has one too.
+        let limit = onepass::Config::new().size_limit(Some(512 << 10));
+        if onepass::DFA::builder().configure(limit).build_from_nfa(nfa.clone()).is_ok() {
+            return Some(QuickSearch::OnePass);
+        }
+        let is_small = nfa.memory_usage() <= BACKTRACKER_BYTES_MAX;
+        BoundedBacktracker::new_from_nfa(nfa).ok().filter(|_| is_small).map(|backtracker| QuickSearch::Backtracker(Arc::new(backtracker)))
+    }
 }
 
 /// Whether `value` matches; if so, `slots` has the groups. `None` if the value is too long.

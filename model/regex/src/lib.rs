@@ -18,12 +18,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use regex_automata::dfa::{StartKind, dense};
-use regex_automata::nfa::thompson::backtrack::BoundedBacktracker;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
 use regex_automata::util::captures::Captures;
+use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{PatternID, meta};
 use regex_syntax::hir::{Hir, Look};
 
+use captures::QuickSearch;
 use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
 pub use search::SearchRegex;
 
@@ -49,7 +50,6 @@ const ONE_PASS_SIZE_MAX: usize = 1 << 10;
 /// The work of finding groups is the length of the value times [`search_bytes`]; a unit takes a nanosecond at worst. Up to this much, a
 /// small pattern backtracks, which takes up to two bytes a unit.
 const BACKTRACK_WORK_MAX: usize = 4 << 20;
-const BACKTRACK_COMPILED_BYTES_MAX: usize = 64 << 10;
 /// With more work than this, a search can be stopped.
 const UNCHECKED_WORK_MAX: usize = 32 << 20;
 
@@ -62,8 +62,8 @@ pub struct AnchoredRegex {
     interruptible: OnceLock<Option<Arc<InterruptibleSearch>>>,
     /// Built for the first search for groups that may be slow.
     nfa: OnceLock<Option<NFA>>,
-    /// Built for the first search for groups in a short value.
-    backtracker: OnceLock<Option<Arc<BoundedBacktracker>>>,
+    /// Built for the first search for groups.
+    quick: OnceLock<Option<QuickSearch>>,
     compiled_bytes: usize,
     parse_steps: usize,
     /// The names of groups with their numbers, from the left. Several groups may share a name.
@@ -99,7 +99,7 @@ impl AnchoredRegex {
             compiled,
             interruptible: OnceLock::new(),
             nfa: OnceLock::new(),
-            backtracker: OnceLock::new(),
+            quick: OnceLock::new(),
             names: parsed.names.into(),
         })
     }
@@ -227,16 +227,24 @@ impl AnchoredRegex {
         let mut groups = self.compiled.create_captures();
         let work = value.len().saturating_mul(search_bytes(&self.compiled));
         // Matching without groups is much faster, so it comes first.
-        let is_match = if work > UNCHECKED_WORK_MAX
-            && let Some(nfa) = self.nfa.get_or_init(|| self.build_nfa())
-        {
-            Some(self.try_match(value, &check)? && captures::search_interruptibly(nfa, value, groups.slots_mut(), check)?)
-        } else if work <= BACKTRACK_WORK_MAX
-            && let Some(backtracker) = self.backtracker()
-        {
-            if self.is_match(value) { captures::backtrack(backtracker, value, groups.slots_mut()) } else { Some(false) }
-        } else {
-            None
+        let is_match = match self.quick_search() {
+            _ if groups.group_info().all_group_len() == 1 => {
+                groups.slots_mut().copy_from_slice(&[0, value.len()].map(NonMaxUsize::new));
+                Some(self.try_match(value, check)?)
+            }
+            Some(QuickSearch::OnePass) => None,
+            Some(QuickSearch::Backtracker(backtracker)) if work <= BACKTRACK_WORK_MAX => {
+                if self.is_match(value) {
+                    captures::backtrack(backtracker, value, groups.slots_mut())
+                } else {
+                    Some(false)
+                }
+            }
+            _ if work <= UNCHECKED_WORK_MAX => None,
+            _ => match self.nfa.get_or_init(|| self.build_nfa()) {
+                Some(nfa) => Some(self.try_match(value, &check)? && captures::search_interruptibly(nfa, value, groups.slots_mut(), check)?),
+                None => None,
+            },
         };
         match is_match {
             Some(is_match) => groups.set_pattern(is_match.then_some(PatternID::ZERO)),
@@ -245,12 +253,9 @@ impl AnchoredRegex {
         Ok(groups)
     }
 
-    fn backtracker(&self) -> Option<&BoundedBacktracker> {
-        let build = || {
-            let is_small = self.compiled.get_config().get_onepass() && self.compiled_bytes <= BACKTRACK_COMPILED_BYTES_MAX;
-            (is_small && self.compiled.captures_len() > 1).then(|| captures::backtracker(self.build_nfa()?).map(Arc::new))?
-        };
-        self.backtracker.get_or_init(build).as_deref()
+    fn quick_search(&self) -> Option<&QuickSearch> {
+        let may_have_one = || self.compiled.get_config().get_onepass() && self.compiled.captures_len() > 1;
+        self.quick.get_or_init(|| may_have_one().then(|| QuickSearch::of(self.build_nfa()?))?).as_ref()
     }
 
     /// The library does not show the one that it has built.
@@ -583,5 +588,11 @@ mod tests {
             regex.replace_interruptibly(&value, "$2", check, |_| Ok(()))
         };
         assert_eq!([50_000, usize::MAX].map(replace), [Err("stop"), Ok(Some("80".to_owned()))]);
+    }
+
+    #[test]
+    fn a_one_pass_pattern_never_takes_the_slow_search() {
+        let (regex, value) = (AnchoredRegex::new("([^:]*):(.*)").unwrap(), format!("{}:80", "h".repeat(100_000)));
+        assert_eq!(regex.replace_interruptibly(&value, "$2", || Err("checked"), |_| Ok(())), Ok(Some("80".to_owned())));
     }
 }
