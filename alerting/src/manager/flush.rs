@@ -27,6 +27,8 @@ const ATTEMPT_BYTES: usize = 8 << 10;
 const POSTPONED_MS: i64 = 100;
 /// About how many documents one tick may change. All notifications and callers wait for their commit.
 const TICK_CHANGES: usize = 5000;
+/// So many resolved alerts leave a group at once, however much else has changed.
+const LEAVING_MIN: usize = 100;
 
 /// The result of a notification attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +62,7 @@ impl Manager {
         while self.changed.len() < self.changed_max
             && let Some(id) = self.unsettled.pop_first()
         {
-            self.settle(&id, now_ms);
+            self.settle(&id, LEAVING_MIN, now_ms);
         }
         self.start_attempts(now_ms)
     }
@@ -100,6 +102,10 @@ impl Manager {
 
     /// Does what is due in a group: activates a fallback receiver, flushes, or sends resolved alerts at once.
     fn process_due_group(&mut self, id: &str, active: &SilenceSet, now_ms: i64) {
+        if self.unsettled.remove(id) {
+            // Otherwise their resolutions would be sent again.
+            self.settle(id, usize::MAX, now_ms);
+        }
         let Some(mut group) = self.groups.remove(id) else { return };
         let View { visible, muted_ends, suppressed } = self.view(&group, active, now_ms);
         let (config, is_flush) = (Arc::clone(&self.current.setup.config), group.due_ms <= now_ms);
@@ -146,7 +152,7 @@ impl Manager {
             self.changed.insert(Key::Group(id.to_owned()));
         }
         self.groups.insert(id.to_owned(), group);
-        self.settle(id, now_ms);
+        self.settle(id, LEAVING_MIN, now_ms);
     }
 
     /// Records that resolutions up to now have been handled, and schedules a check for when the next alert times out.
@@ -202,12 +208,13 @@ impl Manager {
     }
 
     /// Removes resolved alerts from a group once no integration awaits their resolution, and removes a group without alerts.
-    fn settle(&mut self, id: &str, now_ms: i64) {
+    /// After `leaving_min` alerts it may leave the rest to later ticks.
+    fn settle(&mut self, id: &str, leaving_min: usize, now_ms: i64) {
         let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_sending() && !group.failed) else { return };
         let recipients = recipients(&self.current.setup.config, group).into_iter();
         let wants_ends: BTreeSet<String> = recipients.filter(Recipient::send_resolved).map(|recipient| recipient.name).collect();
         let flushed_ms = group.flushed_ms.max(group.ends_seen_ms).unwrap_or(now_ms);
-        let mut is_unpaid = false;
+        let (mut is_unpaid, mut left) = (false, 0);
         for fingerprint in group.members.union(&group.former).copied().collect::<Vec<_>>() {
             let record = self.current.alerts.get(&fingerprint);
             // An alert that resolved after the last flush has not been handled yet.
@@ -217,7 +224,8 @@ impl Manager {
             if !is_seen || (record.is_some() && is_awaited()) {
                 continue;
             }
-            if self.changed.len() >= self.changed_max {
+            left += 1;
+            if left > leaving_min && self.changed.len() >= self.changed_max {
                 self.unsettled.insert(id.to_owned());
                 break;
             }
@@ -384,7 +392,7 @@ impl Manager {
         if missed_flush {
             self.flush_one(&id.group, &recipient, now_ms);
         }
-        self.settle(&id.group, now_ms);
+        self.settle(&id.group, LEAVING_MIN, now_ms);
         true
     }
 

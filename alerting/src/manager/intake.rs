@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alert::{Alert, PostedAlert};
-use super::documents::{AlertRecord, Key, ROLE_BYTES, group_bytes, member_bytes};
+use super::documents::{AlertRecord, Key, ROLE_BYTES, ROUTING_STEPS_PER_BYTE, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::{Role, roles};
 use super::matcher::TooMuchWork;
 use super::quota::Sender;
-use super::state::{ALERTS_BYTES_MAX, Manager};
+use super::state::{ALERTS_BYTES_MAX, Manager, routing_steps_min};
 
 /// One part of a batch takes about this many steps of matching.
 const PART_STEPS: u64 = 16_000_000;
@@ -157,7 +157,7 @@ impl Manager {
         (record.silences, record.arrival) = (Some(positions), self.arrivals);
         let mut steps = 0;
         let (routes, roles) = (self.current.tree.try_route_indices(&record.alert.labels, &mut steps), self.roles(&record, &mut steps));
-        record.routing_steps = steps;
+        record.routing_steps = steps.saturating_sub(self.routing_steps_min);
         self.steps += steps;
         if routes.is_err() || roles.is_err() {
             // A rule cannot react to a refusal, and the root's receiver is better than none.
@@ -249,6 +249,7 @@ impl Manager {
     /// before any gets a second. Firing alerts go first, then those whose share of the quota is smallest.
     pub(super) fn route_again(&mut self, now_ms: i64) {
         self.current.inhibition = Arc::default();
+        self.routing_steps_min = routing_steps_min(&self.current);
         for (fingerprint, record) in &mut self.current.alerts {
             let record = Arc::make_mut(record);
             (record.routes, record.roles, record.member_bytes, record.is_ungrouped) = (Vec::new(), Vec::new(), 0, false);
@@ -292,14 +293,16 @@ impl Manager {
         self.is_partly_routed = !lacking.is_empty();
         self.retire_groups(&mut lacking);
         self.increments.partly_routed += lacking.union(&too_costly).count() as u64;
-        // Charged last, so that no alert lacks a route because others are slow.
-        for (fingerprint, _, steps) in order {
-            self.steps += steps;
-            if let Some(record) = self.current.record_mut(fingerprint) {
-                record.routing_steps = steps;
-                self.alert_quota.set(fingerprint, record.claim());
-            }
-        }
+        order.into_iter().rev().for_each(|(fingerprint, _, steps)| self.charge_routing(fingerprint, steps));
+    }
+
+    /// Charges only what is free, so that a reload costs no alert its place or a route.
+    fn charge_routing(&mut self, fingerprint: u64, steps: u64) {
+        self.steps += steps;
+        let Some(record) = self.current.record_mut(fingerprint) else { return };
+        let free_steps = ALERTS_BYTES_MAX.saturating_sub(self.alert_quota.used()) as u64 * ROUTING_STEPS_PER_BYTE;
+        record.routing_steps = steps.saturating_sub(self.routing_steps_min).min(free_steps);
+        self.alert_quota.set(fingerprint, record.claim());
     }
 
     fn put_back(&mut self, fingerprint: u64, record: AlertRecord, now_ms: i64) {

@@ -7,6 +7,7 @@ use super::alert::Alert;
 use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
+use super::inhibition::roles;
 use super::labels::Substitutes;
 use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
@@ -47,6 +48,7 @@ pub struct Manager {
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
     pub(super) steps: u64,
+    pub(super) routing_steps_min: u64,
     /// See [`AlertRecord::arrival`].
     pub(super) arrivals: u64,
     pub(super) changed: BTreeSet<Key>,
@@ -63,9 +65,11 @@ pub struct Manager {
 impl Manager {
     /// An empty manager.
     pub fn new(setup: Setup, now_ms: i64) -> Self {
+        let current = Snapshot::new(setup);
         Manager {
-            templates: CurrentTemplates::new(Arc::clone(&setup.templates)),
-            current: Snapshot::new(setup),
+            templates: CurrentTemplates::new(Arc::clone(&current.setup.templates)),
+            routing_steps_min: routing_steps_min(&current),
+            current,
             groups: BTreeMap::new(),
             substitutes: Substitutes::default(),
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
@@ -418,6 +422,13 @@ impl Manager {
         }
         view
     }
+}
+
+/// What it takes to route an alert without labels. That is the configuration's cost, so no sender is charged for it.
+pub(super) fn routing_steps_min(current: &Snapshot) -> u64 {
+    let (labels, mut steps) = (Default::default(), 0);
+    let _ = (current.tree.try_route_indices(&labels, &mut steps), roles(&current.setup.config.inhibit_rules, &labels, &mut steps));
+    steps
 }
 
 /// The attempts that share a limit on their memory.

@@ -67,3 +67,30 @@ fn an_alert_that_is_slow_to_route_is_charged_for_that_by_every_leader() {
     world.fail_over();
     assert!(world.manager.alert_bytes() > 18_000);
 }
+
+#[test]
+fn the_number_of_routes_alone_is_not_charged() {
+    let routes = Vec::from_iter((0..3000).map(|team| json!({"matchers": [format!("team={team}")]})));
+    let mut world = World::new(&json!({"route": {"receiver": "a", "routes": routes}, "receivers": [{"name": "a"}]}).to_string());
+    post(&mut world, 0..1, |_| json!({"labels": {"team": "2999"}}));
+    assert!(world.manager.alert_bytes() < 1500, "{}", world.manager.alert_bytes());
+}
+
+#[test]
+fn alerts_that_have_yet_to_leave_a_group_are_not_in_its_next_notification() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..12_000, |number| json!({"labels": {"a": number}, "endsAt": "2027-01-15T08:00:00Z"}));
+    world.now_ms += 2000;
+    world.happen();
+    post(&mut world, 0..1, |_| json!({"labels": {"a": "new"}, "endsAt": "2028-01-01T00:00:00Z"}));
+    assert_eq!(world.manager.tick(START_MS + 400_000)[0].alerts.len(), 1);
+}
+
+#[test]
+fn a_reload_that_makes_routing_slow_does_not_overdraw_the_quota() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..150, |number| json!({"labels": {"a": number, "service": "x".repeat(50_000)}}));
+    let routes = Vec::from_iter((0..300).map(|team| json!({"matchers": [format!("service=~\"[a-c]+{team}\"")]})));
+    world.reload(Some(&json!({"route": {"receiver": "a", "routes": routes}, "receivers": [{"name": "a"}]}).to_string()));
+    assert!((90 << 20..=96 << 20).contains(&world.manager.alert_bytes()), "{}", world.manager.alert_bytes());
+}

@@ -35,8 +35,8 @@ const GROUP_BYTES: usize = 320;
 /// Approximate bytes of an alert's role in an inhibition rule.
 pub(super) const ROLE_BYTES: usize = 64;
 /// An alert is charged at least a byte for so many steps of routing it. A reload or a new leader routes all alerts at once, and a full
-/// quota then takes about five seconds.
-const ROUTING_STEPS_PER_BYTE: u64 = 16;
+/// quota then adds about five seconds.
+pub(super) const ROUTING_STEPS_PER_BYTE: u64 = 16;
 
 /// The key of a changed document. Sorted in write order: alerts come before the groups that notify about them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +90,7 @@ pub(super) struct AlertRecord {
     pub is_ungrouped: bool,
     #[serde(skip)]
     pub roles: Vec<Role>,
-    /// What it takes to find its routes and roles.
+    /// What it takes to find its routes and roles, beyond what an alert without labels takes.
     #[serde(skip)]
     pub routing_steps: u64,
     /// The silences that match it; `None` until a new leader has found them.
