@@ -103,7 +103,7 @@ impl Lane {
 
 /// The slots of all lanes; one instance per node.
 pub struct Lanes {
-    query: Admission,
+    pub query: Admission,
     query_attempt: Admission,
     /// For queries that may be slow to parse, which cannot be cancelled.
     parsing_attempt: Admission,

@@ -40,7 +40,8 @@ pub struct Admission {
     /// See [`Slot`].
     held_max: Duration,
     /// When the next eviction is due. One queued read holds the lock: if each had a timer, thousands would keep the async workers busy.
-    next_eviction: tokio::sync::Mutex<Instant>,
+    /// Beside it, for how many intervals clients without a slot have waited.
+    next_eviction: tokio::sync::Mutex<(Instant, u32)>,
     /// The reads that wait for [`Self::preemption`], oldest first.
     preemptible: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
 }
@@ -84,7 +85,7 @@ impl Admission {
             timeout,
             name,
             held_max: Duration::MAX,
-            next_eviction: Instant::now().into(),
+            next_eviction: (Instant::now(), 0).into(),
             preemptible: Mutex::default(),
         }
     }
@@ -126,13 +127,13 @@ impl Admission {
     /// sees to [`Self::preemption`].
     pub async fn enter_evicting(&self, client: &Client, evict: impl Fn()) -> Result<Admitted, QueryFailure> {
         let evicting = async {
-            let (mut next, mut awaited) = (self.next_eviction.lock().await, 0);
+            let (next, awaited) = &mut *self.next_eviction.lock().await;
             loop {
                 tokio::time::sleep_until((*next).into()).await;
                 *next = Instant::now() + EVICTION_INTERVAL;
                 evict();
-                awaited = if self.slots.is_awaited() { awaited % PREEMPTION_INTERVALS + 1 } else { 0 };
-                if awaited == PREEMPTION_INTERVALS {
+                *awaited = if self.slots.is_awaited() { *awaited % PREEMPTION_INTERVALS + 1 } else { 0 };
+                if *awaited == PREEMPTION_INTERVALS {
                     self.preempt();
                 }
             }
@@ -144,7 +145,7 @@ impl Admission {
         }
     }
 
-    /// For a read that holds a slot and can start again. Returns when it must give up the slot, because a client without one is waiting.
+    /// For a read that holds a slot. Returns when it must give up the slot, because a client without one is waiting.
     /// That is the newest read of the client with the most; a client's oldest read is never preempted.
     pub async fn preemption(&self, client: &Client) {
         let (sender, receiver) = oneshot::channel();

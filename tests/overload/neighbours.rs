@@ -201,20 +201,27 @@ async fn samples_are_forwarded_while_a_store_does_not_answer_for_metadata() -> T
     cluster.finish()
 }
 
-/// The slow queries would run for an hour, and hold all slots. The small one is too long for an attempt.
 #[tokio::test]
 async fn a_client_without_a_slot_gets_one_from_a_client_with_two() -> TestResult {
+    ask_while_all_slots_are_held("application/json").await?;
+    ask_while_all_slots_are_held("application/x-ndjson").await
+}
+
+/// The slow queries would run for an hour. The small one is too long for an attempt.
+async fn ask_while_all_slots_are_held(accept: &str) -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--query-concurrency", "2", "--query-timeout", "1h"]).await?;
     let selector = super::reads::write_series_of_slow_selector(&cluster.client(1)).await?;
     let url = format!("http://{}/api/v1/query", cluster.node(1)?.http.address());
     let ask = async |host, after_seconds, query: String| {
         wait::pace(Duration::from_secs(after_seconds)).await;
-        anyhow::Ok(client_at(host)?.post(&url).form(&[("query", query)]).send().await?.status())
+        anyhow::Ok(
+            client_at(host)?.post(&url).header("accept", accept).form(&[("query", query)]).send().await?.error_for_status()?.text().await?,
+        )
     };
-    let slow = [(2, 0), (2, 0), (3, 3)].map(|(host, after)| Box::pin(ask(host, after, format!("sum({selector})"))));
+    let slow = [(2, 0), (2, 0), (3, 3)].map(|(host, after)| ask(host, after, format!("sum({selector})")));
     tokio::select! {
-        (ended, ..) = futures::future::select_all(slow) => anyhow::bail!("a slow query has ended: {ended:?}"),
-        status = tokio::time::timeout(LIMIT, ask(4, 6, format!("1{}", " ".repeat(33 << 10)))) => assert_eq!(status??, 200),
+        ended = try_join_all(slow) => anyhow::bail!("the slow queries have ended: {ended:?}"),
+        text = tokio::time::timeout(LIMIT, ask(4, 6, format!("1{}", " ".repeat(33 << 10)))) => assert!(text??.contains("scalar")),
     }
     cluster.finish()
 }

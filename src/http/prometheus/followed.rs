@@ -17,8 +17,9 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::http::App;
 use crate::http::admission::Read;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::freshness;
 use crate::http::transport::answer::{deliver, events, pieces};
 use crate::query::progress::Progress;
@@ -28,6 +29,8 @@ const LINES: &str = "application/x-ndjson";
 const WAIT_MAX: Duration = Duration::from_millis(300);
 const EVERY: Duration = Duration::from_millis(250);
 
+const PREEMPTED: &str = "the query gave its slot to another client (query.concurrency); try again, with fewer queries at once";
+
 type Task = AbortOnDropHandle<Response>;
 
 pub fn is_wanted(headers: &HeaderMap) -> bool {
@@ -36,6 +39,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
 
 /// `read` must not compress: the response becomes one line of the stream.
 pub async fn follow(
+    app: Arc<App>,
     read: Read,
     progress: Arc<Progress>,
     answer: impl Future<Output = Result<Response, Failure>> + Send + 'static,
@@ -45,7 +49,14 @@ pub async fn follow(
         return response;
     }
     // In its own task the query finishes and releases its slot even if the client does not read.
-    let task = AbortOnDropHandle::new(tokio::spawn(async move { deliver(read.delivery, answer.await, read.admitted).await }));
+    let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        let response = tokio::select! {
+            response = answer => response,
+            // The response has begun, so the request cannot start again.
+            () = app.lanes.query.preemption(&read.delivery.client) => Failure::new(Kind::Unavailable, PREEMPTED).into_response(),
+        };
+        deliver(read.delivery, response, read.admitted).await
+    }));
     let lines = stream::unfold(Some(task), move |task| next_lines(task, Arc::clone(&progress)));
     events([(header::CONTENT_TYPE, LINES)], lines.flatten())
 }
