@@ -27,6 +27,8 @@ use crate::web_client::read_http_config;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Rules resend a firing alert about every minute.
 const RESEND_WINDOW: Duration = Duration::from_secs(65);
+/// Relabelling more labels could keep other rule groups from the thread.
+const RELABELLED_INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// Sends alerts to all sections; one per node.
 pub struct Notifier {
@@ -99,7 +101,11 @@ impl Notifier {
             alert.labels = config.global.external_labels.clone().into_iter().chain(std::mem::take(&mut alert.labels)).collect();
         }
         let rules = config.alerting.as_ref().map_or(&[][..], |alerting| &alerting.alert_relabel_configs);
-        if rules.is_empty() { alerts } else { relabelled(alerts, rules) }
+        match alerts.iter().map(|alert| alert.labels.bytes()).sum::<usize>() {
+            _ if rules.is_empty() => alerts,
+            ..=RELABELLED_INLINE_BYTES_MAX => relabelled(alerts, rules),
+            _ => tokio::task::block_in_place(|| relabelled(alerts, rules)),
+        }
     }
 
     /// Queues alerts for all Alertmanagers.

@@ -238,6 +238,8 @@ impl Manager {
             }
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.left.push(id.to_owned());
+                // Each KiB counts as another document.
+                self.changed_max = self.changed_max.saturating_sub(record.bytes >> 10);
                 self.changed.insert(Key::Alert(fingerprint));
                 if let Some(position) = record.charged_groups.iter().position(|(charged, _)| charged.as_str() == id) {
                     record.charged_groups.swap_remove(position);
