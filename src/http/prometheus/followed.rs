@@ -17,7 +17,6 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::freshness;
@@ -39,7 +38,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
 
 /// `read` must not compress: the response becomes one line of the stream.
 pub async fn follow(
-    app: Arc<App>,
+    preemption: impl Future<Output = ()> + Send + 'static,
     read: Read,
     progress: Arc<Progress>,
     answer: impl Future<Output = Result<Response, Failure>> + Send + 'static,
@@ -53,7 +52,7 @@ pub async fn follow(
         let response = tokio::select! {
             response = answer => response,
             // The response has begun, so the request cannot start again.
-            () = app.lanes.query.preemption(&read.delivery.client) => Failure::new(Kind::Unavailable, PREEMPTED).into_response(),
+            () = preemption => Failure::new(Kind::Unavailable, PREEMPTED).into_response(),
         };
         deliver(read.delivery, response, read.admitted).await
     }));
@@ -90,10 +89,10 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             Ok(([(freshness::HEADER, "strong")], "{\"status\":\"success\"}").into_response())
         };
-        let quick = follow(Read::of_test().await, Arc::default(), answer(100)).await;
+        let quick = follow(std::future::pending(), Read::of_test().await, Arc::default(), answer(100)).await;
         assert!(quick.headers().contains_key(freshness::HEADER));
         assert_eq!(text(quick).await, "{\"status\":\"success\"}");
-        let slow = follow(Read::of_test().await, Arc::default(), answer(700)).await;
+        let slow = follow(std::future::pending(), Read::of_test().await, Arc::default(), answer(700)).await;
         assert_eq!(slow.headers()[header::CONTENT_TYPE], LINES);
         let progress = "{\"progress\":{\"series\":0,\"seriesAll\":0}}\n";
         assert_eq!(text(slow).await, format!("{progress}{{\"freshness\":\"strong\"}}\n{{\"status\":\"success\"}}\n"));
@@ -106,13 +105,13 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             done.send(()).map(|()| "answer".into_response()).map_err(|()| Failure::bad_data("nobody waits"))
         };
-        let _unread = follow(Read::of_test().await, Arc::default(), answer).await;
+        let _unread = follow(std::future::pending(), Read::of_test().await, Arc::default(), answer).await;
         assert!(matches!(tokio::time::timeout(Duration::from_secs(60), ended).await, Ok(Ok(()))));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_late_refusal_is_the_last_line() {
-        let refused = follow(Read::of_test().await, Arc::default(), async {
+        let refused = follow(std::future::pending(), Read::of_test().await, Arc::default(), async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Err(Failure::bad_data("no"))
         });

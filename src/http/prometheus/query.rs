@@ -124,8 +124,9 @@ async fn answer(app: Arc<App>, mut call: Call, times: Times, limit: Option<usize
     }
     // The response becomes one line of a stream, so it must not be compressed separately.
     call.read.delivery.encoding = Encoding::Identity;
-    let followed = Arc::clone(&progress);
-    Ok(followed::follow(Arc::clone(&app), call.read.clone(), followed, async move { run(&app, call, times, limit, progress).await }).await)
+    let (followed, shared, client) = (Arc::clone(&progress), Arc::clone(&app), call.read.delivery.client.clone());
+    let preemption = async move { shared.lanes.query.preemption(&client).await };
+    Ok(followed::follow(preemption, call.read.clone(), followed, async move { run(&app, call, times, limit, progress).await }).await)
 }
 
 /// Parameters are validated in Prometheus' order, so that a request with several mistakes gets the same error.
