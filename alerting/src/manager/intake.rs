@@ -13,6 +13,8 @@ use super::state::{ALERTS_BYTES_MAX, Manager, routing_steps_min};
 
 /// One part of a batch takes about this many steps of matching.
 const PART_STEPS: u64 = 16_000_000;
+/// It also ends after so many evictions.
+const PART_EVICTIONS: u64 = 10_000;
 /// What it costs to route, keep and store one byte of an alert, in steps.
 const STEPS_PER_BYTE: u64 = 8;
 /// The cost of parsing one byte of an alert's JSON, in steps.
@@ -77,8 +79,9 @@ impl Manager {
     /// Processes the next part of a batch, about ten milliseconds of work, so that flushes can run between parts. Valid alerts are accepted
     /// even if others are rejected.
     pub fn take_part(&mut self, batch: &mut Batch, now_ms: i64) {
-        let until = self.steps + PART_STEPS;
+        let (until, evictions_max) = (self.steps + PART_STEPS, self.alert_quota.evictions + PART_EVICTIONS);
         while self.steps < until
+            && self.alert_quota.evictions < evictions_max
             && let Some((posted, text_bytes)) = batch.alerts.next()
         {
             self.steps += text_bytes as u64 * STEPS_PER_TEXT_BYTE;

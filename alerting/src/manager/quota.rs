@@ -64,6 +64,8 @@ pub struct QuotaExceeded;
 /// The memory accounting for alerts, or for silences. Invariant: the last three maps follow from `claims`.
 pub struct Quota<Id> {
     bytes_max: usize,
+    /// How many items [`Self::admit`] has evicted so far, including those that it has put back.
+    pub evictions: u64,
     claims: BTreeMap<Id, Claim>,
     bytes: BTreeMap<Node, usize>,
     /// Parent, bytes of a child, the child.
@@ -73,7 +75,14 @@ pub struct Quota<Id> {
 
 impl<Id: Clone + Ord> Quota<Id> {
     pub fn new(bytes_max: usize) -> Self {
-        Quota { bytes_max, claims: BTreeMap::new(), bytes: BTreeMap::new(), by_size: BTreeSet::new(), by_end: BTreeMap::new() }
+        Quota {
+            bytes_max,
+            evictions: 0,
+            claims: BTreeMap::new(),
+            bytes: BTreeMap::new(),
+            by_size: BTreeSet::new(),
+            by_end: BTreeMap::new(),
+        }
     }
 
     /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
@@ -119,6 +128,7 @@ impl<Id: Clone + Ord> Quota<Id> {
                 dropped.into_iter().for_each(|(victim, claim)| self.set(victim, claim));
                 return Err(QuotaExceeded);
             };
+            self.evictions += 1;
             dropped.extend(self.remove(&victim).map(|claim| (victim, claim)));
         }
         let dropped = dropped.into_iter().map(|(victim, _)| victim).filter(|victim| *victim != id).collect();
