@@ -25,6 +25,8 @@ const LIST_PATTERNS_TIME_MAX: Duration = Duration::from_secs(3);
 const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 /// A read is preempted each time that clients without a slot have waited for so many of these intervals.
 const PREEMPTION_INTERVALS: u32 = 12;
+/// But not if a slot was granted within this time: then their turn will come, and the read would lose its work for little.
+const PREEMPTION_PAUSE: Duration = Duration::from_secs(2);
 /// An attempt that keeps its slot for longer has not ended when it was cancelled.
 const ATTEMPT_HELD_MAX: Duration = Duration::from_millis(250);
 /// How often a read that waits checks whether its client has disconnected.
@@ -42,6 +44,7 @@ pub struct Admission {
     /// When the next eviction is due. One queued read holds the lock: if each had a timer, thousands would keep the async workers busy.
     /// Beside it, for how many intervals clients without a slot have waited.
     next_eviction: tokio::sync::Mutex<(Instant, u32)>,
+    last_grant: Mutex<Instant>,
     /// The reads that wait for [`Self::preemption`], oldest first.
     preemptible: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
 }
@@ -86,6 +89,7 @@ impl Admission {
             name,
             held_max: Duration::MAX,
             next_eviction: (Instant::now(), 0).into(),
+            last_grant: Mutex::new(Instant::now()),
             preemptible: Mutex::default(),
         }
     }
@@ -108,7 +112,8 @@ impl Admission {
     /// Waits for a slot, up to the read's timeout. Fails at once if the client's share of the queue is full.
     pub async fn enter(&self, client: &Client) -> Result<Admitted, QueryFailure> {
         let began = Instant::now();
-        match tokio::time::timeout(self.timeout, self.slots.acquire(client.clone())).await {
+        let granted = async { self.slots.acquire(client.clone()).await.inspect(|_| *self.last_grant.lock() = Instant::now()) };
+        match tokio::time::timeout(self.timeout, granted).await {
             Ok(Ok(permit)) => Ok(Admitted {
                 slot: Arc::new(Slot { permit, since: Instant::now(), held_max: self.held_max }),
                 watched: None,
@@ -133,7 +138,7 @@ impl Admission {
                 *next = Instant::now() + EVICTION_INTERVAL;
                 evict();
                 *awaited = if self.slots.is_awaited() { *awaited % PREEMPTION_INTERVALS + 1 } else { 0 };
-                if *awaited == PREEMPTION_INTERVALS {
+                if *awaited == PREEMPTION_INTERVALS && self.last_grant.lock().elapsed() > PREEMPTION_PAUSE {
                     self.preempt();
                 }
             }
