@@ -191,12 +191,14 @@ fn what_is_read_series_by_series_holds_little() {
 }
 
 #[test]
-fn info_begins_no_match_that_may_outlast_the_query() {
+fn info_checks_the_deadline_during_a_long_match() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
     let doubled = |inner: String, _| format!(r#"label_join({inner}, "__name__", "", "__name__", "__name__")"#);
-    let query = format!(r#"info({}, {{__name__=~`\d\w{{1000}}`}})"#, (0..19).fold(r#"a{n="1"}"#.to_owned(), doubled));
+    let query = format!(r#"info({}, {{__name__=~`a*\d\w{{1000}}`}})"#, (0..19).fold(r#"a{n="1"}"#.to_owned(), doubled));
     let expr = parse(&query, ParserOptions { experimental_functions: true, ..ParserOptions::default() }).unwrap();
-    let engine = Engine::new(EngineOptions { timeout: std::time::Duration::from_secs(3), ..EngineOptions::default() });
-    assert!(matches!(engine.instant(&source(), &expr, 0, &QueryOptions::default()), Err(QueryError::Timeout(_))));
+    let checkpoint: fn(std::time::Instant) = |_| _ = CHECKS.fetch_add(1, Ordering::Relaxed);
+    Engine::default().instant(&source(), &expr, 0, &QueryOptions { checkpoint: Some(checkpoint), ..QueryOptions::default() }).unwrap();
+    assert!(CHECKS.load(Ordering::Relaxed) >= 10_000);
 }
 
 #[test]
