@@ -258,7 +258,8 @@ query:
   # Maximum concurrent queries; 0: twice the cores. Further ones are queued until their timeout, and clients take turns. Here and in every
   # other concurrency setting for requests, an extra quarter is reserved for clients with no running request. Another quarter gives queued
   # queries a 0.1 s attempt, so that cheap ones finish early, and a further one does so for those with a new regular expression. A node runs
-  # as many reads, and as many evaluations, for other nodes, and up to three more reads for clients that have waited 0.2 s.
+  # as many reads, and as many evaluations, for other nodes, and up to three more reads for clients that have waited 0.2 s. If a client with no
+  # running query waits and none has started for 2 s, the newest query of a client with several is queued again.
   concurrency: 0
   # Samples one query may hold in memory.
   samples_max: 50000000
