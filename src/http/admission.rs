@@ -172,7 +172,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
 
 /// Runs the request through `next`, or rejects it with 503 if the client's share of the queue or of the budget is used up.
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
-    // Not by the word `alerts`, which may be percent-encoded.
+    // Everything but silences counts as alerts, so that percent-encoding the path does not change their lane.
     let is_alerts = |path: &str| path.split_once("/api/v2/").is_some_and(|(_, rest)| !rest.starts_with("silence"));
     let lane = if lane == Lane::Change && is_alerts(request.uri().path()) { Lane::Alerts } else { lane };
     let is_native = is_native(request.uri().path());

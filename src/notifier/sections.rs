@@ -27,7 +27,7 @@ use crate::web_client::read_http_config;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Rules resend a firing alert about every minute.
 const RESEND_WINDOW: Duration = Duration::from_secs(65);
-/// Relabelling more labels could keep other rule groups from the thread.
+/// Alerts with more bytes of labels are relabelled outside the async worker, which other rule groups need.
 const RELABELLED_INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// Sends alerts to all sections; one per node.

@@ -27,7 +27,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 const PREEMPTION_INTERVALS: u32 = 12;
 /// But not if a slot was granted within this time: then their turn will come, and the read would lose its work for little.
 const PREEMPTION_PAUSE: Duration = Duration::from_secs(2);
-/// An attempt that keeps its slot for longer has not ended when it was cancelled.
+/// An attempt that holds its slot for longer lowers its client's priority: it was slow to cancel, or waited for another node.
 const ATTEMPT_HELD_MAX: Duration = Duration::from_millis(250);
 /// How often a read that waits checks whether its client has disconnected.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
@@ -129,7 +129,7 @@ impl Admission {
     }
 
     /// Like [`Self::enter`]. Meanwhile one of the queued reads calls its `evict` at intervals, which may free a slot, and
-    /// sees to [`Self::preemption`].
+    /// triggers [`Self::preemption`] when that is due.
     pub async fn enter_evicting(&self, client: &Client, evict: impl Fn()) -> Result<Admitted, QueryFailure> {
         let evicting = async {
             let (next, awaited) = &mut *self.next_eviction.lock().await;

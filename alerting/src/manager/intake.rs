@@ -299,7 +299,7 @@ impl Manager {
         order.into_iter().rev().for_each(|(fingerprint, _, steps)| self.charge_routing(fingerprint, steps));
     }
 
-    /// Charges only what is free, so that a reload costs no alert its place or a route.
+    /// Charges only what is free, so that the reload itself evicts nothing. Later alerts may find the quota full.
     fn charge_routing(&mut self, fingerprint: u64, steps: u64) {
         self.steps += steps;
         let Some(record) = self.current.record_mut(fingerprint) else { return };

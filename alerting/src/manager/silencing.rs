@@ -19,7 +19,7 @@ use super::state::Manager;
 const ALERT_STEPS_MAX: usize = 10_000_000;
 /// The step limit for matching one new silence against all alerts.
 const SILENCE_STEPS_MAX: usize = 100_000_000;
-/// One part of that, which takes up to some tens of milliseconds.
+/// One part of that, usually tens of milliseconds. It ends only between alerts, and one with long labels can take a second.
 const SILENCE_PART_STEPS: u64 = 1_000_000;
 /// The steps that a new leader spends matching alerts before its first flush, and between later flushes.
 const LOAD_STEPS: usize = 100_000_000;
