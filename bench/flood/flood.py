@@ -46,9 +46,9 @@ LIMITS = {
 # and their pool, three heads that are being sealed, and what the alert manager may hold.
 GROWTH_MAX_MIB = 7 * (32 + 32) + 64 + 128 + 128 + 4 * 64 + 3 * 2 * 16 + 256
 SCRAPE_LIMITS = {"scraping-bytes-in-flight-max": "64MiB", "scraping-discovery-bytes-max": "32MiB", "ingest-series-bytes-max": "256MiB"}
-# For a flood of targets: pages, series and their scrape caches, writes, heads. Discovery may take as much, although six sections of
-# Kubernetes are allowed more.
-SCRAPE_GROWTH_MAX_MIB = 64 + 256 + 128 + 128 + 4 * 64 + 3 * 2 * 16
+# For a flood of targets: pages, series and their scrape caches, writes, parsers, heads. With a million series a head is sealed only at four
+# times storage.head_bytes (see deploy/tern.yaml). Discovery may take as much.
+SCRAPE_GROWTH_MAX_MIB = 64 + 256 + 128 + 128 + 4 * 64 + 3 * 2 * 4 * 16
 DISCOVERY_SECONDS_MAX = 10
 WAYS = ["rights", "expensive", "unread", "growing", "holding", "failing", "filling"]
 SOURCES = [*sources.ANSWERS, *sources.TARGETS]
