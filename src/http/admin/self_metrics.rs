@@ -126,7 +126,7 @@ const SHARD_FAMILIES: [ShardFamily; 7] = [
     ("tern_storage_series", "Series of the replica.", |shard| shard.series),
     ("tern_storage_head_samples", "Samples in memory, not sealed yet.", |shard| shard.head_samples),
     ("tern_storage_head_bytes", "Memory of samples not sealed yet.", |shard| shard.head_bytes),
-    ("tern_storage_index_bytes", "Memory of the index of series.", |shard| shard.memory_bytes),
+    ("tern_storage_index_bytes", "Memory of the index of series.", |shard| shard.index_bytes),
     ("tern_storage_tables", "Tables of sealed samples.", |shard| shard.tables),
     ("tern_storage_exemplars", "Exemplars kept.", |shard| shard.exemplars),
     ("tern_storage_tombstones", "Deletions whose samples are still in files.", |shard| shard.tombstones),

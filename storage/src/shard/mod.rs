@@ -473,12 +473,14 @@ impl Shard {
         let state = self.state();
         // Taken separately: apply holds this lock while it waits for others.
         let exemplars = state.exemplars.lock().exemplars.len() as u64;
+        let index_bytes = state.series.memory_bytes() as u64;
         let tables = state.tables.list();
         ShardStats {
             series: u64::from(state.series.live()),
             head_samples: state.head.open_samples(),
             head_bytes: state.head.open_bytes(),
-            memory_bytes: (state.series.memory_bytes() + state.head.memory_bytes()) as u64,
+            index_bytes,
+            memory_bytes: index_bytes + state.head.memory_bytes() as u64,
             tables: tables.all().count() as u64,
             oldest_day_ms: tables.days().first().map(|day| day.saturating_mul(DAY_MS)),
             exemplars,

@@ -108,7 +108,9 @@ pub struct ShardStats {
     pub head_samples: u64,
     /// Memory of these samples, in bytes.
     pub head_bytes: u64,
-    /// Memory of index, table of hashes and head, in bytes, roughly.
+    /// Memory of the index and the table of hashes, in bytes, roughly.
+    pub index_bytes: u64,
+    /// The same with the head.
     pub memory_bytes: u64,
     /// Tables on disk.
     pub tables: u64,
