@@ -60,6 +60,8 @@ pub struct ManagerState {
     config_version: Option<u64>,
     /// The configuration without direct receivers.
     config: Config,
+    /// The one that replaces it once the alerts are matched against its routes.
+    pending: Option<Configuration>,
     setup: Setup,
     pub files: SecretFiles,
     /// The addresses of direct receivers, by name.
@@ -106,6 +108,7 @@ impl ManagerState {
             observed_ms: 0,
             config_version,
             config,
+            pending: None,
             setup,
             files,
             direct,
@@ -116,7 +119,7 @@ impl ManagerState {
         })
     }
 
-    /// Applies the stored configuration if it has changed. An invalid one is ignored.
+    /// Applies the stored configuration if it has changed; if that takes long, ticks finish it. An invalid one is ignored.
     pub fn follow_config(&mut self, kv: &Kv, now_ms: i64) {
         let version = kv.get(CONFIG).map(|entry| entry.version);
         if version == self.config_version {
@@ -124,20 +127,36 @@ impl ManagerState {
         }
         self.config_version = version;
         match stored(kv) {
-            Ok(Configuration { config, templates, files, .. }) => {
-                (self.config, self.files) = (config, files);
-                self.setup.templates = Arc::new(templates);
-                self.reload(now_ms);
-                tracing::info!("the alert manager loaded a new configuration");
+            Ok(configuration) => {
+                self.manager.begin_reload(&configuration.config);
+                self.pending = Some(configuration);
+                self.continue_reload(now_ms);
+                if self.pending.is_some() {
+                    tracing::info!("matching alerts against a new configuration of the alert manager; the previous one applies meanwhile");
+                }
             }
             Err(error) => tracing::error!(error, "a new configuration of the alert manager can't be used; keeping the previous one"),
         }
     }
 
+    fn continue_reload(&mut self, now_ms: i64) {
+        let Some(Configuration { config, templates, files, .. }) = self.pending.take_if(|_| self.manager.continue_reload()) else { return };
+        (self.config, self.files) = (config, files);
+        self.setup.templates = Arc::new(templates);
+        self.update_setup();
+        self.manager.finish_reload(self.setup.clone(), now_ms);
+        tracing::info!("the alert manager loaded a new configuration");
+    }
+
+    /// For a change of the direct receivers.
     fn reload(&mut self, now_ms: i64) {
+        self.update_setup();
+        self.manager.reload(self.setup.clone(), now_ms);
+    }
+
+    fn update_setup(&mut self) {
         self.setup.config = with_direct(&self.config, &self.direct);
         self.context.metrics.configured(&self.setup.config);
-        self.manager.reload(self.setup.clone(), now_ms);
     }
 
     /// Makes a batch of alerts from the cluster's rules, whose `__notify__` label may be an address. Also returns errors for invalid
@@ -222,6 +241,7 @@ impl ManagerState {
 
     /// Flushes the groups that are due. Retention uses `certain_ms`, a lower bound of the current time.
     pub fn tick(&mut self, now_ms: i64, certain_ms: i64) -> Vec<Notification> {
+        self.continue_reload(now_ms);
         let notifications = self.manager.tick(now_ms);
         self.history.record_notified(&self.manager, &notifications, now_ms);
         let increments = self.manager.take_increments();

@@ -1,6 +1,6 @@
 //! Flushes, attempts and their outcomes.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
@@ -92,7 +92,7 @@ impl Manager {
             self.remove_alert(*fingerprint);
         }
         if self.is_partly_routed && !over.is_empty() {
-            self.regroup(now_ms);
+            self.regroup(HashMap::new(), now_ms);
         }
         self.follow_silences(now_ms);
         for group in self.groups.values_mut() {

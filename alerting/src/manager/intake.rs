@@ -1,20 +1,26 @@
 //! Receives alerts: validates them, checks the sender's quota, and adds them to their groups. After a reload, routes them again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::alert::{Alert, PostedAlert};
+use super::config::Config;
 use super::documents::{AlertRecord, Key, ROLE_BYTES, ROUTING_STEPS_PER_BYTE, group_bytes, member_bytes};
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::{Role, roles};
 use super::matcher::TooMuchWork;
 use super::quota::Sender;
+use super::reload::{Matches, PendingReload};
+use super::routing::RoutingTree;
+use super::snapshot::Setup;
 use super::state::{ALERTS_BYTES_MAX, Manager, routing_steps_min};
 
 /// One part of a batch takes about this many steps of matching.
 const PART_STEPS: u64 = 16_000_000;
 /// It also ends after so many evictions.
 const PART_EVICTIONS: u64 = 10_000;
+/// One part of a reload, a few tenths of a second. Most reloads need only one.
+const RELOAD_PART_STEPS: u64 = 64_000_000;
 /// What it costs to route, keep and store one byte of an alert, in steps.
 const STEPS_PER_BYTE: u64 = 8;
 /// The cost of parsing one byte of an alert's JSON, in steps.
@@ -158,8 +164,7 @@ impl Manager {
         matched.map_err(|_| TOO_MUCH_WORK)?;
         self.arrivals += 1;
         (record.silences, record.arrival) = (Some(positions), self.arrivals);
-        let mut steps = 0;
-        let (routes, roles) = (self.current.tree.try_route_indices(&record.alert.labels, &mut steps), self.roles(&record, &mut steps));
+        let Matches { routes, roles, steps } = Matches::find(&self.current.tree, &self.config().inhibit_rules, &record.alert.labels);
         record.routing_steps = steps.saturating_sub(self.routing_steps_min);
         self.steps += steps;
         if routes.is_err() || roles.is_err() {
@@ -175,6 +180,7 @@ impl Manager {
         let (opening_bytes, alert) = (self.opening_bytes(&record), Arc::clone(&record.alert));
         self.admit(fingerprint, record, opening_bytes, now_ms)?;
         self.substitutes.insert(&alert.labels, fingerprint);
+        self.steps += self.pending_reload.as_mut().map_or(0, |reload| reload.add(fingerprint, &alert.labels));
         if self.current.alerts.len() == 1 {
             self.changed.insert(Key::Clock);
         }
@@ -203,10 +209,6 @@ impl Manager {
             self.drop_alert(victim);
         }
         Ok(())
-    }
-
-    fn roles(&self, record: &AlertRecord, steps: &mut u64) -> Result<Vec<Role>, TooMuchWork> {
-        roles(&self.current.setup.config.inhibit_rules, &record.alert.labels, steps)
     }
 
     /// Adds inhibition roles and then routes to an alert while they fit; `used` bytes are already in use. Returns whether all were added.
@@ -248,9 +250,39 @@ impl Manager {
         true
     }
 
+    /// Applies a new configuration in one call. Alerts, silences, flush schedules and the notification log are kept.
+    pub fn reload(&mut self, setup: Setup, now_ms: i64) {
+        self.apply(setup, None, now_ms);
+    }
+
+    /// Begins a reload in parts, in place of any that has not finished. The current configuration stays in force.
+    pub fn begin_reload(&mut self, config: &Config) {
+        self.pending_reload = Some(PendingReload::new(config));
+    }
+
+    /// Matches some alerts against the new configuration. Returns whether it is time for [`Self::finish_reload`].
+    pub fn continue_reload(&mut self) -> bool {
+        let Some(reload) = &mut self.pending_reload else { return false };
+        self.steps += reload.match_part(&self.current.alerts, RELOAD_PART_STEPS);
+        reload.is_ready()
+    }
+
+    /// Like [`Self::reload`], for the configuration of [`Self::begin_reload`]. Only [`Config::add_direct`] may have changed it.
+    pub fn finish_reload(&mut self, setup: Setup, now_ms: i64) {
+        let reload = self.pending_reload.take();
+        self.apply(setup, reload, now_ms);
+    }
+
+    fn apply(&mut self, setup: Setup, reload: Option<PendingReload>, now_ms: i64) {
+        self.current.tree = Arc::new(RoutingTree::new(&setup.config));
+        self.templates.replace(Arc::clone(&setup.templates));
+        self.current.setup = setup;
+        self.regroup(reload.map(|reload| reload.finish(&self.current.tree, &self.current.alerts)).unwrap_or_default(), now_ms);
+    }
+
     /// Routes all alerts into the emptied groups, within the memory limits and without evicting any. Every alert gets its first route
     /// before any gets a second. Firing alerts go first, then those whose share of the quota is smallest.
-    pub(super) fn route_again(&mut self, now_ms: i64) {
+    pub(super) fn route_again(&mut self, mut known: HashMap<u64, Matches>, now_ms: i64) {
         self.current.inhibition = Arc::default();
         self.routing_steps_min = routing_steps_min(&self.current);
         for (fingerprint, record) in &mut self.current.alerts {
@@ -268,7 +300,10 @@ impl Manager {
         let mut too_costly = BTreeSet::new();
         for (fingerprint, has_more, steps) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&*fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            let routes = self.current.tree.try_route_indices(&record.alert.labels, steps);
+            let routes = match known.get(fingerprint) {
+                Some(matches) => matches.routes.clone(),
+                None => self.current.tree.try_route_indices(&record.alert.labels, steps),
+            };
             too_costly.extend(routes.is_err().then_some(*fingerprint));
             let (routes, mut used) = (routes.unwrap_or_else(|TooMuchWork| vec![0]), self.alert_quota.used());
             if let Some(&first) = routes.first()
@@ -283,10 +318,17 @@ impl Manager {
         let mut lacking = BTreeSet::new();
         for &mut (fingerprint, has_more, ref mut steps) in &mut order {
             let Some(mut record) = self.current.alerts.remove(&fingerprint).map(Arc::unwrap_or_clone) else { continue };
-            // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
-            let routes = if has_more { self.current.tree.route_indices(&record.alert.labels, &mut self.steps) } else { Vec::new() };
+            let Matches { routes, roles, steps: all_steps } = known.remove(&fingerprint).unwrap_or_else(|| {
+                // Matched again instead of kept from the first pass, because the routes of all alerts may not fit in memory.
+                let routes =
+                    if has_more { self.current.tree.try_route_indices(&record.alert.labels, &mut self.steps) } else { Ok(Vec::new()) };
+                let roles = roles(&self.config().inhibit_rules, &record.alert.labels, steps);
+                self.steps += *steps;
+                Matches { routes, roles, steps: *steps }
+            });
+            *steps = all_steps;
+            let (routes, used) = (routes.unwrap_or_else(|TooMuchWork| vec![0]), self.alert_quota.used());
             let more = routes.get(record.routes.len()..).unwrap_or_default();
-            let (used, roles) = (self.alert_quota.used(), self.roles(&record, steps));
             too_costly.extend(roles.is_err().then_some(fingerprint));
             if !self.add_roles_and_routes(&mut record, roles.unwrap_or_default(), more, used) || record.is_ungrouped {
                 lacking.insert(fingerprint);
@@ -301,7 +343,6 @@ impl Manager {
 
     /// Charges only what is free, so that the reload itself evicts nothing. Later alerts may find the quota full.
     fn charge_routing(&mut self, fingerprint: u64, steps: u64) {
-        self.steps += steps;
         let Some(record) = self.current.record_mut(fingerprint) else { return };
         let free_steps = ALERTS_BYTES_MAX.saturating_sub(self.alert_quota.used()) as u64 * ROUTING_STEPS_PER_BYTE;
         record.routing_steps = steps.saturating_sub(self.routing_steps_min).min(free_steps);

@@ -58,6 +58,7 @@ pub mod documents;
 mod default_templates;
 mod recipient;
 mod snapshot;
+mod reload;
 mod state;
 mod silencing;
 mod intake;

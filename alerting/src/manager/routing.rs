@@ -120,24 +120,25 @@ impl RoutingTree {
         &self.nodes
     }
 
-    /// The nodes that an alert reaches, in the order of the tree; at least one.
+    /// The nodes that an alert reaches, in the order of the tree; at least one. If matching takes too long, that is the root.
     pub fn route(&self, labels: &LabelSet) -> Vec<&Node> {
-        self.route_indices(labels, &mut 0).into_iter().map(|index| &self.nodes[index]).collect()
+        let indices = self.try_route_indices(labels, &mut 0).unwrap_or_else(|TooMuchWork| vec![0]);
+        indices.into_iter().map(|index| &self.nodes[index]).collect()
     }
 
-    /// The same as indexes into [`RoutingTree::nodes`], for an alert that cannot be rejected: if matching takes too long, it goes to the root.
-    pub fn route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Vec<usize> {
-        self.try_route_indices(labels, steps).unwrap_or_else(|TooMuchWork| vec![0])
-    }
-
-    /// The same for a new alert. Both add the cost of matching to `steps`.
+    /// The same as indexes into [`RoutingTree::nodes`], or an error. Adds the cost of matching to `steps`.
     pub fn try_route_indices(&self, labels: &LabelSet, steps: &mut u64) -> Result<Vec<usize>, TooMuchWork> {
-        if let Some(index) = labels.find(NOTIFY_LABEL).and_then(|receiver| self.direct.get(receiver)) {
-            return Ok(vec![*index]);
+        if let Some(index) = self.direct_route(labels) {
+            return Ok(vec![index]);
         }
         let mut found = Vec::new();
         Work::for_config(steps, |work| self.descend(0, labels, &mut found, work))?;
         Ok(found)
+    }
+
+    /// The route of an alert that names its receiver in [`NOTIFY_LABEL`].
+    pub(super) fn direct_route(&self, labels: &LabelSet) -> Option<usize> {
+        self.direct.get(labels.find(NOTIFY_LABEL)?).copied()
     }
 
     /// Depth first; the first child that matches ends the search unless it continues. Returns whether the node matches.
@@ -257,7 +258,7 @@ receivers: [{name: a}]",
         let tree = tree(&format!("route: {{receiver: a, routes: [{}]}}\nreceivers: [{{name: a}}]", "{matchers: [l=~.*x]},".repeat(1000)));
         let routes = |bytes: usize| tree.try_route_indices(&labels(&[("l", &"y".repeat(bytes))]), &mut 0);
         assert_eq!((routes(1000), routes(60_000)), (Ok(vec![0]), Err(TooMuchWork)));
-        assert_eq!(tree.route_indices(&labels(&[("l", &"y".repeat(60_000))]), &mut 0), [0]);
+        assert_eq!(tree.route(&labels(&[("l", &"y".repeat(60_000))]))[0].key, "{}");
     }
 
     #[test]

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use model::labels::LabelSet;
 
-use super::documents::Key;
+use super::documents::{FREE_SILENCES_BYTES, Key};
 use super::matcher::{TooMuchWork, Work, all_match_within};
 use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceSet, SilenceState, uuid};
-use super::state::Manager;
+use super::state::{ALERTS_BYTES_MAX, Manager};
 
 /// The step limit for one new alert. Even with the quota for silences full, it suffices for label values of 900 bytes.
 const ALERT_STEPS_MAX: usize = 10_000_000;
@@ -68,6 +68,7 @@ impl Manager {
         if !is_matched && !self.match_part(posted).map_err(|TooMuchWork| SilenceError::TooMuchWork)? {
             return Ok(None);
         }
+        self.check_alert_quota(&posted.matching)?;
         self.admit_silence(&silence, now_ms)?;
         if let Some(replaced) = replaced {
             // There is none if the silence is new.
@@ -105,11 +106,19 @@ impl Manager {
         Ok(true)
     }
 
+    /// An alert is charged for its set of silences. New silences may exceed the quota by a quarter, so that a storm can be silenced.
+    fn check_alert_quota(&self, matching: &[(u64, u64)]) -> Result<(), SilenceError> {
+        let sets = matching.iter().filter_map(|(fingerprint, _)| self.current.alerts.get(fingerprint)?.silences.as_ref());
+        let bytes = sets.filter(|set| set.bytes() >= FREE_SILENCES_BYTES).count() * SilenceSet::WORD_BYTES;
+        if bytes > (ALERTS_BYTES_MAX / 4 * 5).saturating_sub(self.alert_quota.used()) { Err(SilenceError::TooManyMatches) } else { Ok(()) }
+    }
+
     fn record_matches(&mut self, position: usize, matching: &[(u64, u64)]) {
         for (fingerprint, record) in &mut self.current.alerts {
             let matches = matching.binary_search(&(*fingerprint, record.arrival)).is_ok();
             if record.silences.as_ref().is_some_and(|positions| positions.contains(position) != matches) {
                 Arc::make_mut(record).silences.iter_mut().for_each(|positions| positions.toggle(position));
+                self.alert_quota.set(*fingerprint, record.claim());
             }
         }
     }
@@ -218,6 +227,7 @@ impl Manager {
             self.increments.silences_skipped += u64::from(matched.is_err());
             if let Some(record) = self.current.record_mut(fingerprint) {
                 record.silences = Some(positions);
+                self.alert_quota.set(fingerprint, record.claim());
             }
         }
     }

@@ -1,18 +1,18 @@
 //! The manager's state: what it contains, how it is loaded, and what a reload preserves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use super::alert::Alert;
 use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
-use super::inhibition::roles;
 use super::labels::Substitutes;
 use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
 use super::quota::Quota;
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
+use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
@@ -37,6 +37,7 @@ pub struct Manager {
     /// Those of `current`, shared with the notifications in flight.
     pub(super) templates: CurrentTemplates,
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
+    pub(super) pending_reload: Option<PendingReload>,
     pub(super) substitutes: Substitutes,
     pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
@@ -71,6 +72,7 @@ impl Manager {
             routing_steps_min: routing_steps_min(&current),
             current,
             groups: BTreeMap::new(),
+            pending_reload: None,
             substitutes: Substitutes::default(),
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
@@ -122,7 +124,7 @@ impl Manager {
         if !manager.current.alerts.is_empty() {
             manager.changed.insert(Key::Clock);
         }
-        manager.regroup(now_ms);
+        manager.regroup(HashMap::new(), now_ms);
         // Whether a flush is overdue depends on the silences of its time.
         let since_ms = manager.groups.values().map(|group| group.last_flush(now_ms)).min().unwrap_or(now_ms);
         manager.index_silences(since_ms, now_ms);
@@ -133,14 +135,6 @@ impl Manager {
     /// The documents that [`Self::load`] has left out, for the log. The first [`Self::changes`] delete them.
     pub fn dropped(&self) -> &[DocumentError] {
         &self.dropped
-    }
-
-    /// Applies a new configuration. Alerts, silences, flush schedules and the notification log are kept.
-    pub fn reload(&mut self, setup: Setup, now_ms: i64) {
-        self.current.tree = Arc::new(RoutingTree::new(&setup.config));
-        self.templates.replace(Arc::clone(&setup.templates));
-        self.current.setup = setup;
-        self.regroup(now_ms);
     }
 
     /// Takes a copy of [`Self::config`] that was changed only by [`Config::add_direct`]. Unlike a reload it routes no alert again: the new
@@ -228,7 +222,7 @@ impl Manager {
 
     /// When [`Manager::tick`] has to be called next.
     pub fn next_wakeup(&self) -> i64 {
-        if !self.unmatched.is_empty() || !self.unsettled.is_empty() {
+        if !self.unmatched.is_empty() || !self.unsettled.is_empty() || self.pending_reload.is_some() {
             return i64::MIN;
         }
         let attempts = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.pending.as_ref());
@@ -237,8 +231,8 @@ impl Manager {
         attempts.chain(flushes).min().unwrap_or(i64::MAX).min(self.maintenance_ms + MAINTENANCE_MS)
     }
 
-    /// Puts every alert into the groups of the current routes.
-    pub(super) fn regroup(&mut self, now_ms: i64) {
+    /// Puts every alert into the groups of the current routes. Those in `known` are not matched again.
+    pub(super) fn regroup(&mut self, known: HashMap<u64, Matches>, now_ms: i64) {
         let nodes: BTreeMap<RouteName, usize> =
             self.current.tree.nodes().iter().enumerate().map(|(index, node)| (RouteName::of(node), index)).collect();
         for group in self.groups.values_mut() {
@@ -257,7 +251,7 @@ impl Manager {
             }
             group.ends_due_ms = None;
         }
-        self.route_again(now_ms);
+        self.route_again(known, now_ms);
     }
 
     /// Stores a new or changed alert that was already admitted.
@@ -277,6 +271,7 @@ impl Manager {
         let Some(record) = self.current.alerts.remove(&fingerprint) else { return };
         Arc::make_mut(&mut self.current.inhibition).remove(fingerprint, &record.roles, record.alert.ends_ms);
         self.alert_quota.remove(&fingerprint);
+        self.pending_reload.iter_mut().for_each(|reload| reload.remove(fingerprint));
         self.substitutes.remove(&record.alert.labels);
         self.changed.insert(Key::Alert(fingerprint));
     }
@@ -426,9 +421,7 @@ impl Manager {
 
 /// What it takes to route an alert without labels. That is the configuration's cost, so no sender is charged for it.
 pub(super) fn routing_steps_min(current: &Snapshot) -> u64 {
-    let (labels, mut steps) = (Default::default(), 0);
-    let _ = (current.tree.try_route_indices(&labels, &mut steps), roles(&current.setup.config.inhibit_rules, &labels, &mut steps));
-    steps
+    Matches::find(&current.tree, &current.setup.config.inhibit_rules, &Default::default()).steps
 }
 
 /// The attempts that share a limit on their memory.

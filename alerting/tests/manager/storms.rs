@@ -6,7 +6,7 @@ use alerting::manager::Sender;
 use alerting::manager::api::{Write, write};
 use serde_json::{Value, json};
 
-use crate::world::{START_MS, World};
+use crate::world::{START_MS, World, setup};
 
 const CONFIG: &str = "
 route: {receiver: storm, group_by: [n], group_wait: 1s, routes: [{matchers: [team=other], receiver: other}]}
@@ -93,4 +93,42 @@ fn a_reload_that_makes_routing_slow_does_not_overdraw_the_quota() {
     let routes = Vec::from_iter((0..300).map(|team| json!({"matchers": [format!("service=~\"[a-c]+{team}\"")]})));
     world.reload(Some(&json!({"route": {"receiver": "a", "routes": routes}, "receivers": [{"name": "a"}]}).to_string()));
     assert!((90 << 20..=96 << 20).contains(&world.manager.alert_bytes()), "{}", world.manager.alert_bytes());
+}
+
+#[test]
+fn a_slow_reload_is_done_in_parts_while_the_previous_routes_notify() {
+    let route = |team| json!({"matchers": [format!("service=~\".*team{team}.*\"")], "group_by": ["n"], "continue": true});
+    let inhibit = json!([{"source_matchers": ["n=1"], "target_matchers": ["service=~\".*team7.*\""]}]);
+    let route = json!({"receiver": "a", "routes": Vec::from_iter((0..300).map(route))});
+    let new = setup(&json!({"route": route, "inhibit_rules": inhibit, "receivers": [{"name": "a"}]}).to_string());
+    let alert = |number| json!({"labels": {"n": number, "service": format!("{}team{number}", "x".repeat(1000))}});
+    let [mut world, mut at_once] = [CONFIG; 2].map(World::new);
+    post(&mut world, 0..600, alert);
+    world.manager.begin_reload(&new.config);
+    assert!(!world.manager.continue_reload() && world.manager.next_wakeup() <= START_MS);
+    post(&mut world, 600..700, alert);
+    assert_eq!(world.manager.tick(START_MS + 2000).iter().filter(|notification| notification.receiver == "storm").count(), 700);
+    while !world.manager.continue_reload() {}
+    let before = world.manager.steps();
+    world.manager.finish_reload(new.clone(), START_MS);
+    assert!(world.manager.steps() - before < 10_000_000, "an alert takes 300 000 steps to match");
+
+    post(&mut at_once, 0..700, alert);
+    at_once.manager.reload(new, START_MS);
+    assert!(world.get("/alerts/groups") == at_once.get("/alerts/groups"));
+    assert_eq!(world.manager.alert_bytes(), at_once.manager.alert_bytes());
+}
+
+#[test]
+fn alerts_are_charged_for_the_silences_that_match_them_and_not_for_others() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..10, |number| json!({"labels": {"a": number}}));
+    let before = world.manager.alert_bytes();
+    let mut charged_after = |count: usize, is_equal: bool| {
+        let matchers = json!([{"name": "b", "value": "b", "isRegex": false, "isEqual": is_equal}]);
+        let body = json!({"matchers": matchers, "startsAt": "2027-01-01T00:00:00Z", "endsAt": "2028-01-01T00:00:00Z", "createdBy": "", "comment": ""});
+        (0..count).for_each(|_| assert_eq!(world.call("b", "POST", "/silences", &body).0, 200));
+        world.manager.alert_bytes() - before
+    };
+    assert_eq!([charged_after(640, true), charged_after(4 * 64, false), charged_after(65, false)], [0, 0, 10 * 2 * 16]);
 }

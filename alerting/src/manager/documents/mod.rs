@@ -34,7 +34,9 @@ const MEMBER_ENTRY_BYTES: usize = 48;
 const GROUP_BYTES: usize = 320;
 /// Approximate bytes of an alert's role in an inhibition rule.
 pub(super) const ROLE_BYTES: usize = 64;
-/// An alert is charged at least a byte for so many steps of routing it. A reload or a new leader routes all alerts at once, and a full
+/// So much of its set of silences is free, so that a few silences for a storm that has filled the quota evict nothing.
+pub(super) const FREE_SILENCES_BYTES: usize = 4 * SilenceSet::WORD_BYTES;
+/// An alert is charged at least a byte for so many steps of routing it. A new leader routes all alerts at once, and a full
 /// quota then adds about five seconds.
 pub(super) const ROUTING_STEPS_PER_BYTE: u64 = 16;
 
@@ -133,6 +135,7 @@ impl AlertRecord {
     pub fn claim(&self) -> Claim {
         let paid_bytes: usize = self.charged_groups.iter().map(|(_, bytes)| *bytes).sum();
         let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
+        let bytes = bytes + self.silences.as_ref().map_or(0, SilenceSet::bytes).saturating_sub(FREE_SILENCES_BYTES);
         let bytes = bytes.max((self.routing_steps / ROUTING_STEPS_PER_BYTE) as usize);
         Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
     }

@@ -18,24 +18,45 @@ const TRIGRAM_BYTES: usize = 3;
 /// The cost of one trigram lookup, in steps of [`Work`].
 const TRIGRAM_STEPS: usize = 16;
 
-/// A set of silences: one bit for each position.
+/// A set of silences, one bit for each position. It keeps only the words that are not zero, in the order of their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SilenceSet(Vec<u64>);
+pub struct SilenceSet(Vec<(usize, u64)>);
 
 impl SilenceSet {
+    /// The most that one more silence adds to [`Self::bytes`].
+    pub const WORD_BYTES: usize = size_of::<(usize, u64)>();
+
     pub fn contains(&self, position: usize) -> bool {
-        self.0.get(position / 64).is_some_and(|word| word & (1 << (position % 64)) != 0)
+        self.word(position / 64) & (1 << (position % 64)) != 0
     }
 
     pub fn toggle(&mut self, position: usize) {
-        self.0.resize(self.0.len().max(position / 64 + 1), 0);
-        self.0[position / 64] ^= 1 << (position % 64);
+        let (number, bit) = (position / 64, 1 << (position % 64));
+        match self.0.binary_search_by_key(&number, |(number, _)| *number) {
+            Ok(at) if self.0[at].1 == bit => {
+                self.0.remove(at);
+                self.0.shrink_to_fit();
+            }
+            Ok(at) => self.0[at].1 ^= bit,
+            Err(at) => {
+                self.0.reserve_exact(1);
+                self.0.insert(at, (number, bit));
+            }
+        }
     }
 
     /// The positions that are in both sets, in order.
     pub fn common<'a>(&'a self, other: &'a SilenceSet) -> impl Iterator<Item = usize> + 'a {
-        let words = self.0.iter().zip(&other.0).map(|(bits, other)| bits & other).enumerate().filter(|(_, word)| *word != 0);
-        words.flat_map(|(index, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| index * 64 + bit))
+        let words = self.0.iter().map(|(number, bits)| (number, bits & other.word(*number))).filter(|(_, word)| *word != 0);
+        words.flat_map(|(number, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| number * 64 + bit))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.len() * Self::WORD_BYTES
+    }
+
+    fn word(&self, number: usize) -> u64 {
+        self.0.binary_search_by_key(&number, |(number, _)| *number).map_or(0, |at| self.0[at].1)
     }
 }
 

@@ -28,7 +28,7 @@ const SILENCE_BYTES: usize = 288;
 pub(super) const SILENCES_BYTES_MAX: usize = 64 << 20;
 /// Limit on the size of all silences in the store.
 pub(super) const SILENCES_STORED_BYTES_MAX: usize = 16 << 20;
-/// Limit on unexpired silences. An alert keeps one bit for each.
+/// Limit on unexpired silences.
 const UNEXPIRED_MAX: usize = 10_000;
 /// Limits on the steps that all unexpired silences take per alert, and per byte of its longest label.
 const FIXED_STEPS_MAX: usize = 1 << 20;
@@ -84,6 +84,9 @@ pub enum SilenceError {
     /// Matching it against the current alerts would take too long.
     #[error("matching this silence against all alerts takes too long; add a matcher with =, or use fewer or simpler regular expressions")]
     TooMuchWork,
+    /// There is no memory to record which alerts it matches.
+    #[error("the quota for alerts is full, and these alerts have matched many silences already; use matchers that select fewer alerts")]
+    TooManyMatches,
     /// This sender has used up its share of the quota for silences.
     #[error("this sender's quota for silences is used up; expire some, or use shorter comments and fewer or simpler regular expressions")]
     QuotaExceeded,
