@@ -39,14 +39,17 @@ pub(crate) struct Tombstone {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tombstones {
     list: Vec<Arc<Tombstone>>,
+    /// At least the series of all of them, so that other series need no search.
+    series: Arc<SeriesSet>,
     /// The last number assigned, even if that tombstone was dropped.
     pub last: u64,
 }
 
 impl Tombstones {
     /// Adds a tombstone with the next number. It is merged with the previous one if only their series differ, as with the selectors of one
-    /// request, because readers check every tombstone for each series.
+    /// request, because readers check every tombstone for each series that has one.
     pub fn add(&mut self, mut series: SeriesSet, start_ms: i64, end_ms: i64, bound: u64) {
+        Arc::make_mut(&mut self.series).unite_with(&series);
         if let Some(last) = self.list.pop_if(|last| (last.start_ms, last.end_ms, last.bound) == (start_ms, end_ms, bound)) {
             series.unite_with(&last.series);
         }
@@ -61,7 +64,7 @@ impl Tombstones {
     /// The tombstones of deletions that were applied before a seal began.
     pub fn before(&self, seal: u64) -> Self {
         let list: Vec<_> = self.list.iter().filter(|tombstone| tombstone.bound < seal).cloned().collect();
-        Self { last: list.last().map_or(0, |tombstone| tombstone.number), list }
+        Self { last: list.last().map_or(0, |tombstone| tombstone.number), list, series: Arc::clone(&self.series) }
     }
 
     pub fn len(&self) -> usize {
@@ -74,17 +77,27 @@ impl Tombstones {
 
     /// Keeps only the tombstones for which `stays` returns true.
     pub fn retain(&mut self, mut stays: impl FnMut(&Tombstone) -> bool) {
-        self.list.retain(|tombstone| stays(tombstone));
+        if self.list.extract_if(.., |tombstone| !stays(tombstone)).count() > 0 {
+            let mut series = SeriesSet::default();
+            self.list.iter().for_each(|tombstone| series.unite_with(&tombstone.series));
+            self.series = Arc::new(series);
+        }
+    }
+
+    /// Those that may cover a series.
+    fn candidates(&self, series: SeriesId) -> impl Iterator<Item = &Arc<Tombstone>> {
+        if !self.list.is_empty() && self.series.contains(series) { self.list.iter() } else { [].iter() }
     }
 
     /// Whether a sample written by this seal is hidden.
     pub fn hides(&self, series: SeriesId, timestamp_ms: i64, seal: u64) -> bool {
-        self.list.iter().any(|it| it.bound >= seal && (it.start_ms..=it.end_ms).contains(&timestamp_ms) && it.series.contains(series))
+        self.candidates(series)
+            .any(|it| it.bound >= seal && (it.start_ms..=it.end_ms).contains(&timestamp_ms) && it.series.contains(series))
     }
 
     /// What is hidden of one series.
     pub fn of_series(&self, series: SeriesId) -> DeletedIntervals {
-        let list = self.list.iter().filter(|tombstone| tombstone.series.contains(series));
+        let list = self.candidates(series).filter(|tombstone| tombstone.series.contains(series));
         DeletedIntervals(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect())
     }
 
@@ -244,5 +257,14 @@ mod tests {
             assert!(Tombstones::decode(&damaged).is_err(), "byte {at}");
             assert!(Tombstones::decode(&bytes[..at]).is_err(), "cut at {at}");
         }
+    }
+
+    #[test]
+    fn a_series_without_tombstones_is_not_compared_with_any() {
+        let mut tombstones = Tombstones::default();
+        (0..100).for_each(|number| tombstones.add(set(&[number % 2]), number.into(), 100, 5));
+        assert_eq!([0, 1, 2].map(|series| tombstones.candidates(series).count()), [100, 100, 0]);
+        tombstones.retain(|tombstone| tombstone.series.contains(1));
+        assert_eq!([0, 1, 2].map(|series| tombstones.candidates(series).count()), [0, 50, 0]);
     }
 }
