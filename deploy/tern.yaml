@@ -145,8 +145,9 @@ storage:
   # long windows (an eighth), shared by all shards.
   block_cache: 256MiB
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
-  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, large
-  # writes wait from twice this size, and all writes from three times. From four times a follower stops following until it has sealed.
+  # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, a node with
+  # a replica limits the rate of each client from 1.5 times this size. Large writes wait from twice this size, and
+  # all writes from three times. From four times a follower stops following until it has sealed.
   head_bytes: 256MiB
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.

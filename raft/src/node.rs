@@ -25,7 +25,7 @@ use crate::cluster::addresses::{self, Greeter};
 use crate::cluster::context::{NodeContext, follow_shard_map};
 use crate::cluster::controller::Controller;
 use crate::cluster::data_copy;
-use crate::cluster::founding::{Founding, JoiningNode, join};
+use crate::cluster::founding::Founding;
 use crate::cluster::probes::Probes;
 use crate::cluster::replicas::{Announcement, ReplicaManager};
 use crate::cluster::status;
@@ -37,7 +37,7 @@ use crate::log::log_writer::LogWriter;
 use crate::maintenance::{consistency_check, expiry, pressure, roll_up, sealing};
 use crate::meta::agreed_time::AgreedTime;
 use crate::meta::{MetaAnswer, MetaCommand, MetaState, ShardMap};
-use crate::node_config::{Bootstrap, NodeConfig};
+use crate::node_config::{NodeConfig, establish_identity};
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::settings::HAND_OVER_TIMEOUT;
@@ -226,6 +226,11 @@ impl Node {
     /// The local replica, even if it is behind. Only for estimates.
     pub fn replica_for_estimates(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.common.engine.shard(shard)
+    }
+
+    /// While the seals of the local replica fall behind, the bytes per second to which each client's writes should be limited.
+    pub fn delayed_write_rate(&self, shard: ShardId) -> Option<u64> {
+        self.context.common.settings.delayed_write_rate(&*self.context.common.engine.shard(shard)?)
     }
 
     /// The local replica, if writes may use its series ids: one that is being filled lacks some, and a diverged one has wrong ones.
@@ -465,34 +470,4 @@ fn refuse_shortened(log_db: &LogDb) -> Result<(), NodeError> {
             Err(NodeError::Refused(format!("the log lost entries that were synced ({first:?}): wipe this node and join under a new id")))
         }
     }
-}
-
-async fn establish_identity(config: &NodeConfig, writer: &LogWriter) -> Result<wire::Identity, NodeError> {
-    let found = identity::load(writer.db()).map_err(|e| NodeError::storage("load identity", e))?;
-    let mut identity = found.unwrap_or_else(|| wire::Identity { directory_id: rand::random(), ..wire::Identity::default() });
-    match &config.bootstrap {
-        Bootstrap::Founder { id, .. } if identity.node_id == 0 => identity.node_id = *id,
-        // The cluster has given it another id since.
-        Bootstrap::Founder { id, .. } if identity.configured_node_id == *id => return Ok(identity),
-        Bootstrap::Founder { id, .. } if identity.node_id != *id => {
-            let (found, expected) = (format!("node {}", identity.node_id), format!("node {id}"));
-            return Err(NodeError::ForeignDirectory { found, expected });
-        }
-        Bootstrap::Join { members } if identity.node_id == 0 => {
-            // Saved before asking to join, so that the token stays the same if the response is lost and the process restarts.
-            identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
-            let joining =
-                JoiningNode { grpc: &config.grpc_address, http: &config.http_address, directory_id: identity.directory_id, replaces: None };
-            let answer = join(&joining, members, config.tls.as_ref(), config.settings.connect_timeout).await?;
-            identity.node_id = answer.node_id;
-            identity.cluster_id = answer.cluster_id;
-            // The cluster has just given this id to this directory.
-            identity.admitted = true;
-            let nodes = answer.nodes.into_iter().map(|node| (node.node_id, node.grpc_address)).collect();
-            identity::save_addresses(writer, &nodes).await.map_err(|e| NodeError::storage("save addresses", e))?;
-        }
-        Bootstrap::Founder { .. } | Bootstrap::Join { .. } => return Ok(identity),
-    }
-    identity::save(writer, &identity).await.map_err(|e| NodeError::storage("save identity", e))?;
-    Ok(identity)
 }

@@ -146,6 +146,17 @@ impl Settings {
         (shard.head_bytes_min() * 2).clamp(self.seal_bytes, 4 * self.seal_bytes)
     }
 
+    /// As in RocksDB, writes are slowed down before they are stopped: in the second half of the first step, and more as less of it is left.
+    /// So a heavy client takes minutes to fill it. In bytes per second.
+    pub(crate) fn delayed_write_rate(&self, shard: &storage::Shard) -> Option<u64> {
+        const SECONDS_TO_FILL: u64 = 40;
+        const RATE_MIN: u64 = 128 << 10;
+        let limit = (shard.head_bytes() > self.seal_bytes).then(|| self.seal_bytes_of(shard))?;
+        let step = limit.max(self.head_step_bytes_min);
+        let free = (limit + step).saturating_sub(shard.head_bytes());
+        (free < step / 2).then_some((free / SECONDS_TO_FILL).max(RATE_MIN))
+    }
+
     /// Whether this shard's head has outgrown its limit by more than so many steps; see [`Self::head_step_bytes_min`].
     pub(crate) fn is_seal_behind(&self, shard: &storage::Shard, steps: u64) -> bool {
         // The limit reads the index, which costs a lock.

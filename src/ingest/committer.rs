@@ -26,6 +26,10 @@ use crate::system::mutex::Mutex;
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
+/// What a sample takes in the head beyond its bytes in a batch, roughly.
+const HEAD_SAMPLE_BYTES: u64 = 4;
+
+const SEALS_BEHIND: &str = "this client's samples arrive faster than they are sealed to disk; send fewer, or try again";
 const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
 
 /// What all batches of one request have in common.
@@ -143,6 +147,12 @@ impl Committer {
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
+        // Rules and all targets are one client, so their small writes are exempt.
+        if is_large || *commit.client != Client::Node {
+            let delay =
+                queue.delay(commit.client, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight, || self.node.delayed_write_rate(shard));
+            delay.await.ok_or_else(|| WriteFailure::Unavailable(SEALS_BEHIND.to_owned()))?;
+        }
         let mut outcome = PartOutcome::default();
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();

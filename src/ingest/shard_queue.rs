@@ -20,6 +20,8 @@ const LARGE_BATCHES_MAX: usize = 2;
 /// While a client's small batches in a shard's log have this weight, its further ones queue like large ones.
 /// See `ShardBatch::weight`.
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
+/// How often a delayed batch checks whether the seals have caught up.
+const DELAY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One per shard.
 pub struct ShardQueue {
@@ -30,6 +32,8 @@ pub struct ShardQueue {
     committed: Mutex<Option<Instant>>,
     /// The number and weight of each client's batches that did not queue.
     unqueued: Mutex<HashMap<Client, (usize, u64)>>,
+    /// See [`Self::delay`]: when each client may send its next batch.
+    delayed_until: Mutex<HashMap<Client, Instant>>,
 }
 
 /// The right to commit one batch.
@@ -59,8 +63,8 @@ impl Drop for Unqueued<'_> {
 
 impl ShardQueue {
     pub fn new(timeout: Duration) -> ShardQueue {
-        let (committed, unqueued) = Default::default();
-        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued }
+        let (committed, unqueued, delayed_until) = Default::default();
+        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued, delayed_until }
     }
 
     /// `None` if the client has too much weight under way. The node's own writes have other bounds.
@@ -72,6 +76,28 @@ impl ShardQueue {
         }
         (*count, *under_way) = (*count + 1, *under_way + weight);
         Some(Unqueued { queue: self, client: client.clone(), weight })
+    }
+
+    /// Limits a client to `rate` bytes per second, for as long as there is one. `None` after the timeout.
+    pub async fn delay(&self, client: &Client, bytes: u64, rate: impl Fn() -> Option<u64>) -> Option<()> {
+        let mut arrived = None;
+        while let Some(rate) = rate() {
+            let now = Instant::now();
+            let until = {
+                let mut delayed = self.delayed_until.lock();
+                let Some(until) = delayed.get(client).filter(|until| **until > now) else {
+                    delayed.retain(|_, until| *until > now);
+                    delayed.insert(client.clone(), now + Duration::from_secs_f64(bytes as f64 / rate as f64));
+                    break;
+                };
+                *until
+            };
+            if now >= self.deadline(*arrived.get_or_insert(now)) {
+                return None;
+            }
+            tokio::time::sleep_until(until.min(now + DELAY_CHECK_INTERVAL)).await;
+        }
+        Some(())
     }
 
     /// Waits until a batch may be committed; a small one usually does not wait. `None` if the shard makes no progress.
@@ -160,5 +186,14 @@ mod tests {
         let large = join_all((0..64).map(|_| write(&queue, &[LARGE], 100 * TIMEOUT)));
         let (large, small) = tokio::join!(large, write(&queue, &[SMALL], TIMEOUT / 2));
         assert_eq!((large, small, start.elapsed().as_secs()), (vec![false; 64], true, TIMEOUT.as_secs()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn while_seals_are_behind_a_client_waits_only_for_its_own_bytes() {
+        let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
+        let rate = || (start.elapsed() < Duration::from_secs(15)).then_some(1000);
+        let second_of = async |client, bytes| queue.delay(&Client::numbered(client), bytes, rate).await.map(|()| start.elapsed().as_secs());
+        assert_eq!(tokio::join!(second_of(1, 2000), second_of(1, 60_000), second_of(2, 10)), (Some(0), Some(2), Some(0)));
+        assert_eq!([second_of(1, 1).await, second_of(1, 1).await], [None, Some(15)]);
     }
 }
