@@ -50,6 +50,9 @@ pub enum StorageError {
     /// One series takes more memory in the range than the reader may use, in bytes.
     #[error("one series takes more than {} MiB in this range; ask for a shorter one", .0 >> 20)]
     SeriesTooLarge(usize),
+    /// See [`Reader::cancel_when`](crate::Reader::cancel_when).
+    #[error("the read was canceled")]
+    Canceled,
 }
 
 /// Shorthand used by the whole crate.

@@ -11,6 +11,8 @@
 pub mod error;
 pub mod fault;
 mod waiting;
+mod cancellation;
+mod time_order;
 mod encoding;
 pub mod labels;
 pub mod chunk;
@@ -32,6 +34,7 @@ mod shard;
 mod engine;
 
 pub use batch::Deletion;
+pub use cancellation::IsCanceled;
 pub use disk::durable_file::{sync_directory_of, write_durably};
 pub use disk::format_version;
 pub use encoding::{bits, decimal, varint};
@@ -52,6 +55,7 @@ pub use shard::apply::{EntryOutcome, PartOutcome};
 pub use shard::changes::ChangeMark;
 pub use shard::digest::{DayDigest, Digest, DigestPart};
 pub use shard::reader::Reader;
+pub use shard::roll_up::ROLL_UP_DELAY_MS;
 pub use shard::seal::Frozen;
 pub use shard::snapshot::SnapshotReader;
 pub use shard::state::ShardStats;

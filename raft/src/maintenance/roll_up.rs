@@ -15,7 +15,7 @@ use proto::raft as wire;
 use storage::batch::Command;
 use storage::index::DAY_MS;
 use storage::rollup::Resolution;
-use storage::{DayBytes, Shard};
+use storage::{DayBytes, ROLL_UP_DELAY_MS, Shard};
 use tokio::time::Instant;
 
 use crate::cluster::context::NodeContext;
@@ -31,8 +31,6 @@ use crate::types::group_of;
 const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A day is rolled up once all of it has been past the retention for this long, so that the last writes accepted for it are applied.
-const SETTLED_MS: i64 = 3_600_000;
 /// The raw samples of one entry's days take at most 1/N of any replica's free disk space, because a disk may fill up before the next entry.
 const FREE_SPACE_DIVISOR: u64 = 8;
 /// How long to wait for an unreachable replica after the retention was shortened: it may be restarting, and its disk may be full.
@@ -138,7 +136,7 @@ async fn propose_old_days(context: &Arc<NodeContext>, shard: &Arc<Shard>, seen: 
 
 /// The first day (since 1970) that keeps its raw samples.
 fn first_kept(now_ms: i64, age_ms: i64) -> i64 {
-    now_ms.saturating_sub(age_ms).saturating_sub(SETTLED_MS).div_euclid(DAY_MS)
+    now_ms.saturating_sub(age_ms).saturating_sub(ROLL_UP_DELAY_MS).div_euclid(DAY_MS)
 }
 
 /// Whether a new entry would reach this replica. One whose disk is almost exhausted lags, and dropping aggregates would not help it.

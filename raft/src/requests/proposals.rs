@@ -67,11 +67,13 @@ impl Proposals {
             }
         }
         // A malformed payload must not enter the log, where every replica would have to handle it.
-        let grows = match group {
-            META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| false).map_err(|error| error.to_string()),
-            _ => BatchReader::parse(&proposal.payload).map(|batch| grows(&batch)).map_err(|error| error.to_string()),
+        let parsed = match group {
+            META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false)).map_err(|error| error.to_string()),
+            _ => BatchReader::parse(&proposal.payload)
+                .map(|batch| (grows(&batch), !batch.deletions().is_empty()))
+                .map_err(|error| error.to_string()),
         };
-        let grows = grows.map_err(Rejected::Refused)?;
+        let (grows, deletes) = parsed.map_err(Rejected::Refused)?;
         if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
         }
@@ -79,7 +81,18 @@ impl Proposals {
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
+        if deletes && self.waits_for_roll_up(group, proposal.payload.clone()).await {
+            tokio::time::sleep(SEAL_WAIT).await;
+            return Err(Rejected::Unknown);
+        }
         self.open_groups.propose(group, proposal).await
+    }
+
+    /// Such a batch waits here, because in the log all later writes would wait with it. Not on a full disk, where rollups are postponed.
+    async fn waits_for_roll_up(&self, group: GroupId, payload: Bytes) -> bool {
+        let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) else { return false };
+        self.common.space.get() == Space::Ample
+            && runtime::blocking(move || replica.reader().waits_for_roll_up(&payload)).await.unwrap_or(false)
     }
 
     /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.

@@ -11,7 +11,7 @@ use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 use promql::source::{SelectHints, SeriesBuffer, SeriesCursor, SourceError};
 use storage::labels::SeriesId;
 use storage::rollup::Resolution;
-use storage::{NextSeries, Reader, Shard, StorageError, SummaryReader};
+use storage::{IsCanceled, NextSeries, Reader, Shard, StorageError, SummaryReader};
 
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
@@ -91,8 +91,12 @@ impl LocalCursor {
         metrics: Arc<SelfMetrics>,
     ) -> LocalCursor {
         let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
-        let reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
-        let summaries = (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
+        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
+        let mut summaries =
+            (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
+        let is_canceled = is_canceled(&options.deadline);
+        reader.cancel_when(&is_canceled);
+        summaries.iter_mut().for_each(|summaries| summaries.cancel_when(&is_canceled));
         let labels_before = Labels::empty();
         let mut cursor =
             LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics };
@@ -137,7 +141,9 @@ impl LocalCursor {
         while let Some(id) = self.next_id(&mut tried)? {
             timestamps.clear();
             values.clear();
-            self.reader.read(id, self.options.range.0, self.options.range.1, timestamps, values).map_err(read_failed)?;
+            self.reader
+                .read(id, self.options.range.0, self.options.range.1, timestamps, values)
+                .map_err(read_stopped(&self.options.deadline))?;
             let buckets = self.reader.bucket_columns().map_or(0, RollupBuckets::len);
             if !timestamps.is_empty() || buckets > 0 {
                 self.samples_read += (timestamps.len() + buckets) as u64;
@@ -205,7 +211,7 @@ impl SeriesCursor for LocalCursor {
         let mut tried = 0;
         while let Some(id) = self.next_id(&mut tried)? {
             buffer.clear();
-            self.read(id, buffer).map_err(read_failed)?;
+            self.read(id, buffer).map_err(read_stopped(&self.options.deadline))?;
             self.samples_read += (buffer.timestamps.len() + buffer.buckets.len()) as u64 + buffer.omitted;
             // A series without labels was removed meanwhile: all its samples have expired.
             if !buffer.is_empty()
@@ -262,6 +268,17 @@ pub fn select_any_until<R>(
 
 fn selection_stopped(deadline: &QueryDeadline) -> SourceError {
     deadline.error("matching label values; use fewer or simpler regular expressions")
+}
+
+/// For [`Reader::cancel_when`].
+pub fn is_canceled(deadline: &QueryDeadline) -> IsCanceled {
+    let deadline = deadline.clone();
+    Arc::new(move || deadline.check("reading samples").is_err())
+}
+
+/// [`read_failed`] for a reader that has this deadline.
+pub fn read_stopped(deadline: &QueryDeadline) -> impl Fn(StorageError) -> SourceError {
+    |error| if matches!(error, StorageError::Canceled) { deadline.error("reading samples") } else { read_failed(error) }
 }
 
 pub fn read_failed(error: StorageError) -> SourceError {

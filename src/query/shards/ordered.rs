@@ -21,7 +21,7 @@ use crate::fairness::{FairBudget, Lease};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::histograms;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
-use crate::query::shards::local::{SERIES_BYTES_MAX, read_failed, select_any_until};
+use crate::query::shards::local::{SERIES_BYTES_MAX, is_canceled, read_failed, read_stopped, select_any_until};
 use crate::self_metrics::SelfMetrics;
 use crate::system::throttle;
 
@@ -111,8 +111,10 @@ impl OrderedCursor {
             throttle::step();
             selected.compare(*left as usize, *right as usize)
         });
+        let mut reader = shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours();
+        reader.cancel_when(&is_canceled(deadline));
         Ok(OrderedCursor {
-            reader: shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours(),
+            reader,
             deadline: deadline.clone(),
             start_ms,
             end_ms,
@@ -139,7 +141,7 @@ impl OrderedCursor {
                         self.ready.push_front(Ready::Piece(labels, id, (first_ms, middle_ms)));
                         continue;
                     }
-                    read => read.map_err(read_failed)?,
+                    read => read.map_err(read_stopped(&self.deadline))?,
                 },
                 None if self.waiting.is_empty() => return Ok(None),
                 None => {
@@ -170,7 +172,7 @@ impl OrderedCursor {
             bytes += size_of_val(labels.as_slice());
             batch[at] = match self.read(&labels, id, range) {
                 Err(StorageError::SeriesTooLarge(_)) => Ready::Piece(labels, id, range),
-                read => Ready::Read(read.map_err(read_failed)?),
+                read => Ready::Read(read.map_err(read_stopped(&self.deadline))?),
             };
             bytes += if let Ready::Read(series) = &batch[at] { series.bytes() } else { AHEAD_BYTES };
         }

@@ -25,7 +25,6 @@ use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks, Scan};
-use crate::shard::reader::merge;
 use crate::shard::state::{ShardState, bucket_last};
 use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{
@@ -34,6 +33,7 @@ use crate::state_db::keys::{
 use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::state_db::table_writer::TableWriter;
 use crate::state_db::window::TableChunks;
+use crate::time_order::merge;
 use crate::tombstones::Tombstones;
 
 /// A bucket is compacted this long after its end, so that late samples have arrived.

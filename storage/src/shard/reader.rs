@@ -12,6 +12,7 @@ use model::histogram::Histogram;
 use model::needs::Needs;
 use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 
+use crate::cancellation::{Cancellation, IsCanceled};
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::chunk::Outline;
@@ -25,7 +26,8 @@ use crate::shard::state::ShardState;
 use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, bucket_start};
 use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
-use crate::state_db::window::{NextSeries, TableChunks, Window};
+use crate::state_db::window::{Fetching, NextSeries, TableChunks, Window};
+use crate::time_order::{merge, rises};
 use crate::tombstones::DeletedIntervals;
 
 /// The memory of a sample in the columns.
@@ -91,6 +93,7 @@ pub struct Reader {
     skips_damage: bool,
     is_cached: bool,
     next: NextSeries,
+    cancellation: Cancellation,
     tables: Arc<TableList>,
     /// The range that `sources` was made for.
     range: Option<(i64, i64)>,
@@ -116,8 +119,24 @@ impl Reader {
     /// With `skips_damage`, damaged data is skipped instead of failing the read.
     pub(crate) fn new(state: Arc<ShardState>, skips_damage: bool) -> Self {
         let tables = state.tables.list();
-        let (is_cached, next, range, sources, head, found, sealed_histograms, histograms, rolled, only_at) = Default::default();
-        Self { state, skips_damage, is_cached, next, tables, range, sources, head, found, sealed_histograms, histograms, rolled, only_at }
+        let (is_cached, next, cancellation, range, sources, head, found, sealed_histograms, histograms, rolled, only_at) =
+            Default::default();
+        Self {
+            state,
+            skips_damage,
+            is_cached,
+            next,
+            cancellation,
+            tables,
+            range,
+            sources,
+            head,
+            found,
+            sealed_histograms,
+            histograms,
+            rolled,
+            only_at,
+        }
     }
 
     /// For [`Self::read_with_head_copy`].
@@ -167,6 +186,11 @@ impl Reader {
     pub fn cached(mut self) -> Self {
         self.is_cached = true;
         self
+    }
+
+    /// Makes `read` fail with `Canceled` once this returns true. It is called after about each megabyte of chunks.
+    pub fn cancel_when(&mut self, is_canceled: &IsCanceled) {
+        self.cancellation.is_canceled = Some(Arc::clone(is_canceled));
     }
 
     /// Reads ahead only the chunks of these series.
@@ -298,7 +322,7 @@ impl Reader {
         }
         let deleted = self.tables.tombstones.of_series(series);
         if let Some(rolled) = self.rolled.as_mut().filter(|_| !self.tables.rolled.0.is_empty()) {
-            let from = self.state.fetching(self.is_cached, self.next.after(series));
+            let from = Fetching { cancellation: &self.cancellation, ..self.state.fetching(self.is_cached, self.next.after(series)) };
             rolled.histograms.bytes_max = self.found.bytes_max;
             let read = rolled.read(&self.state, from, &self.tables, series, (start_ms, end_ms), &deleted);
             read.or_else(|error| {
@@ -357,9 +381,9 @@ impl Reader {
     ) -> Result<bool> {
         let state = &self.state;
         let wanted = self.only_at.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
-        let (disk, mut metric) = (state.fetching(self.is_cached, self.next.after(series)), None);
+        let disk = Fetching { cancellation: &self.cancellation, ..state.fetching(self.is_cached, self.next.after(series)) };
         let sealed_end_ms = self.sources.last().map_or(i64::MIN, |(table, _)| bucket_start(table.key.last_bucket().saturating_add(1)));
-        let mut rise = timestamps.is_empty();
+        let (mut rise, mut metric) = (timestamps.is_empty(), None);
         for (table, source) in &mut self.sources {
             let from = timestamps.len();
             let histograms = &mut self.sealed_histograms;
@@ -368,7 +392,7 @@ impl Reader {
             match source {
                 Source::Memory(chunks) => {
                     chunks.read(series, wanted, timestamps, values)?;
-                    chunks.read_histograms(series, wanted, histograms)?;
+                    chunks.read_histograms(series, wanted, disk.cancellation, histograms)?;
                 }
                 Source::Disk(floats, more) => {
                     let metric = *metric.get_or_insert_with(|| state.series.metric(series));
@@ -464,29 +488,4 @@ fn reserve_until(end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) 
 /// Ignores an error that is damage; the samples read before it are kept.
 fn skip_damage(read: Result<()>) -> Result<()> {
     read.or_else(|error| if error.is_damage() { Ok(()) } else { Err(error) })
-}
-
-/// Whether the times increase strictly. They nearly always do, so it does not exit early.
-fn rises(timestamps: &[i64]) -> bool {
-    let later = timestamps.get(1..).unwrap_or_default();
-    model::vectorized!(timestamps.iter().zip(later).fold(0u64, |falls, (left, right)| falls + u64::from(left >= right))) == 0
-}
-
-/// Makes times rise strictly: sorts if needed, and of equal times keeps the last, which is the newest.
-pub(crate) fn merge(timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-    if rises(timestamps) {
-        return;
-    }
-    let mut samples: Vec<(i64, f64)> = timestamps.iter().copied().zip(values.iter().copied()).collect();
-    samples.sort_by_key(|sample| sample.0);
-    timestamps.clear();
-    values.clear();
-    for (time, value) in samples {
-        if timestamps.last() == Some(&time) {
-            timestamps.pop();
-            values.pop();
-        }
-        timestamps.push(time);
-        values.push(value);
-    }
 }

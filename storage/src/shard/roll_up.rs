@@ -24,6 +24,7 @@ use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
 use crate::shard::compact::{MergedTables, Next, SeriesSamples};
 use crate::shard::lookups::filters::HA_REACH_MS;
+use crate::shard::reader::Reader;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
@@ -34,12 +35,24 @@ use crate::state_db::rollups::{
 use crate::state_db::sorted_table::SortedTable;
 use crate::tombstones::{Tombstone, Tombstones};
 
+/// How long all of a day must have been past the retention before its rollup is ordered, in milliseconds. By then the writes that were
+/// accepted for it are applied, and no valid sample of an HA pair is compared with it; either would make the shard wait for the rollup.
+pub const ROLL_UP_DELAY_MS: i64 = 3_600_000 + HA_REACH_MS;
+
 const NONE: [bool; 2] = [false; 2];
 /// A series with more samples in a day is read hour by hour.
 const SERIES_SAMPLES_MAX: usize = 1 << 20;
 
 fn closing() -> StorageError {
     StorageError::Refused("the node is closing".into())
+}
+
+impl Reader {
+    /// Whether applying this batch now would have to roll up a day first. It may block while an entry is applied.
+    pub fn waits_for_roll_up(&self, batch: &[u8]) -> bool {
+        let ranges = BatchReader::parse(batch).map(|batch| days_that_matter(&batch)).unwrap_or_default();
+        self.state.series.applied().pending_days.keys().any(|day| ranges.iter().any(|range| range.contains(day)))
+    }
 }
 
 impl ShardState {

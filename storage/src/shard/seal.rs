@@ -23,7 +23,6 @@ use crate::fault::{Result, StorageError};
 use crate::head::{FrozenHead, HeadSamples};
 use crate::histogram::{self, Encoded};
 use crate::index::MetricId;
-use crate::shard::reader::merge;
 use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::series::SeriesImage;
 use crate::shard::state::{Sealing, ShardState};
@@ -31,6 +30,7 @@ use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_blo
 use crate::state_db::keys::{LEVEL_DAY, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
 use crate::state_db::table_writer::TableWriter;
+use crate::time_order::merge;
 
 /// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
 /// twenty times its memory in the head.
@@ -153,25 +153,21 @@ impl Frozen {
         let mut writers: BTreeMap<TableKey, TableWriter> = BTreeMap::new();
         let (mut samples, spill_bytes) = (HeadSamples::default(), self.state.db.options.spill_bytes);
         let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
-        for (number, series) in head.series(self.series.count).enumerate() {
-            while number % 64 == 0 && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
+        let mut read = |number: usize, series, writers: &mut BTreeMap<TableKey, TableWriter>, samples: &mut HeadSamples| {
+            while number.is_multiple_of(64) && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
                 buckets.end = writers.pop_last().map_or(buckets.end, |(key, _)| key.bucket);
             }
             samples.clear();
-            head.read(series, &tombstones.of_series(series), &mut samples);
+            head.read(series, &tombstones.of_series(series), samples);
             merge(&mut samples.timestamps, &mut samples.values);
-            let is_wanted = |key: &TableKey| buckets.contains(&key.bucket) && !self.state.db.is_expired(key.last_bucket());
-            let metric = metrics[series as usize];
-            if !samples.histograms.is_empty() {
-                let histograms = take_histograms(&mut samples);
-                let decoded = histograms.iter().map(|&(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?)));
-                histogram::in_batches(decoded, |batch| {
-                    for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
-                        let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
-                        writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
-                    }
-                    Ok(())
-                })?;
+            let buckets = buckets.clone();
+            move |key: &TableKey| buckets.contains(&key.bucket) && !self.state.db.is_expired(key.last_bucket())
+        };
+        let mut with_histograms = Vec::new();
+        for (number, series) in head.series(self.series.count).enumerate() {
+            let (is_wanted, metric) = (read(number, series, &mut writers, &mut samples), metrics[series as usize]);
+            if !samples.histograms.is_empty() && !take_histograms(&mut samples).is_empty() {
+                with_histograms.push((metric, series));
             }
             let HeadSamples { timestamps, values, .. } = &samples;
             for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
@@ -180,7 +176,30 @@ impl Frozen {
                 writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
             }
         }
+        // Chunks of histograms can take ten times their memory in the head. In the order of their keys they can be spilled.
+        with_histograms.sort_unstable();
+        for (number, (metric, series)) in with_histograms.into_iter().enumerate() {
+            let is_wanted = read(number, series, &mut writers, &mut samples);
+            let histograms = take_histograms(&mut samples).into_iter();
+            histogram::in_batches(histograms.map(|(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?))), |batch| {
+                for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
+                    let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
+                    writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
+                }
+                self.spill_largest(&mut writers)
+            })?;
+        }
         Ok(writers)
+    }
+
+    fn spill_largest(&self, writers: &mut BTreeMap<TableKey, TableWriter>) -> Result<()> {
+        let db = &self.state.db;
+        while writers.values().map(TableWriter::held_bytes).sum::<usize>() > db.options.spill_bytes
+            && let Some(largest) = writers.values_mut().max_by_key(|writer| writer.held_bytes())
+        {
+            largest.spill(&db.rocks, &db.files)?;
+        }
+        Ok(())
     }
 
     fn prepare_commit(&self, days: &BTreeSet<i64>) -> Result<CatalogWriter<'_>> {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::cancellation::NEVER;
 use crate::exemplar::Metadata;
 use crate::exemplars::ExemplarsAndMetadata;
 use crate::fault::{Result, StorageError};
@@ -258,7 +259,13 @@ impl ShardState {
 
     /// How a reader fetches from disk. `next` are the series that it will read after the current one, if known.
     pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
-        Fetching { rocks: &self.db.rocks, cache: is_cached.then_some(&self.db.chunk_cache), next, metrics: &self.series }
+        Fetching {
+            rocks: &self.db.rocks,
+            cache: is_cached.then_some(&self.db.chunk_cache),
+            next,
+            metrics: &self.series,
+            cancellation: &NEVER,
+        }
     }
 
     /// Appends the wanted histograms that a table has on disk of the series at `first`.

@@ -14,6 +14,7 @@ use model::needs::{KEPT_MAX, Needs};
 use model::rollup::RollupBuckets;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::cancellation::IsCanceled;
 use crate::fault::{Result, StorageError};
 use crate::index::DAY_MS;
 use crate::labels::SeriesId;
@@ -75,6 +76,11 @@ impl SummaryReader {
             timestamps,
             values,
         })
+    }
+
+    /// See [`Reader::cancel_when`].
+    pub fn cancel_when(&mut self, is_canceled: &IsCanceled) {
+        self.parts.iter_mut().for_each(|part| part.reader.cancel_when(is_canceled));
     }
 
     /// See [`Reader::read_ahead`].

@@ -47,7 +47,7 @@ pub struct EngineOptions {
     /// Encoded chunks of recent seals, and decoded timestamps of older ones, kept in memory by all shards together, in bytes.
     /// Default 512 MiB.
     pub recent_bytes_max: u64,
-    /// Encoded chunks that a compaction or an import holds in memory before it writes a file, in bytes. The encoded histograms of one
+    /// Encoded chunks that a compaction, an import or a seal of histograms holds before it writes a file, in bytes. The histograms of one
     /// series are held up to an eighth of it, and stored in parts of 1/1024 of it. Default 256 MiB.
     pub spill_bytes: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.

@@ -12,6 +12,7 @@ use hashbrown::HashMap;
 use model::heap;
 use parking_lot::{Mutex, RwLock};
 
+use crate::cancellation::{Cancellation, NEVER};
 use crate::chunk::{ChunkView, TimesLocation, TimesView, positions_of};
 use crate::fault::{Result, StorageError};
 use crate::histogram::{EncodedSamples, first_time_ms};
@@ -202,7 +203,7 @@ impl SortedTable {
             return Ok(());
         }
         match self.chunks() {
-            Some(chunks) => chunks.read_histograms(series, WantedTimes::Range(*range.start(), *range.end()), samples),
+            Some(chunks) => chunks.read_histograms(series, WantedTimes::Range(*range.start(), *range.end()), &NEVER, samples),
             None => self.scan_one(rocks, ChunkKind::Histograms, metric, series, |chunk| {
                 samples.add(chunk, bucket_start(self.key.bucket), range.clone(), None)
             }),
@@ -341,9 +342,16 @@ impl RecentChunks {
     }
 
     /// Appends the wanted histograms of a series.
-    pub fn read_histograms(&self, series: SeriesId, wanted: WantedTimes, samples: &mut EncodedSamples) -> Result<()> {
+    pub fn read_histograms(
+        &self,
+        series: SeriesId,
+        wanted: WantedTimes,
+        cancellation: &Cancellation,
+        samples: &mut EncodedSamples,
+    ) -> Result<()> {
         let (records, base_ms) = (self.histograms.of_series(series), bucket_start(self.bucket));
-        wanted.each_of(records, |record| first_time_ms(record, base_ms), |record| wanted.add_histograms(record, base_ms, None, samples))
+        let add = |record: &[u8]| cancellation.count(record.len()).and_then(|()| wanted.add_histograms(record, base_ms, None, samples));
+        wanted.each_of(records, |record| first_time_ms(record, base_ms), add)
     }
 
     /// How many chunks there are, and of how many series; one that has both kinds counts twice.

@@ -160,20 +160,26 @@ impl TableWriter {
         if self.bytes.len() < self.spill_bytes { Ok(()) } else { self.spill(rocks, files) }
     }
 
-    fn spill(&mut self, rocks: &Rocks, files: &SortedFiles) -> Result<()> {
+    /// The bytes of the chunks that are not spilled.
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Moves the collected chunks to files. Later chunks of the same kind must follow them in the order of (metric, series).
+    pub fn spill(&mut self, rocks: &Rocks, files: &SortedFiles) -> Result<()> {
         // One file for each kind, so that the ranges of the files of a table do not overlap.
         for (kind, chunks) in [(ChunkKind::Floats, &mut self.chunks), (ChunkKind::Histograms, &mut self.histograms)] {
             if chunks.is_empty() {
                 continue;
             }
             let mut file = rocks.sorted_file(files.next())?;
-            for (place, range) in chunks.drain(..) {
+            chunks.sort_unstable_by_key(|chunk| chunk.0);
+            for (place, range) in std::mem::take(chunks) {
                 file.put(&self.key.chunk(kind, place), &self.bytes[range])?;
             }
             self.spilled.push(file.finish()?);
         }
-        self.spilled_bytes += self.bytes.len() as u64;
-        self.bytes.clear();
+        self.spilled_bytes += std::mem::take(&mut self.bytes).len() as u64;
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::cancellation::Cancellation;
 use crate::fault::Result;
 use crate::index::MetricId;
 use crate::labels::SeriesId;
@@ -33,6 +34,8 @@ const NEXT_SERIES_MAX: usize = 1024;
 const NEXT_SERIES_IN_KEY: usize = 8;
 /// After this many unwanted entries a fetch seeks, which costs about ten steps and skips whole blocks.
 const STEPS_BEFORE_SEEK: usize = 4;
+/// Opening an iterator takes about as long as reading so many bytes.
+const SEEK_BYTES: usize = 64 << 10;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
 /// The entries of a series beyond this many bytes are not buffered.
@@ -156,6 +159,7 @@ pub(crate) struct Fetching<'a> {
     /// See [`NextSeries::after`].
     pub next: Option<&'a [SeriesId]>,
     pub metrics: &'a dyn Metrics,
+    pub cancellation: &'a Cancellation,
 }
 
 /// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of some next series.
@@ -203,7 +207,7 @@ impl ReadAheadBuffer {
     /// Reads the entries of `first..=last`. Then it reads those of the series in `only`, or without that list up to `ahead_max` further
     /// ones. Keeps only those whose `part` is in `first.part..=last.part`.
     fn fetch(
-        rocks: &Rocks,
+        Fetching { rocks, cancellation, .. }: Fetching,
         entries: &impl Entries,
         (first, last): (ChunkPosition, ChunkPosition),
         only: Option<Vec<ChunkPosition>>,
@@ -217,8 +221,10 @@ impl ReadAheadBuffer {
         let (mut left, mut ahead, mut unwanted, mut skipped_bytes) = (only.as_deref(), 0, 0, 0);
         // A reader that does not know its next series may come back to a block.
         let caching = if only.is_some() { entries.caching() } else { Caching::Fill };
+        cancellation.count(SEEK_BYTES)?;
         let mut scan = rocks.scan(&family, &entries.key(first), Some(&entries.end()), caching)?;
         while let Some((key, value)) = scan.item()? {
+            cancellation.count(value.len())?;
             let Some(place) = entries.place(key)? else {
                 scan.advance();
                 continue;
@@ -288,7 +294,7 @@ impl Window {
             places.sort_unstable();
             places
         };
-        let fetch = || ReadAheadBuffer::fetch(from.rocks, entries, places, next.map(sorted_places), self.ahead);
+        let fetch = || ReadAheadBuffer::fetch(from, entries, places, next.map(sorted_places), self.ahead);
         let Some(cache) = from.cache else { return fetch().map(Arc::new) };
         // The buffer may be of another selection that begins alike. It knows what it covers.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(next.map(|next| &next[..next.len().min(NEXT_SERIES_IN_KEY)]));
@@ -314,6 +320,7 @@ impl Window {
         self.next = position;
         let mut start = if position == 0 { 0 } else { buffered[position - 1].1 };
         for (place, end) in buffered[position..].iter().take_while(|(place, _)| *place <= last) {
+            from.cancellation.count(end - start)?;
             each(*place, &bytes[start..*end])?;
             (start, self.next, self.used) = (*end, self.next + 1, self.used + 1);
         }
@@ -322,6 +329,7 @@ impl Window {
         while let Some((key, value)) = scan.item()?
             && let Some(place) = entries.place(key)?.filter(|place| *place <= last)
         {
+            from.cancellation.count(value.len())?;
             each(place, value)?;
             scan.advance();
         }
@@ -345,7 +353,10 @@ impl Window {
             each(place.part, record)
         })?;
         let get = |part| from.rocks.get(&chunks.family(), &chunks.key(ChunkPosition { part, ..first }));
-        let first_time = |record: &[u8]| chunks.table.first_time(from.rocks, chunks.kind, record);
+        let first_time = |record: &[u8]| {
+            from.cancellation.count(record.len())?;
+            chunks.table.first_time(from.rocks, chunks.kind, record)
+        };
         if is_dense { dense_series::each_wanted(wanted, first_time, get, each) } else { Ok(()) }
     }
 }
@@ -357,6 +368,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::cancellation::NEVER;
     use crate::rocks::memory_disk::MemoryDisk;
     use crate::rocks::{Batch, Durability, FAMILY_DEFAULT};
 
@@ -412,7 +424,7 @@ mod tests {
     fn only_the_next_series_are_fetched() {
         let (rocks, plain) = stored((0..SERIES).map(|series| place(series, 0)), 1);
         let (cache, mut window) = (ReadAheadCache::new(1 << 20, 1 << 10), Window::default());
-        let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain };
+        let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain, cancellation: &NEVER };
         window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
         assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
     }
@@ -421,7 +433,8 @@ mod tests {
     fn the_read_ahead_grows_only_while_it_is_used() {
         let (rocks, plain) = stored((0..250).map(|series| place(series, 0)), 1);
         let largest_buffer = |step: usize| {
-            let (from, mut window) = (Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain }, Window::default());
+            let (from, mut window) =
+                (Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation: &NEVER }, Window::default());
             let sorted = BTreeSet::from_iter((0..250).map(|series| place(series, 0)));
             let sizes = sorted.into_iter().step_by(step).map(|first| {
                 window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
@@ -437,7 +450,7 @@ mod tests {
         let ((rocks, plain), cache) = (stored((0..SERIES).map(|series| place(series, 0)), 1), ReadAheadCache::new(1 << 20, 1 << 10));
         let [before, after] = [15, 16].map(|count| {
             let (next, mut window) = (Vec::from_iter((1..count).map(|number| 3 * number)), Window::default());
-            let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&next), metrics: &plain };
+            let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&next), metrics: &plain, cancellation: &NEVER };
             window.each(from, &plain, (place(0, 0), place(0, 9)), |_, _| Ok(())).unwrap();
             window.buffer.unwrap()
         });
@@ -460,7 +473,7 @@ mod tests {
                 }
                 let (mut next, mut window) = (NextSeries::of(&selected.clone().into(), 0..selected.len()), Window::default());
                 for series in selected.iter().zip(&others).map(|(series, other)| other.unwrap_or(*series)) {
-                    let from = Fetching { rocks: &rocks, cache: is_cached.then_some(&cache), next: next.after(series), metrics: &plain };
+                    let from = Fetching { rocks: &rocks, cache: is_cached.then_some(&cache), next: next.after(series), metrics: &plain, cancellation: &NEVER };
                     let (first, last, mut found) = (place(series, first_part), place(series, 2), Vec::new());
                     let collect = |place, value: &[u8]| {
                         found.push((place, value == plain.key(place).repeat(repeats)));

@@ -1,5 +1,6 @@
-//! Samples that arrive after their day was rolled up.
+//! Samples that arrive after their day was rolled up, and deletions that arrive meanwhile.
 
+use tern_storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
 use tern_storage::index::DAY_MS;
 use tern_storage::rollup::Resolution;
 use tern_storage::{EngineOptions, RollupRetention};
@@ -108,4 +109,21 @@ fn late_samples_on_a_full_disk_do_not_cost_a_day_its_finer_aggregates() {
     assert_eq!(world.engine.roll_up(0, &|| true).unwrap(), 1);
     let found = read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes);
     assert_eq!(found, (expected(0, FIRST_DAY, Resolution::FiveMinutes), 0));
+}
+
+#[test]
+fn only_a_deletion_that_cuts_a_pending_day_waits_for_its_rollup() {
+    let mut world = World::new();
+    world.write([(1, FIRST_DAY * DAY_MS + 5, 1.0)].into_iter());
+    world.seal();
+    let waits = |world: &World, end_ms: i64| {
+        let (mut builder, matchers) = (BatchBuilder::new(ConflictPolicy::LastWriteWins), vec![model::matcher::Matcher::equal("a", "b")]);
+        builder.push_deletion(&Deletion { matchers, start_ms: 0, end_ms: FIRST_DAY * DAY_MS + end_ms });
+        world.shard.reader().waits_for_roll_up(&builder.encode())
+    };
+    assert!(!waits(&world, 7));
+    world.order_roll_up((FIRST_DAY + 4) * DAY_MS);
+    assert!(waits(&world, 7) && !waits(&world, DAY_MS + 7));
+    world.engine.roll_up(0, &|| true).unwrap();
+    assert!(!waits(&world, 7));
 }

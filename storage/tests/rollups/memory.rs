@@ -416,3 +416,37 @@ fn a_dry_run_covers_an_existing_series_that_is_sent_with_labels() {
     }
     assert!(reader.needs_lookups(&builder.encode()));
 }
+
+/// Each histogram has another schema than the one before, so it is a chunk of its own, with ten times its size in the head.
+#[test]
+fn chunks_of_histograms_are_spilled_by_a_seal_and_their_reader_can_be_canceled() {
+    const BUCKETS: usize = 20_000;
+    let sample = |at: i64| {
+        let counts =
+            Counts::Integer { count: (BUCKETS as u64) << 47, zero_count: 0, positive: vec![1 << 47; BUCKETS], negative: Vec::new() };
+        let positive_spans = vec![Span { offset: 0, length: BUCKETS as u32 }];
+        (FIRST_DAY * DAY_MS + at * 600_000, Histogram { schema: 7 + at as i32 % 2, sum: 1.0, counts, positive_spans, ..Histogram::stale() })
+    };
+    let (folder, mut world) = (tempfile::tempdir().unwrap(), World::new());
+    world.engine = Engine::open(folder.path(), EngineOptions { spill_bytes: 8 << 20, recent_bytes_max: 0, ..options() }).unwrap();
+    world.engine.set_hash_key(HashKey([7; 16])).unwrap();
+    world.shard = world.engine.open_shard(0).unwrap();
+    for number in 0..20 {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", ["a", "b"][number % 2]), ("n", &number.to_string())], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        builder.push_defined(series, sample(0).0, 1.0);
+        (1..30).map(sample).for_each(|(time_ms, histogram)| builder.push_defined_histogram(series, time_ms, &histogram.encoded()));
+        world.apply(builder);
+    }
+    let peak = peak_of(|| world.seal());
+    assert!(peak < 48 << 20, "the seal took {peak} bytes");
+    let (mut reader, mut times) = (world.shard.reader(), Vec::new());
+    for series in 0..20 {
+        reader.read(series, 0, sample(30).0, &mut times, &mut Vec::new()).unwrap();
+        assert!(times.len() == 30 && reader.histograms().drain(..).map(|(at, it)| (times[at as usize], it)).eq((1..30).map(sample)));
+    }
+    reader.cancel_when(&(Arc::new(|| true) as tern_storage::IsCanceled));
+    let without_samples = reader.read(0, sample(0).0 + 1, sample(0).0 + 2, &mut times, &mut Vec::new());
+    assert!(matches!(without_samples, Err(tern_storage::StorageError::Canceled)));
+}
