@@ -1,43 +1,49 @@
 //! Limits how many queries of rules run at once, so that slow ones do not delay quick ones.
 //!
 //! A query begins in a slot for quick queries. If it is still running after [`SLOW`], it moves to a slot for slow ones; if none is free,
-//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once.
+//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once. Those that were quick
+//! the last time do not wait behind new ones, nor behind slow ones that get another chance.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::running_step::{GroupPermits, SLOW};
+use crate::fairness::FairSemaphore;
 use crate::system::mutex::Mutex;
 
 /// At least two, so that one query that runs until its timeout does not stop those that take a second.
 const SLOW_SLOTS_MIN: usize = 2;
-/// The slow queries are forgotten when they are this many. Templates can make any number of texts.
-const REMEMBERED_MAX: usize = 10_000;
+/// Slow or quick queries are forgotten when they are this many. Templates can make any number of texts.
+const REMEMBERED_MAX: usize = 100_000;
 
 /// One per node.
 pub struct QuerySlots {
-    quick: Semaphore,
+    /// By whether the query was quick the last time.
+    quick: Arc<FairSemaphore<bool>>,
     slow: Semaphore,
     /// Hashes of the texts of the queries that were slow the last time.
     were_slow: Mutex<HashSet<u64>>,
+    were_quick: Mutex<HashSet<u64>>,
 }
 
 impl QuerySlots {
     /// `concurrency` is `rules.concurrency`.
     pub fn new(concurrency: usize) -> QuerySlots {
         QuerySlots {
-            quick: Semaphore::new(concurrency),
+            quick: FairSemaphore::new(concurrency, usize::MAX),
             slow: Semaphore::new(concurrency.max(SLOW_SLOTS_MIN)),
             were_slow: Mutex::default(),
+            were_quick: Mutex::default(),
         }
     }
 
-    /// The number of slots of both kinds.
+    /// The number of slots of both kinds, with those that a [`FairSemaphore`] reserves.
     pub fn count(concurrency: usize) -> usize {
-        concurrency + concurrency.max(SLOW_SLOTS_MIN)
+        concurrency + concurrency.div_ceil(4) + concurrency.max(SLOW_SLOTS_MIN)
     }
 
     /// Whether this query was slow the last time, and so will not take a slot for quick ones.
@@ -52,9 +58,11 @@ impl QuerySlots {
         let hash = xxh3_64(text.as_bytes());
         let was_slow = self.was_slow(text);
         if !was_slow {
-            let quick = timeout_at(deadline, self.quick.acquire()).await.ok()?;
+            let was_quick = self.were_quick.lock().contains(&hash);
+            let quick = timeout_at(deadline, self.quick.acquire(was_quick)).await.ok()?;
             let mut running = Box::pin(query());
             if let Ok(output) = timeout(SLOW, &mut running).await {
+                self.record(hash, false);
                 return Some(output);
             }
             self.record(hash, true);
@@ -67,7 +75,7 @@ impl QuerySlots {
         let _other_group = groups.try_add();
         let Ok(_slow) = timeout_at(deadline, self.slow.acquire()).await else {
             // Perhaps it was slow only because the machine was busy.
-            self.record(hash, !was_slow);
+            set_member(&self.were_slow, hash, !was_slow);
             return None;
         };
         let (began, output) = (Instant::now(), Box::pin(query()).await);
@@ -76,12 +84,17 @@ impl QuerySlots {
     }
 
     fn record(&self, hash: u64, was_slow: bool) {
-        let mut were_slow = self.were_slow.lock();
-        if were_slow.len() >= REMEMBERED_MAX {
-            were_slow.clear();
-        }
-        _ = if was_slow { were_slow.insert(hash) } else { were_slow.remove(&hash) };
+        set_member(&self.were_slow, hash, was_slow);
+        set_member(&self.were_quick, hash, !was_slow);
     }
+}
+
+fn set_member(hashes: &Mutex<HashSet<u64>>, hash: u64, is_member: bool) {
+    let mut hashes = hashes.lock();
+    if hashes.len() >= REMEMBERED_MAX {
+        hashes.clear();
+    }
+    _ = if is_member { hashes.insert(hash) } else { hashes.remove(&hash) };
 }
 
 #[cfg(test)]
@@ -137,5 +150,13 @@ mod tests {
         let busy = join_all((0..20).map(|_| group(Duration::ZERO, 100, SLOW / 5)));
         let (_, quick) = tokio::join!(busy, group(MINUTE, 1, Duration::ZERO));
         assert!(quick < SLOW, "{quick:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_that_was_quick_does_not_wait_for_unknown_ones() {
+        let slots = QuerySlots::new(1);
+        took(&slots, "up", Duration::ZERO).await;
+        let slow = join_all(["a", "b", "c", "d"].map(|text| took(&slots, text, MINUTE)));
+        assert_eq!(tokio::join!(biased; slow, took(&slots, "up", Duration::ZERO)).1, Some(Duration::ZERO));
     }
 }
