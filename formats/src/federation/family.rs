@@ -44,10 +44,14 @@ impl Newest {
             return Box::new(std::iter::empty());
         };
         let newest = Newest { name: Arc::clone(name), labels: labels_given(&series.labels, external), timestamp_ms, value };
-        let parts = match &newest.value {
+        let mut parts = match &newest.value {
             NewestValue::Histogram(histogram) if histogram.schema == CUSTOM_BUCKETS_SCHEMA => Self::classic(histogram),
             _ => return Box::new(std::iter::once(newest)),
         };
+        // A second `le` would make Prometheus fail the whole scrape.
+        if newest.labels.iter().any(|label| &*label.name == BUCKET_LABEL) {
+            parts.retain(|(_, bound, _)| bound.is_none());
+        }
         Box::new(parts.into_iter().map(move |(suffix, bound, value)| {
             let bound = bound.map(|bound| Label::new(BUCKET_LABEL, open_metrics(bound)));
             let labels = newest.labels.iter().cloned().chain(bound).collect();
