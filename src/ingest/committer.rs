@@ -29,6 +29,8 @@ const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 /// What a sample takes in the head beyond its bytes in a batch, roughly.
 const HEAD_SAMPLE_BYTES: u64 = 4;
 
+const LOOKUP_TOO_SLOW: &str =
+    "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
 const SEALS_BEHIND: &str = "this client's samples arrive faster than they are sealed to disk; send fewer, or try again";
 const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
 
@@ -157,10 +159,15 @@ impl Committer {
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         loop {
-            let Part { payload: part, is_slow, rest } = match has_dry_run {
+            let Part { payload: part, is_slow, is_too_slow, rest } = match has_dry_run {
                 true => self.first_part(shard, payload, commit.client.id()).await?,
-                false => Part { payload, is_slow: false, rest: None },
+                false => Part::quick(payload),
             };
+            if is_too_slow {
+                // A sender would drop the whole request after a 400. Scrapes are retried one by one, and what is lost is recorded.
+                let failure = if *commit.client == Client::Node { WriteFailure::Internal } else { WriteFailure::Unavailable };
+                return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
+            }
             let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
             // On retry, new series are rejected and reported, and existing ones are stored.
             if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {

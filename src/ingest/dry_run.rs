@@ -20,6 +20,8 @@ use crate::system::cpu_time::CpuTimer;
 
 /// The CPU time for the lookups of one part, unless a single sample needs more.
 const PART_TIME_MAX: Duration = Duration::from_millis(40);
+/// A batch is refused if one sample needs more than this.
+const SAMPLE_TIME_MAX: Duration = Duration::from_millis(500);
 /// A batch whose lookups take longer queues like a large one.
 const QUICK_TIME_MAX: Duration = Duration::from_millis(2);
 /// For a disk that hangs. A backlog of dry runs can take longer than `ingest.timeout`.
@@ -32,13 +34,22 @@ pub struct Part {
     pub payload: Bytes,
     /// Whether it must queue like a large batch.
     pub is_slow: bool,
+    /// Whether it must not be proposed; see [`SAMPLE_TIME_MAX`].
+    pub is_too_slow: bool,
     /// The remaining batch, if it was split.
     pub rest: Option<Bytes>,
 }
 
+impl Part {
+    /// A whole batch without lookups.
+    pub fn quick(payload: Bytes) -> Part {
+        Part { payload, is_slow: false, is_too_slow: false, rest: None }
+    }
+}
+
 impl From<Part> for wire::DryRunAnswer {
-    fn from(Part { payload, is_slow, rest }: Part) -> wire::DryRunAnswer {
-        wire::DryRunAnswer { is_slow, parts: rest.map_or_else(Vec::new, |rest| vec![payload, rest]) }
+    fn from(Part { payload, is_slow, is_too_slow, rest }: Part) -> wire::DryRunAnswer {
+        wire::DryRunAnswer { is_slow, is_too_slow, parts: rest.map_or_else(Vec::new, |rest| vec![payload, rest]) }
     }
 }
 
@@ -60,10 +71,10 @@ pub async fn first_part_elsewhere(peers: &Peers, shard: ShardId, payload: Bytes,
         }
     };
     let stuck = |_| WriteFailure::Unavailable(format!("no replica of shard {shard} has answered in time; try again"));
-    let wire::DryRunAnswer { is_slow, parts } = tokio::time::timeout(WAIT_MAX, asking).await.map_err(stuck)?;
+    let wire::DryRunAnswer { is_slow, is_too_slow, parts } = tokio::time::timeout(WAIT_MAX, asking).await.map_err(stuck)?;
     Ok(match <[Bytes; 2]>::try_from(parts) {
-        Ok([first, rest]) => Part { payload: first, is_slow, rest: Some(rest) },
-        Err(_) => Part { payload, is_slow, rest: None },
+        Ok([first, rest]) => Part { payload: first, is_slow, is_too_slow, rest: Some(rest) },
+        Err(_) => Part { payload, is_slow, is_too_slow, rest: None },
     })
 }
 
@@ -84,7 +95,7 @@ impl DryRuns {
     /// Returns the whole batch at once if it needs no lookups.
     pub async fn first_part(&self, replica: Arc<Shard>, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
         if !replica.reader().needs_lookups(&payload) {
-            return Ok(Part { payload, is_slow: false, rest: None });
+            return Ok(Part::quick(payload));
         }
         let stuck = |_| WriteFailure::Unavailable("this node could not read its replica in time; try again".into());
         tokio::time::timeout(WAIT_MAX, self.run(replica, payload, client)).await.map_err(stuck)?
@@ -93,14 +104,19 @@ impl DryRuns {
     async fn run(&self, replica: Arc<Shard>, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
         let permit = self.threads.acquire(client).await;
         let job = self.runtime.spawn_blocking(move || {
-            let mut timer = None;
-            let position = replica.reader().dry_run(&payload, || timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX));
+            let (mut timer, mut steps) = (None, 0);
+            let position = replica.reader().dry_run(&payload, || {
+                steps += usize::from(timer.is_some());
+                timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX)
+            });
             let took = timer.map_or(Duration::ZERO, |timer| timer.elapsed());
+            // The first step has one sample.
+            let is_too_slow = steps == 1 && took > SAMPLE_TIME_MAX;
             permit.into_iter().for_each(|permit| permit.charge(took));
             // A damaged local replica must not fail the write.
             match position.ok().flatten().and_then(|position| batch::split_at(&payload, position).ok()) {
-                Some([first, rest]) => Part { payload: first.into(), is_slow: true, rest: Some(rest.into()) },
-                None => Part { payload, is_slow: took > QUICK_TIME_MAX, rest: None },
+                Some([first, rest]) => Part { payload: first.into(), is_slow: true, is_too_slow, rest: Some(rest.into()) },
+                None => Part { payload, is_slow: took > QUICK_TIME_MAX, is_too_slow, rest: None },
             }
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("measure a write: {error}")))
