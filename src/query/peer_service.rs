@@ -43,6 +43,8 @@ use crate::system::blocking::spawn_blocking;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
+/// The limit for the encoded histograms of one series, which are copied for sending.
+const HISTOGRAMS_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
 /// How many frames are buffered for a slow client before an evaluation pauses.
 const FRAMES_WAITING: usize = 4;
 /// A failover takes one to two seconds, so waiting longer for a quorum does not help.
@@ -308,7 +310,7 @@ fn sample_frames(
             let mut histograms = Vec::new();
             if !cursor.histograms().is_empty() {
                 let samples = histograms::take_out(cursor.histograms(), &mut timestamps, &mut values);
-                storage::histogram::chunk::encode(&mut encoder, start_ms, &samples, &mut histograms);
+                histograms = histograms::encode(&mut encoder, start_ms, &samples, HISTOGRAMS_BYTES_MAX, &deadline).map_err(status)?;
             }
             let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
             let rollups = encode_rollups(&mut encoder, start_ms, &cursor.buckets());
@@ -345,10 +347,7 @@ fn frames_by_labels(
         while let Some(StoredSeries { labels, timestamps, values, histograms }) = cursor.next().map_err(status)? {
             let labels: Bytes = labels_to_canonical(&labels).into();
             let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
-            let mut encoded = Vec::new();
-            if !histograms.is_empty() {
-                storage::histogram::chunk::encode(&mut encoder, start_ms, &histograms, &mut encoded);
-            }
+            let encoded = histograms::encode(&mut encoder, start_ms, &histograms, HISTOGRAMS_BYTES_MAX, &deadline).map_err(status)?;
             frame_bytes += labels.len() + encoded.len() + chunks.iter().map(Bytes::len).sum::<usize>();
             frame.series.push(wire::SeriesSamples { labels, chunks, histograms: encoded.into(), rollups: Vec::new() });
             if frame_bytes >= FRAME_BYTES {

@@ -11,7 +11,7 @@ const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 /// Returns true when a read must stop.
 pub type IsCanceled = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// One for each reader.
+/// Counts the work of one thread.
 #[derive(Default)]
 pub(crate) struct Cancellation {
     pub is_canceled: Option<IsCanceled>,

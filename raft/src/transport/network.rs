@@ -10,7 +10,7 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -29,6 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use crate::convert::{self, InvalidMessage, VoteKind};
+use crate::rate_limited_log::RateLimitedLog;
 use crate::settings::{STREAM_IDLE_TIMEOUT, Settings};
 use crate::state_machine::snapshot::{Snapshot, SnapshotData};
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers};
@@ -311,6 +312,7 @@ impl NetSnapshot<TypeConfig> for Network {
             closed = cancel => Err(StreamingError::Closed(closed)),
             limit = stalled => Err(StreamingError::Timeout(self.timeout(limit, RPCTypes::InstallSnapshot))),
             answer = client.snapshot(frames) => {
+                let answer = answer.inspect_err(|status| warn_of_snapshot(self.group, self.target, status));
                 let answer = answer.map_err(streaming_error)?.into_inner();
                 let vote = convert::vote_from_proto(answer.vote).map_err(|reason| streaming_error(Status::internal(reason)))?;
                 Ok(SnapshotResponse::new(vote))
@@ -333,6 +335,14 @@ fn call_error(status: Status) -> CallError {
             RPCError::Unreachable(Unreachable::new(&io::Error::other(status.to_string())))
         }
         _ => RPCError::Network(NetworkError::new(&io::Error::other(status.to_string()))),
+    }
+}
+
+/// Not for a peer that is down or has not opened the group yet.
+fn warn_of_snapshot(group: GroupId, peer: NodeId, status: &Status) {
+    static WARNINGS: LazyLock<RateLimitedLog> = LazyLock::new(RateLimitedLog::default);
+    if !matches!(status.code(), Code::Unavailable | Code::NotFound) && WARNINGS.is_due() {
+        tracing::warn!(group, peer, %status, "failed to send a snapshot; retrying");
     }
 }
 

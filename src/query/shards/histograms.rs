@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use model::histogram::{CounterResetHint, FloatHistogram, Histogram};
 use model::sample::is_stale;
-use promql::source::SeriesBuffer;
-use storage::histogram::chunk::HistogramSample;
+use promql::source::{SeriesBuffer, SourceError};
+use storage::StorageError;
+use storage::chunk::Encoder;
+use storage::histogram::chunk::{HistogramSample, encode_first};
+
+use crate::query::admission::QueryDeadline;
 
 /// Converts the histograms of one series, each with its ascending position among the series' samples.
 ///
@@ -50,6 +54,25 @@ pub fn take_out(histograms: &mut Vec<(u32, Histogram)>, timestamps: &mut Vec<i64
     timestamps.truncate(kept);
     values.truncate(kept);
     taken
+}
+
+/// Encodes the histograms of a series for another node. Fails beyond `bytes_max`, or at the deadline.
+pub fn encode(
+    encoder: &mut Encoder,
+    base_ms: i64,
+    mut samples: &[HistogramSample],
+    bytes_max: usize,
+    deadline: &QueryDeadline,
+) -> Result<Vec<u8>, SourceError> {
+    let mut out = Vec::new();
+    while !samples.is_empty() {
+        deadline.check("encoding histograms")?;
+        samples = encode_first(encoder, base_ms, samples, &mut out);
+        if out.len() > bytes_max {
+            return Err(SourceError::TooLarge(StorageError::SeriesTooLarge(bytes_max).to_string()));
+        }
+    }
+    Ok(out)
 }
 
 /// Merges time-ordered histograms into the floats of a series.
@@ -118,5 +141,17 @@ mod tests {
             [(0, 1.0), (3, 2.0)]
         );
         assert_eq!(buffer.values[4], 5.0);
+    }
+
+    #[test]
+    fn encoding_for_another_node_ends_at_its_limit_or_deadline() {
+        let encoded = |bytes_max, seconds| {
+            let deadline = QueryDeadline::at(std::time::Instant::now() + std::time::Duration::from_secs(seconds));
+            encode(&mut Encoder::new(), 0, &[(0, Histogram::stale())], bytes_max, &deadline)
+        };
+        assert!(matches!(
+            [encoded(1000, 3600), encoded(1, 3600), encoded(1000, 0)],
+            [Ok(_), Err(SourceError::TooLarge(_)), Err(SourceError::Timeout(_))]
+        ));
     }
 }

@@ -21,6 +21,7 @@ use model::histogram::buckets::{bucket_count, indexes};
 use model::histogram::{BUCKETS_MAX, CounterResetHint, Counts, Histogram, Span};
 
 use super::codec::{put_spans, take_spans};
+use super::layout::{Buckets, Layout};
 use crate::chunk::{self, Encoder, Hint, SAMPLES_MAX};
 use crate::encoding::varint::{self, Cursor};
 use crate::error::{Error, Result};
@@ -53,60 +54,18 @@ pub fn encode(encoder: &mut Encoder, base_ms: i64, mut samples: &[HistogramSampl
     }
 }
 
-/// Appends only the first chunk that [`encode`] would, and returns the samples that are left. `samples` must not be empty.
+/// Like [`encode`] for as many samples as fit into one chunk, and returns those that are left. `samples` must not be empty.
 pub fn encode_first<'a>(encoder: &mut Encoder, base_ms: i64, samples: &'a [HistogramSample], out: &mut Vec<u8>) -> &'a [HistogramSample] {
     let (length, buckets) = next_chunk_layout(samples);
     let (now, later) = samples.split_at(length);
-    varint::put_bytes(out, &encode_one(encoder, base_ms, now, &buckets));
+    let (chunk, runs) = (encode_one(encoder, base_ms, now, &buckets), || now.chunk_by(|a, b| Layout::of(&a.1) == Layout::of(&b.1)));
+    // An absent bucket between large counts takes as much as they do, but limits on memory and on records count only decoded samples.
+    if chunk.len() > now.iter().map(|sample| sample.1.memory_bytes()).sum() && runs().nth(1).is_some() {
+        runs().for_each(|run| encode(encoder, base_ms, run, out));
+    } else {
+        varint::put_bytes(out, &chunk);
+    }
     later
-}
-
-/// The buckets of all samples of a chunk, by rising index.
-#[derive(Default)]
-struct Buckets {
-    positive: Vec<i32>,
-    negative: Vec<i32>,
-}
-
-impl Buckets {
-    fn with(&self, layout: Layout<'_>) -> Self {
-        Self { positive: merged(&self.positive, layout.positive), negative: merged(&self.negative, layout.negative) }
-    }
-
-    fn count(&self) -> usize {
-        self.positive.len() + self.negative.len()
-    }
-}
-
-/// The indexes that are in `known` or in `spans`. All three are sorted.
-fn merged(known: &[i32], spans: &[Span]) -> Vec<i32> {
-    let (mut all, mut at) = (Vec::with_capacity(known.len() + bucket_count(spans)), 0);
-    for index in indexes(spans) {
-        while at < known.len() && known[at] < index {
-            all.push(known[at]);
-            at += 1;
-        }
-        at += usize::from(known.get(at) == Some(&index));
-        all.push(index);
-    }
-    all.extend_from_slice(&known[at..]);
-    all
-}
-
-#[derive(Clone, Copy, PartialEq)]
-struct Layout<'a> {
-    positive: &'a [Span],
-    negative: &'a [Span],
-}
-
-impl<'a> Layout<'a> {
-    fn of(histogram: &'a Histogram) -> Self {
-        Self { positive: &histogram.positive_spans, negative: &histogram.negative_spans }
-    }
-
-    fn buckets(&self) -> usize {
-        bucket_count(self.positive) + bucket_count(self.negative)
-    }
 }
 
 /// How many of the samples (at least one) fit into one chunk, and their buckets.
@@ -645,5 +604,14 @@ mod tests {
         let mut decoded = Vec::new();
         decode(&encoded(&samples), 1_000, samples[3].0, samples[5].0, &mut decoded).unwrap();
         assert_eq!(decoded, samples[3..=5]);
+    }
+
+    #[test]
+    fn absent_buckets_do_not_make_chunks_much_larger_than_their_samples() {
+        let counts = Counts::Integer { count: 2000 << 47, zero_count: 0, positive: vec![(1 << 47) + 1; 2000], negative: Vec::new() };
+        let wide = Histogram { counts, ..flat(0, 2000) };
+        let samples = Vec::from_iter((0..40).map(|at| (at, if at % 4 == 0 { wide.clone() } else { flat(0, 1) })));
+        let (bytes, decoded) = (assert_come_back(&samples), samples.iter().map(|sample| sample.1.memory_bytes()).sum::<usize>());
+        assert!(bytes < decoded * 3 / 2, "{bytes} bytes for {decoded}");
     }
 }

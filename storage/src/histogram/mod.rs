@@ -8,6 +8,7 @@
 //! disk, histograms have [`chunk`]s of their own.
 
 mod codec;
+mod layout;
 pub mod chunk;
 mod encoded_samples;
 

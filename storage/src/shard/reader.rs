@@ -46,6 +46,7 @@ struct Found {
     as_float: Option<fn(&Histogram) -> f64>,
     /// See [`Reader::outlines_as`].
     of_outline: Option<Box<OutlineValue>>,
+    cancellation: Cancellation,
 }
 
 type OutlineValue = dyn Fn(SeriesId, i64, &mut LazyOutline) -> Result<Option<f64>> + Send + Sync;
@@ -58,6 +59,7 @@ impl Found {
         }
         self.bytes += histogram.memory_bytes() + HISTOGRAM_COPIES_BYTES;
         self.check_fits(0)?;
+        self.cancellation.count(histogram.memory_bytes())?;
         self.histograms.push(Some(histogram));
         Ok(histogram::mark_of_place(self.histograms.len() - 1))
     }
@@ -188,9 +190,10 @@ impl Reader {
         self
     }
 
-    /// Makes `read` fail with `Canceled` once this returns true. It is called after about each megabyte of chunks.
+    /// Makes `read` fail with `Canceled` once this returns true. It is called for about each megabyte that is read or decoded.
     pub fn cancel_when(&mut self, is_canceled: &IsCanceled) {
         self.cancellation.is_canceled = Some(Arc::clone(is_canceled));
+        self.found.cancellation.is_canceled = Some(Arc::clone(is_canceled));
     }
 
     /// Reads ahead only the chunks of these series.
@@ -391,7 +394,7 @@ impl Reader {
             histograms.bytes_max = self.found.bytes_max;
             match source {
                 Source::Memory(chunks) => {
-                    chunks.read(series, wanted, timestamps, values)?;
+                    chunks.read(series, wanted, disk.cancellation, timestamps, values)?;
                     chunks.read_histograms(series, wanted, disk.cancellation, histograms)?;
                 }
                 Source::Disk(floats, more) => {

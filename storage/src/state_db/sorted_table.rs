@@ -185,7 +185,7 @@ impl SortedTable {
     ) -> Result<()> {
         let wanted = WantedTimes::Range(*range.start(), *range.end());
         if let Some(chunks) = self.chunks() {
-            return chunks.read(series, wanted, timestamps, values);
+            return chunks.read(series, wanted, &NEVER, timestamps, values);
         }
         self.scan_one(rocks, ChunkKind::Floats, metric, series, |chunk| self.decode(rocks, chunk, wanted, timestamps, values))
     }
@@ -332,13 +332,23 @@ impl RecentChunks {
     }
 
     /// Appends the wanted float samples of a series.
-    pub fn read(&self, series: SeriesId, wanted: WantedTimes, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
+    pub fn read(
+        &self,
+        series: SeriesId,
+        wanted: WantedTimes,
+        cancellation: &Cancellation,
+        timestamps: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) -> Result<()> {
         let times = |id: u32| {
             let known = self.times.get(id as usize);
             known.ok_or_else(|| StorageError::corrupt("chunk", format!("there are no timestamps {id}")))
         };
         let first_time = |chunk: &[u8]| first_time_of_floats(self.bucket, chunk, times);
-        wanted.each_of(self.floats.of_series(series), first_time, |chunk| decode(self.bucket, chunk, times, wanted, timestamps, values))
+        wanted.each_of(self.floats.of_series(series), first_time, |chunk| {
+            cancellation.count(chunk.len())?;
+            decode(self.bucket, chunk, times, wanted, timestamps, values)
+        })
     }
 
     /// Appends the wanted histograms of a series.

@@ -235,7 +235,7 @@ impl ReadAheadBuffer {
                 left = Some(later);
             }
             ahead += usize::from(place > last);
-            let bytes_max = if place > last { WINDOW_BYTES_MAX } else { SERIES_BYTES_MAX };
+            let bytes_max = if place > last { WINDOW_BYTES_MAX.saturating_sub(value.len()) } else { SERIES_BYTES_MAX };
             if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.bytes.len() + skipped_bytes >= bytes_max {
                 buffer.until = Some(place);
                 break;
@@ -324,7 +324,10 @@ impl Window {
             each(*place, &bytes[start..*end])?;
             (start, self.next, self.used) = (*end, self.next + 1, self.used + 1);
         }
-        let Some(rest) = until.filter(|until| *until <= last) else { return Ok(()) };
+        let rest = until.filter(|until| *until <= last);
+        // A reader has a window for each table. A buffer this large has only the series that was just read.
+        self.buffer.take_if(|buffer| buffer.bytes.len() > WINDOW_BYTES_MAX);
+        let Some(rest) = rest else { return Ok(()) };
         let mut scan = from.rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
         while let Some((key, value)) = scan.item()?
             && let Some(place) = entries.place(key)?.filter(|place| *place <= last)
@@ -427,6 +430,17 @@ mod tests {
         let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain, cancellation: &NEVER };
         window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
         assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
+    }
+
+    #[test]
+    fn a_window_keeps_no_large_entry_of_its_own_series_or_the_next() {
+        let (rocks, plain) = stored([place(3, 0)], 1 << 20);
+        let from = Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation: &NEVER };
+        let mut window = Window::default();
+        for (series, entries) in [(0, 0), (3, 1)] {
+            window.each(from, &plain, (place(series, 0), place(series, 9)), |_, _| Ok(())).unwrap();
+            assert!(window.used == entries && window.buffer.as_ref().is_none_or(|buffer| buffer.bytes.is_empty()));
+        }
     }
 
     #[test]
