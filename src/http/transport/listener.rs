@@ -423,13 +423,13 @@ mod tests {
             stream.write_all(bytes).unwrap();
             stream
         };
-        let _open = (Vec::from_iter((0..100).map(|_| send(requests))), send(b"GET /last HTTP/1.1\r\nhost: x\r\n\r\n"));
+        let _open = (Vec::from_iter((0..100).map(|_| send(requests))), send(b"GET /-/healthy HTTP/1.1\r\nhost: x\r\n\r\n"));
         let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
         let route = |is_last: bool| {
             let report = report.clone();
             get(move || std::future::ready(report.send(is_last).is_ok().to_string()))
         };
-        let router = Router::new().route("/last", route(true)).route("/x", route(false));
+        let router = Router::new().route("/-/healthy", route(true)).route("/x", route(false));
         tokio::spawn(serve(listener, web(router), CancellationToken::new()));
         let mut served = Vec::new();
         while served.len() <= 10_000 {
