@@ -209,6 +209,8 @@ mod tests {
         };
         let lines: Vec<String> = Newest::of(&series, &Labels::empty()).map(line).collect();
         assert_eq!(lines, ["h_bucket 0.5 1", "h_bucket 1.0 1", "h_bucket 2.0 3", "h_bucket +Inf 10", "h_count  10", "h_sum  7.5"]);
+        let with_le = Vec::from_iter(Newest::of(&series, &Labels::from_pairs([("le", "x")])).map(line));
+        assert_eq!(with_le, ["h_count x 10", "h_sum x 7.5"]);
     }
 
     #[test]
