@@ -151,18 +151,24 @@ impl Settings {
     pub(crate) fn delayed_write_rate(&self, shard: &storage::Shard) -> Option<u64> {
         const SECONDS_TO_FILL: u64 = 40;
         const RATE_MIN: u64 = 128 << 10;
-        let limit = (shard.head_bytes() > self.seal_bytes).then(|| self.seal_bytes_of(shard))?;
-        let step = limit.max(self.head_step_bytes_min);
-        let free = (limit + step).saturating_sub(shard.head_bytes());
+        let (excess, step) = self.head_excess(shard)?;
+        let free = step.saturating_sub(excess);
         (free < step / 2).then_some((free / SECONDS_TO_FILL).max(RATE_MIN))
     }
 
     /// Whether this shard's head has outgrown its limit by more than so many steps; see [`Self::head_step_bytes_min`].
     pub(crate) fn is_seal_behind(&self, shard: &storage::Shard, steps: u64) -> bool {
+        self.head_excess(shard).is_some_and(|(excess, step)| excess > steps * step)
+    }
+
+    /// By how many bytes a head has outgrown its limit, and the bytes of a step.
+    fn head_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
+        /// So many samples of one series are a step too. They can be tiny in the head, but a seal decodes them all at once.
+        const STEP_SAMPLES: u64 = 16 << 20;
+        let samples = shard.head_longest_series().saturating_sub(self.seal_samples);
         // The limit reads the index, which costs a lock.
-        shard.head_bytes() > self.seal_bytes && {
-            let limit = self.seal_bytes_of(shard);
-            shard.head_bytes() > limit + steps * limit.max(self.head_step_bytes_min)
-        }
+        let limit = (shard.head_bytes() > self.seal_bytes || samples > 0).then(|| self.seal_bytes_of(shard))?;
+        let step = limit.max(self.head_step_bytes_min);
+        Some((shard.head_bytes().saturating_sub(limit).max(samples.saturating_mul(step) / STEP_SAMPLES), step))
     }
 }
