@@ -287,6 +287,21 @@ async fn each_selector_of_a_deletion_is_a_log_entry_of_its_own() -> TestResult {
     cluster.finish()
 }
 
+#[tokio::test]
+async fn deletions_are_refused_at_a_thousand_tombstones_until_those_are_cleaned() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &ADMIN).await?;
+    let (client, at) = (cluster.client(1), recent_second());
+    expect_status(&client.ingest(&spread("m", &[at], 1)).await?, 204);
+    expect_status(&client.post("/debug/flush", &[], "").await?, 204);
+    let delete = async |start: i64| admin(&client, "delete_series", &[("match[]", "m"), ("start", &start.to_string())]).await;
+    for start in 0..=1000 {
+        expect_status(&delete(start).await?, if start < 1000 { 204 } else { 503 });
+    }
+    expect_status(&admin(&client, "clean_tombstones", &[]).await?, 204);
+    expect_status(&delete(0).await?, 204);
+    cluster.finish()
+}
+
 /// Matches no value of these tests, but makes the DFA of any pattern large.
 const LARGE_DFA: &str = "|[yz]*y[yz]{12}";
 

@@ -30,7 +30,7 @@ const ENTRY_BYTES: usize = 16 << 10;
 /// The size of all entries that list values, for one request.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// Deletions are refused while a local replica has so many tombstones. Reads and seals compare each deleted series with all of them.
-const TOMBSTONES_MAX: u64 = 1000;
+const TOMBSTONES_MAX: usize = 1000;
 /// What a value counts beyond its length.
 const VALUE_BYTES: usize = 16;
 
@@ -67,22 +67,28 @@ impl LoggedSelector {
 
 /// Deletes `start_ms..=end_ms` of the series that match any selector. After a failure some may be deleted already.
 pub async fn delete(app: &App, admitted: &Admitted, selectors: Vec<Vec<Matcher>>, start_ms: i64, end_ms: i64) -> Result<(), Failure> {
-    let mut replicas = (0..app.node.shard_map().shard_count()).filter_map(|shard| app.node.replica_for_estimates(shard));
-    if replicas.any(|replica| replica.stats().tombstones >= TOMBSTONES_MAX) {
-        let cure = "call clean_tombstones on each node, and use the same start and end for consecutive deletions";
-        return Err(Failure::new(Kind::Unavailable, format!("a shard has {TOMBSTONES_MAX} tombstones; {cure}")));
-    }
     let with_deadline = || admitted.for_at_most(app.settings.ingest.timeout / 2);
     for (done, selector) in prepare(&app.queries, &with_deadline(), selectors).await?.into_iter().enumerate() {
         let (matchers, may_be_slow) = selector.compile().await?;
         // Taken before the trial, so that little can be written between that and the entry.
         let turn = app.writer.deletion_turn().await;
+        check_tombstones(app, done)?;
         if may_be_slow {
             app.queries.series_count(scope_of(&matchers), &with_deadline()).await.map_err(|failure| explain(failure, done))?;
         }
         app.writer.delete(turn, &Deletion { matchers, start_ms, end_ms }).await?;
     }
     Ok(())
+}
+
+fn check_tombstones(app: &App, done: usize) -> Result<(), Failure> {
+    let mut replicas = (0..app.node.shard_map().shard_count()).filter_map(|shard| app.node.replica_for_estimates(shard));
+    if replicas.all(|replica| replica.reader().tombstone_count() < TOMBSTONES_MAX) {
+        return Ok(());
+    }
+    let partly = if done > 0 { ", and only some of these series were deleted" } else { "" };
+    let cure = "try again in a few hours, or after clean_tombstones on each node";
+    Err(Failure::new(Kind::Unavailable, format!("a shard has {TOMBSTONES_MAX} tombstones{partly}; {cure}")))
 }
 
 fn scope_of(selector: &[Matcher]) -> Scope {

@@ -274,6 +274,11 @@ impl Reader {
         Ok(self.head.timestamps.len())
     }
 
+    /// How many deletions still hide samples in files.
+    pub fn tombstone_count(&self) -> usize {
+        self.tables.tombstones.len()
+    }
+
     pub(super) fn tables(&self) -> &Arc<TableList> {
         &self.tables
     }
