@@ -26,8 +26,8 @@ use crate::system::mutex::Mutex;
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
 const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
-/// What a sample takes in the head beyond its bytes in a batch, roughly.
-const HEAD_SAMPLE_BYTES: u64 = 4;
+/// What a sample counts against its client's rate while seals are behind, beyond its bytes in the batch.
+const HEAD_SAMPLE_BYTES: u64 = 8;
 
 const LOOKUP_TOO_SLOW: &str =
     "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
@@ -43,6 +43,8 @@ pub struct Commit<'a> {
     pub reports_conflicts: bool,
     /// Whether there was memory for new series when the request began.
     pub had_series_memory: bool,
+    /// Whether all samples are from one client or target, so that refusing them harms nobody else.
+    pub has_one_sender: bool,
 }
 
 /// One per node.
@@ -163,8 +165,8 @@ impl Committer {
                 true => self.first_part(shard, payload, commit.client.id()).await?,
                 false => Part::quick(payload),
             };
-            if is_too_slow {
-                // A sender would drop the whole request after a 400. Scrapes are retried one by one, and what is lost is recorded.
+            if is_too_slow && commit.has_one_sender {
+                // A sender would drop the whole request after a 400. A scrape is not retried, and is recorded as lost.
                 let failure = if *commit.client == Client::Node { WriteFailure::Internal } else { WriteFailure::Unavailable };
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }

@@ -344,6 +344,7 @@ impl Writer {
                 conflicts,
                 reports_conflicts: rules.reports_conflicts,
                 had_series_memory,
+                has_one_sender: *origins.client() != Client::Node || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
             };
             let report = writer.committer.commit(&mut routed, batches, &commit).await;
             writer.keep(routed.into_columns());
