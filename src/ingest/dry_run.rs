@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::query as wire;
 use storage::labels::ShardId;
-use storage::{Shard, batch};
+use storage::{IsCanceled, Shard, batch};
 use tokio::runtime::Handle;
 use tonic::Code;
 
 use crate::fairness::FairSemaphore;
 use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
-use crate::system::cpu_time::CpuTimer;
+use crate::system::cpu_time::{CpuTimer, thread_cpu_time};
 
 /// The CPU time for the lookups of one part, unless a single sample needs more.
 const PART_TIME_MAX: Duration = Duration::from_millis(40);
@@ -105,7 +105,10 @@ impl DryRuns {
         let permit = self.threads.acquire(client).await;
         let job = self.runtime.spawn_blocking(move || {
             let (mut timer, mut steps) = (None, 0);
-            let position = replica.reader().dry_run(&payload, || {
+            // Late enough that a first step which is canceled counts as too slow.
+            let (mut reader, until) = (replica.reader(), thread_cpu_time().map(|now| now + 2 * SAMPLE_TIME_MAX));
+            reader.cancel_when(&(Arc::new(move || thread_cpu_time() > until) as IsCanceled));
+            let position = reader.dry_run(&payload, || {
                 steps += usize::from(timer.is_some());
                 timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX)
             });

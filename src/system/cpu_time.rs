@@ -30,7 +30,8 @@ impl CpuTimer {
     }
 }
 
-fn thread_cpu_time() -> Option<Duration> {
+/// The CPU time of the calling thread.
+pub fn thread_cpu_time() -> Option<Duration> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a value that outlives the call.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };

@@ -36,6 +36,8 @@ const CELLS_MAX: usize = 1 << 20;
 const WRITTEN_CELLS_MAX: usize = 96 << 10;
 /// Or this many for each bucket of their narrowest sample, so that wide ones still compress. Only a late sample that is as wide is compared.
 const WRITTEN_CELLS_PER_BUCKET: usize = 16;
+/// The limit for a new chunk of several samples. RocksDB also reads it whole when it seeks the series before it.
+const WRITTEN_BYTES_MAX: usize = 1 << 20;
 /// A new chunk changes its layout at most so often: a reader parses every change, even for one sample. Two hours at 15 s still fit.
 const WRITTEN_LAYOUTS_MAX: usize = 512;
 /// A chunk ends before its columns exceed twice the buckets of its largest layout, plus this many.
@@ -62,6 +64,8 @@ pub fn encode_first<'a>(encoder: &mut Encoder, base_ms: i64, samples: &'a [Histo
     // An absent bucket between large counts takes as much as they do, but limits on memory and on records count only decoded samples.
     if chunk.len() > now.iter().map(|sample| sample.1.memory_bytes()).sum() && runs().nth(1).is_some() {
         runs().for_each(|run| encode(encoder, base_ms, run, out));
+    } else if chunk.len() > WRITTEN_BYTES_MAX && length > 1 {
+        now.chunks((length * WRITTEN_BYTES_MAX / chunk.len() / 2).max(1)).for_each(|rows| encode(encoder, base_ms, rows, out));
     } else {
         varint::put_bytes(out, &chunk);
     }
@@ -232,7 +236,7 @@ pub fn decode_within(bytes: &[u8], base_ms: i64, bytes_max: usize) -> Result<Opt
 }
 
 /// The single chunks of what [`encode`] wrote.
-pub(super) fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
+pub(crate) fn parts(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
     let mut cursor = Cursor::new(bytes, FORMAT);
     std::iter::from_fn(move || {
         if cursor.is_empty() {
@@ -613,5 +617,18 @@ mod tests {
         let samples = Vec::from_iter((0..40).map(|at| (at, if at % 4 == 0 { wide.clone() } else { flat(0, 1) })));
         let (bytes, decoded) = (assert_come_back(&samples), samples.iter().map(|sample| sample.1.memory_bytes()).sum::<usize>());
         assert!(bytes < decoded * 3 / 2, "{bytes} bytes for {decoded}");
+    }
+
+    #[test]
+    fn a_chunk_of_megabytes_is_split() {
+        let counts = |at: i64| Counts::Integer {
+            count: 0,
+            zero_count: 0,
+            positive: vec![(at as u64 % 2) << 47 | at as u64; 30_000],
+            negative: Vec::new(),
+        };
+        let samples = Vec::from_iter((0..16).map(|at| (at, Histogram { counts: counts(at), ..flat(0, 30_000) })));
+        assert!(assert_come_back(&samples) > WRITTEN_BYTES_MAX);
+        assert!(chunks_of(&samples).iter().all(|chunk| chunk.len() <= WRITTEN_BYTES_MAX));
     }
 }

@@ -220,7 +220,7 @@ impl ShardState {
         let tables = self.tables.list();
         let mut look_up = |late: &[(SeriesId, i64)], sealed: &mut SealedValues| {
             scratch.looked_up |= !late.is_empty();
-            self.look_up(late, &scratch.columns, reader.policy(), sealed)
+            self.look_up(late, &scratch.columns, reader.policy(), None, sealed)
         };
         let mut tally =
             self.head.append(&scratch.columns, count, reader.policy(), &mut look_up, &tables.tombstones, &mut scratch.active_days)?;

@@ -95,7 +95,7 @@ pub struct Reader {
     skips_damage: bool,
     is_cached: bool,
     next: NextSeries,
-    cancellation: Cancellation,
+    pub(super) cancellation: Cancellation,
     tables: Arc<TableList>,
     /// The range that `sources` was made for.
     range: Option<(i64, i64)>,

@@ -1,6 +1,6 @@
 //! Finds the records of a series in a table, on disk or in memory, by their times.
 //!
-//! A series has a record for every 8192 floats or 256 KiB of histograms (up to 8 MB of very wide ones), and may have thousands. Their keys
+//! A series has a record for every 8192 floats or 256 KiB of histograms (megabytes of very wide ones), and may have thousands. Their keys
 //! are numbered and have no time, so a reader would fetch them all for a single sample. But they are in the order of time, which allows a
 //! binary search.
 

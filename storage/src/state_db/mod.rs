@@ -6,6 +6,7 @@ pub mod catalog;
 pub mod rolled_series;
 pub mod rollups;
 mod chunk_table;
+mod empty_ranges;
 pub mod dense_series;
 pub mod sorted_table;
 pub mod window;

@@ -21,6 +21,7 @@ use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
 use crate::state_db::chunk_table::ChunkTable;
 use crate::state_db::dense_series::WantedTimes;
+use crate::state_db::empty_ranges::EmptyRanges;
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -44,6 +45,7 @@ pub(crate) struct SortedTable {
     times: Mutex<HashMap<u32, Arc<Vec<i64>>>>,
     /// Whether there are histograms in it, once that is known.
     has_histograms: OnceLock<bool>,
+    pub without_histograms: EmptyRanges,
     /// The samples that tombstones up to this number hide were removed from it.
     cleaned: u64,
 }
@@ -100,6 +102,7 @@ impl SortedTable {
             recent: RwLock::new(recent),
             times: Mutex::default(),
             has_histograms,
+            without_histograms: EmptyRanges::default(),
             cleaned: 0,
         }
     }
@@ -488,7 +491,7 @@ mod tests {
         let table = RecentChunks::new(0, ChunkTable::new(bytes, chunks), ChunkTable::default(), Vec::new());
 
         let (mut timestamps, mut values) = (vec![7_i64], vec![7.0_f64]);
-        table.read(0, WantedTimes::At(&[-1, 0, 0, 15, 5000, 9990, 9991]), &mut timestamps, &mut values).expect("an intact chunk");
+        table.read(0, WantedTimes::At(&[-1, 0, 0, 15, 5000, 9990, 9991]), &NEVER, &mut timestamps, &mut values).expect("an intact chunk");
         assert_eq!(timestamps, [7, 0, 5000, 9990]);
         assert_eq!(values, [7.0, 0.0, 5000.0, 9990.0]);
     }

@@ -90,9 +90,12 @@ impl TableWriter {
         // A chunk of histograms is decoded as a whole, so none is longer than two hours.
         for mut samples in samples.chunk_by(|left, right| bucket_of(left.0) == bucket_of(right.0)) {
             while !samples.is_empty() {
-                let start = self.bytes.len();
+                let mut start = self.bytes.len();
                 samples = histogram::chunk::encode_first(encoder, bucket_start(self.key.bucket), samples, &mut self.bytes);
-                self.add_histogram_chunk(metric, series, start..self.bytes.len());
+                let chunks = histogram::chunk::parts(&self.bytes[start..]).flatten();
+                for end in Vec::from_iter(chunks.map(|chunk| chunk.as_ptr_range().end.addr() - self.bytes.as_ptr().addr())) {
+                    self.add_histogram_chunk(metric, series, std::mem::replace(&mut start, end)..end);
+                }
             }
         }
     }

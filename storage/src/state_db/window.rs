@@ -16,6 +16,7 @@ use crate::labels::SeriesId;
 use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::{Cache, CacheId, Cached};
 use crate::state_db::dense_series::{self, WantedTimes};
+use crate::state_db::empty_ranges::EmptyRanges;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry};
 use crate::state_db::rollups::{RollupMonth, RollupPosition, place_of};
 use crate::state_db::sorted_table::SortedTable;
@@ -53,6 +54,10 @@ pub(crate) trait Entries {
     fn name(&self) -> (CacheId, i64);
     /// Whether a block has the entries of so many series that several fetches will need it. Other blocks would only be cached twice.
     fn caching(&self) -> Caching;
+    /// Only for entries that never change.
+    fn empty_ranges(&self) -> Option<&EmptyRanges> {
+        None
+    }
 }
 
 /// The chunks of one kind in a table.
@@ -87,6 +92,10 @@ impl Entries for TableChunks<'_> {
 
     fn caching(&self) -> Caching {
         if self.table.key.is_day() { Caching::Bypass } else { Caching::Fill }
+    }
+
+    fn empty_ranges(&self) -> Option<&EmptyRanges> {
+        (self.kind == ChunkKind::Histograms).then_some(&self.table.without_histograms)
     }
 }
 
@@ -214,8 +223,9 @@ impl ReadAheadBuffer {
         ahead_max: usize,
     ) -> Result<Self> {
         let mut buffer = ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None, only: None };
-        let family = entries.family();
-        if !rocks.has_family(&family) {
+        let (family, mut empty_ranges) = (entries.family(), entries.empty_ranges());
+        buffer.until = empty_ranges.and_then(|ranges| ranges.next_chunk(first, last));
+        if buffer.until.is_some() || !rocks.has_family(&family) {
             return Ok(buffer);
         }
         let (mut left, mut ahead, mut unwanted, mut skipped_bytes) = (only.as_deref(), 0, 0, 0);
@@ -229,6 +239,9 @@ impl ReadAheadBuffer {
                 scan.advance();
                 continue;
             };
+            if let Some(ranges) = empty_ranges.take().filter(|_| place > last) {
+                ranges.insert(first, place);
+            }
             while let Some([passed, later @ ..]) = left
                 && (ChunkPosition { part: last.part, ..*passed }) < place
             {
@@ -378,7 +391,7 @@ mod tests {
     const SERIES: SeriesId = 60;
 
     /// Keys of three bytes. Every third series has the same metric, and a value repeats its key.
-    struct Plain(CacheId);
+    struct Plain(CacheId, EmptyRanges);
 
     impl Entries for Plain {
         fn family(&self) -> String {
@@ -404,6 +417,10 @@ mod tests {
         fn caching(&self) -> Caching {
             Caching::Bypass
         }
+
+        fn empty_ranges(&self) -> Option<&EmptyRanges> {
+            Some(&self.1)
+        }
     }
 
     impl Metrics for Plain {
@@ -417,7 +434,8 @@ mod tests {
     }
 
     fn stored(places: impl IntoIterator<Item = ChunkPosition>, repeats: usize) -> (Rocks, Plain) {
-        let (rocks, plain, mut batch) = (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default()), Batch::default());
+        let (rocks, plain, mut batch) =
+            (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default(), EmptyRanges::default()), Batch::default());
         places.into_iter().for_each(|place| batch.put_default(&plain.key(place), &plain.key(place).repeat(repeats)));
         rocks.write(batch, Durability::Logged).unwrap();
         (rocks, plain)
@@ -441,6 +459,18 @@ mod tests {
             window.each(from, &plain, (place(series, 0), place(series, 9)), |_, _| Ok(())).unwrap();
             assert!(window.used == entries && window.buffer.as_ref().is_none_or(|buffer| buffer.bytes.is_empty()));
         }
+    }
+
+    #[test]
+    fn series_without_entries_read_the_next_one_only_once() {
+        let ((rocks, plain), mut after_a_megabyte) = (stored([place(9, 0)], 1 << 20), Cancellation::default());
+        after_a_megabyte.is_canceled = Some(Arc::new(|| true));
+        let read = |series, cancellation| {
+            let from = Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation };
+            Window::default().each(from, &plain, (place(series, 0), place(series, 9)), |_, _| Ok(())).is_ok()
+        };
+        assert!(read(3, &NEVER));
+        assert_eq!([0, 3, 6, 9].map(|series| read(series, &after_a_megabyte)), [false, true, true, false]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! It runs beside `apply`, on a replica that may be behind. So it is an estimate, and decides nothing about what is stored.
 
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy, HaReplicas};
-use crate::fault::Result;
+use crate::fault::{Result, StorageError};
 use crate::head::SealedValues;
 use crate::histogram;
 use crate::labels;
@@ -55,6 +55,7 @@ impl Reader {
     ///
     /// `is_over` is called before the first step, and after each. Once it is true after a step, returns the position for
     /// [`batch::split_at`]: before that step, but after at least one sample. `None` if the batch need not or cannot be split.
+    /// [`Self::cancel_when`] ends a step early, with the same result.
     ///
     /// Errors: a malformed batch, or those of [`Self::read`].
     pub fn dry_run(&self, batch: &[u8], mut is_over: impl FnMut() -> bool) -> Result<Option<usize>> {
@@ -81,19 +82,25 @@ impl Reader {
                 values: all.values[start..end].to_vec(),
                 histograms: histograms.by_ref().take(placeholders(&all.values[start..end])).collect(),
             };
-            let filter = || Filter::new(&self.state, &step).beside_apply();
+            let filter = || Filter::new(&self.state, &step).beside_apply(self.cancellation.is_canceled.as_ref());
             let kept = match &mut pairs {
                 Some((interval_ms, tracker)) => {
                     let runs = positions[start..end].iter().map(|at| replicas[*at]).enumerate().collect();
-                    Some(filter().deduplicate(&HaReplicas { interval_ms: *interval_ms, runs }, tracker)?)
+                    Some(filter().deduplicate(&HaReplicas { interval_ms: *interval_ms, runs }, tracker))
                 }
-                None => (batch.policy() == ConflictPolicy::OnlyNewest).then(|| filter().only_newest()).transpose()?,
+                None => (batch.policy() == ConflictPolicy::OnlyNewest).then(|| filter().only_newest()),
             };
-            if let Some(kept) = kept {
-                step.retain(&kept);
+            let looked_up = kept.transpose().and_then(|kept| {
+                if let Some(kept) = kept {
+                    step.retain(&kept);
+                }
+                self.look_up_late(&step, batch.policy())
+            });
+            let is_canceled = matches!(looked_up, Err(StorageError::Canceled));
+            if !is_canceled {
+                looked_up?;
             }
-            self.look_up_late(&step, batch.policy())?;
-            if is_over() {
+            if is_over() || is_canceled {
                 return Ok(positions.get(start.max(1)).copied());
             }
             start = end;
@@ -104,7 +111,7 @@ impl Reader {
     fn look_up_late(&self, columns: &Columns, policy: ConflictPolicy) -> Result<()> {
         let Some(first_ms) = columns.timestamps.iter().copied().min() else { return Ok(()) };
         let late = self.state.head.late_samples(columns, 0, self.state.series.count(), &self.tables().tombstones, &mut Vec::new());
-        self.state.look_up(&late, columns, policy, &mut SealedValues::default())?;
+        self.state.look_up(&late, columns, policy, self.cancellation.is_canceled.as_ref(), &mut SealedValues::default())?;
         self.state.count_downsampled(columns, first_ms).map(drop)
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use model::sample::STALE_MARKER_BITS;
 
 use crate::batch::{Columns, HaReplicas};
+use crate::cancellation::IsCanceled;
 use crate::fault::Result;
 use crate::histogram;
 use crate::labels::SeriesId;
@@ -84,13 +85,14 @@ impl<'a> Filter<'a> {
     }
 
     /// For a dry run: samples may be stored between two reads, so the result can be wrong.
-    pub fn beside_apply(self) -> Self {
+    pub fn beside_apply(mut self, is_canceled: Option<&IsCanceled>) -> Self {
+        is_canceled.into_iter().for_each(|is_canceled| self.reader.cancel_when(is_canceled));
         Self { is_beside_apply: true, ..self }
     }
 
     /// Sets `skipped` instead of reading stored samples. If it is set, discard the result.
     pub fn without_reads(self, skipped: &'a mut bool) -> Self {
-        Self { skipped_read: Some(skipped), ..self.beside_apply() }
+        Self { skipped_read: Some(skipped), ..self.beside_apply(None) }
     }
 
     /// For each sample, whether it is newer than all stored ones of its series.

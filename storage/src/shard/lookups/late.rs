@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::batch::{Columns, ConflictPolicy};
+use crate::cancellation::IsCanceled;
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram::{self, Encoded, size_class};
@@ -50,6 +51,7 @@ impl ShardState {
         late: &[(SeriesId, i64)],
         columns: &Columns,
         policy: ConflictPolicy,
+        is_canceled: Option<&IsCanceled>,
         sealed: &mut SealedValues,
     ) -> Result<()> {
         // These samples are not in the head, so a table that has one is in the list by now. Most backfills go where there is no table.
@@ -63,7 +65,7 @@ impl ShardState {
         };
         late.sort_unstable();
         // The first lookup after many entries without one is on an async worker.
-        if late.is_empty() { Ok(()) } else { block_in_place(|| self.read_late(&late, columns, policy, sealed)) }
+        if late.is_empty() { Ok(()) } else { block_in_place(|| self.read_late(&late, columns, policy, is_canceled, sealed)) }
     }
 
     /// `late` is sorted.
@@ -72,6 +74,7 @@ impl ShardState {
         late: &[(TimeBucket, MetricId, SeriesId, i64)],
         columns: &Columns,
         policy: ConflictPolicy,
+        is_canceled: Option<&IsCanceled>,
         sealed: &mut SealedValues,
     ) -> Result<()> {
         // Where the last write wins, a value that cannot be read is simply replaced.
@@ -85,6 +88,7 @@ impl ShardState {
             };
             Ok(differs.then(|| histogram::mark_of_place(0)))
         }));
+        is_canceled.into_iter().for_each(|is_canceled| reader.cancel_when(is_canceled));
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         for bucket in late.chunk_by(|left, right| left.0 == right.0) {
             // The same range for all, so that the reader moves forward through each table.

@@ -1,0 +1,32 @@
+//! Ranges of keys in which a table is known to have no chunks. A seek there reads the block of the next chunk, which may have a megabyte
+//! of another series' histograms.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use parking_lot::Mutex;
+
+use crate::state_db::keys::ChunkPosition;
+
+/// All are forgotten when they are this many: about 10 KiB for a table.
+const RANGES_MAX: usize = 256;
+
+/// The start of each range, by the position of the chunk that ends it.
+#[derive(Default)]
+pub(crate) struct EmptyRanges(Mutex<BTreeMap<ChunkPosition, ChunkPosition>>);
+
+impl EmptyRanges {
+    /// Records that a seek to `start` has found the chunk at `end`.
+    pub fn insert(&self, start: ChunkPosition, end: ChunkPosition) {
+        let mut ranges = self.0.lock();
+        if ranges.len() >= RANGES_MAX {
+            ranges.clear();
+        }
+        ranges.entry(end).and_modify(|known| *known = start.min(*known)).or_insert(start);
+    }
+
+    /// The position of the next chunk, if `first..=last` is known to have none.
+    pub fn next_chunk(&self, first: ChunkPosition, last: ChunkPosition) -> Option<ChunkPosition> {
+        self.0.lock().range((Excluded(last), Unbounded)).next().filter(|(_, start)| **start <= first).map(|(end, _)| *end)
+    }
+}
