@@ -153,8 +153,8 @@ impl Committer {
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all targets are one client, so their small writes are exempt.
         if is_large || *commit.client != Client::Node {
-            let delay =
-                queue.delay(commit.client, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight, || self.node.delayed_write_rate(shard));
+            let delay = queue
+                .delay(commit.client, is_large, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight, || self.node.delayed_write_rate(shard));
             delay.await.ok_or_else(|| WriteFailure::Unavailable(SEALS_BEHIND.to_owned()))?;
         }
         let mut outcome = PartOutcome::default();

@@ -32,8 +32,8 @@ pub struct ShardQueue {
     committed: Mutex<Option<Instant>>,
     /// The number and weight of each client's batches that did not queue.
     unqueued: Mutex<HashMap<Client, (usize, u64)>>,
-    /// See [`Self::delay`]: when each client may send its next batch.
-    delayed_until: Mutex<HashMap<Client, Instant>>,
+    /// See [`Self::delay`]: when each client may send its next large or small batch.
+    delayed_until: Mutex<HashMap<(Client, bool), Instant>>,
 }
 
 /// The right to commit one batch.
@@ -78,16 +78,17 @@ impl ShardQueue {
         Some(Unqueued { queue: self, client: client.clone(), weight })
     }
 
-    /// Limits a client to `rate` bytes per second, for as long as there is one. `None` after the timeout.
-    pub async fn delay(&self, client: &Client, bytes: u64, rate: impl Fn() -> Option<u64>) -> Option<()> {
+    /// Limits a client's large batches to `rate` bytes per second while there is one, and its small ones apart from them.
+    /// `None` after the timeout.
+    pub async fn delay(&self, client: &Client, is_large: bool, bytes: u64, rate: impl Fn() -> Option<u64>) -> Option<()> {
         let mut arrived = None;
         while let Some(rate) = rate() {
             let now = Instant::now();
             let until = {
-                let mut delayed = self.delayed_until.lock();
-                let Some(until) = delayed.get(client).filter(|until| **until > now) else {
+                let (key, mut delayed) = ((client.clone(), is_large), self.delayed_until.lock());
+                let Some(until) = delayed.get(&key).filter(|until| **until > now) else {
                     delayed.retain(|_, until| *until > now);
-                    delayed.insert(client.clone(), now + Duration::from_secs_f64(bytes as f64 / rate as f64));
+                    delayed.insert(key, now + Duration::from_secs_f64(bytes as f64 / rate as f64));
                     break;
                 };
                 *until
@@ -192,8 +193,10 @@ mod tests {
     async fn while_seals_are_behind_a_client_waits_only_for_its_own_bytes() {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
         let rate = || (start.elapsed() < Duration::from_secs(15)).then_some(1000);
-        let second_of = async |client, bytes| queue.delay(&Client::numbered(client), bytes, rate).await.map(|()| start.elapsed().as_secs());
-        assert_eq!(tokio::join!(second_of(1, 2000), second_of(1, 60_000), second_of(2, 10)), (Some(0), Some(2), Some(0)));
-        assert_eq!([second_of(1, 1).await, second_of(1, 1).await], [None, Some(15)]);
+        let second_of = async |client, bytes: u64| {
+            queue.delay(&Client::numbered(client), bytes > 1000, bytes, rate).await.map(|()| start.elapsed().as_secs())
+        };
+        assert_eq!(tokio::join!(second_of(1, 2000), second_of(1, 60_000), second_of(2, 2000)), (Some(0), Some(2), Some(0)));
+        assert_eq!([second_of(1, 1).await, second_of(1, 2000).await, second_of(1, 2000).await], [Some(2), None, Some(15)]);
     }
 }
