@@ -1,11 +1,12 @@
 //! Limits how many queries of rules run at once, so that slow ones do not delay quick ones.
 //!
 //! A query begins in a slot for quick queries. If it is still running after [`SLOW`], it moves to a slot for slow ones; if none is free,
-//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once. Those that were quick
-//! the last time do not wait behind new ones, nor behind slow ones that get another chance.
+//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once. Those that were [`CHEAP`]
+//! the last time have their own queue for quick slots.
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -15,19 +16,21 @@ use super::running_step::{GroupPermits, SLOW};
 use crate::fairness::FairSemaphore;
 use crate::system::mutex::Mutex;
 
+/// Most queries of rules take less.
+const CHEAP: Duration = Duration::from_millis(50);
 /// At least two, so that one query that runs until its timeout does not stop those that take a second.
 const SLOW_SLOTS_MIN: usize = 2;
-/// Slow or quick queries are forgotten when they are this many. Templates can make any number of texts.
+/// Slow or cheap queries are forgotten when they are this many. Templates can make any number of texts.
 const REMEMBERED_MAX: usize = 100_000;
 
 /// One per node.
 pub struct QuerySlots {
-    /// By whether the query was quick the last time.
+    /// By whether the query was cheap the last time.
     quick: Arc<FairSemaphore<bool>>,
     slow: Semaphore,
     /// Hashes of the texts of the queries that were slow the last time.
     were_slow: Mutex<HashSet<u64>>,
-    were_quick: Mutex<HashSet<u64>>,
+    were_cheap: Mutex<HashSet<u64>>,
 }
 
 impl QuerySlots {
@@ -37,7 +40,7 @@ impl QuerySlots {
             quick: FairSemaphore::new(concurrency, usize::MAX),
             slow: Semaphore::new(concurrency.max(SLOW_SLOTS_MIN)),
             were_slow: Mutex::default(),
-            were_quick: Mutex::default(),
+            were_cheap: Mutex::default(),
         }
     }
 
@@ -58,14 +61,14 @@ impl QuerySlots {
         let hash = xxh3_64(text.as_bytes());
         let was_slow = self.was_slow(text);
         if !was_slow {
-            let was_quick = self.were_quick.lock().contains(&hash);
-            let quick = timeout_at(deadline, self.quick.acquire(was_quick)).await.ok()?;
-            let mut running = Box::pin(query());
+            let was_cheap = self.were_cheap.lock().contains(&hash);
+            let quick = timeout_at(deadline, self.quick.acquire(was_cheap)).await.ok()?;
+            let (began, mut running) = (Instant::now(), Box::pin(query()));
             if let Ok(output) = timeout(SLOW, &mut running).await {
-                self.record(hash, false);
+                self.record(hash, began.elapsed().min(SLOW));
                 return Some(output);
             }
-            self.record(hash, true);
+            self.record(hash, Duration::MAX);
             drop(quick);
             if let Ok(_slow) = self.slow.try_acquire() {
                 let _other_group = groups.try_add();
@@ -79,13 +82,13 @@ impl QuerySlots {
             return None;
         };
         let (began, output) = (Instant::now(), Box::pin(query()).await);
-        self.record(hash, began.elapsed() > SLOW);
+        self.record(hash, began.elapsed());
         Some(output)
     }
 
-    fn record(&self, hash: u64, was_slow: bool) {
-        set_member(&self.were_slow, hash, was_slow);
-        set_member(&self.were_quick, hash, !was_slow);
+    fn record(&self, hash: u64, took: Duration) {
+        set_member(&self.were_slow, hash, took > SLOW);
+        set_member(&self.were_cheap, hash, took < CHEAP);
     }
 }
 
@@ -99,8 +102,6 @@ fn set_member(hashes: &Mutex<HashSet<u64>>, hash: u64, is_member: bool) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::future::join_all;
 
     use super::super::running_step::RunningGroup;
@@ -153,8 +154,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_query_that_was_quick_does_not_wait_for_unknown_ones() {
+    async fn a_query_that_was_cheap_does_not_wait_for_others() {
         let slots = QuerySlots::new(1);
+        took(&slots, "a", SLOW / 2).await;
         took(&slots, "up", Duration::ZERO).await;
         let slow = join_all(["a", "b", "c", "d"].map(|text| took(&slots, text, MINUTE)));
         assert_eq!(tokio::join!(biased; slow, took(&slots, "up", Duration::ZERO)).1, Some(Duration::ZERO));
