@@ -91,8 +91,7 @@ impl Proposals {
     /// Such a batch waits here, because in the log all later writes would wait with it. Not on a full disk, where rollups are postponed.
     async fn waits_for_roll_up(&self, group: GroupId, payload: Bytes) -> bool {
         let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) else { return false };
-        self.common.space.get() == Space::Ample
-            && runtime::blocking(move || replica.reader().waits_for_roll_up(&payload)).await.unwrap_or(false)
+        self.common.space.get() == Space::Ample && runtime::blocking(move || replica.waits_for_roll_up(&payload)).await.unwrap_or(false)
     }
 
     /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.

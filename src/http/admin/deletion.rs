@@ -83,7 +83,7 @@ pub async fn delete(app: &App, admitted: &Admitted, selectors: Vec<Vec<Matcher>>
 
 fn check_tombstones(app: &App, done: usize) -> Result<(), Failure> {
     let mut replicas = (0..app.node.shard_map().shard_count()).filter_map(|shard| app.node.replica_for_estimates(shard));
-    if replicas.all(|replica| replica.reader().tombstone_count() < TOMBSTONES_MAX) {
+    if replicas.all(|replica| replica.tombstone_count() < TOMBSTONES_MAX) {
         return Ok(());
     }
     let partly = if done > 0 { ", and only some of these series were deleted" } else { "" };

@@ -13,6 +13,7 @@ pub mod seal_numbers;
 pub mod state;
 mod matching;
 mod rolled_samples;
+mod found_histograms;
 pub mod reader;
 pub mod summaries;
 mod lookups;
@@ -425,6 +426,11 @@ impl Shard {
         Ok(done)
     }
 
+    /// Whether applying this batch now would have to roll up a day first. It may block while an entry is applied.
+    pub fn waits_for_roll_up(&self, batch: &[u8]) -> bool {
+        self.state().waits_for_roll_up(batch)
+    }
+
     /// Whether [`crate::Engine::roll_up`] has something to do.
     pub fn is_to_roll_up(&self) -> bool {
         let state = self.state();
@@ -470,22 +476,12 @@ impl Shard {
 
     /// Sizes.
     pub fn stats(&self) -> ShardStats {
-        let state = self.state();
-        // Taken separately: apply holds this lock while it waits for others.
-        let exemplars = state.exemplars.lock().exemplars.len() as u64;
-        let index_bytes = state.series.memory_bytes() as u64;
-        let tables = state.tables.list();
-        ShardStats {
-            series: u64::from(state.series.live()),
-            head_samples: state.head.open_samples(),
-            head_bytes: state.head.open_bytes(),
-            index_bytes,
-            memory_bytes: index_bytes + state.head.memory_bytes() as u64,
-            tables: tables.all().count() as u64,
-            oldest_day_ms: tables.days().first().map(|day| day.saturating_mul(DAY_MS)),
-            exemplars,
-            tombstones: tables.tombstones.len() as u64,
-        }
+        self.state().stats()
+    }
+
+    /// How many deletions still hide samples in files. Unlike [`Self::stats`], it does not wait for `apply`.
+    pub fn tombstone_count(&self) -> usize {
+        self.state().tables.list().tombstones.len()
     }
 
     pub(crate) fn state(&self) -> Arc<ShardState> {

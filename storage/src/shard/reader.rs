@@ -13,14 +13,15 @@ use model::needs::Needs;
 use model::rollup::{DownsampledRange, RollupBucket, RollupBuckets};
 
 use crate::cancellation::{Cancellation, IsCanceled};
-use crate::fault::{Result, StorageError};
+use crate::fault::Result;
 use crate::head::HeadSamples;
 use crate::histogram::chunk::Outline;
-use crate::histogram::{self, Encoded, EncodedSamples, LazyOutline};
+use crate::histogram::{self, Encoded, EncodedSamples};
 use crate::index::day_of;
 use crate::labels::SeriesId;
 use crate::rocks::Rocks;
 use crate::rollup::Resolution;
+use crate::shard::found_histograms::{FoundHistograms, HISTOGRAM_COPIES_BYTES, OutlineValue, SAMPLE_BYTES};
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::state_db::dense_series::WantedTimes;
@@ -29,65 +30,6 @@ use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableList};
 use crate::state_db::window::{Fetching, NextSeries, TableChunks, Window};
 use crate::time_order::{merge, rises};
 use crate::tombstones::DeletedIntervals;
-
-/// The memory of a sample in the columns.
-const SAMPLE_BYTES: usize = 16;
-/// A query holds a histogram's struct, but not its buckets, three more times: in the reader's two lists, and as a `FloatHistogram`.
-const HISTOGRAM_COPIES_BYTES: usize = 3 * size_of::<Histogram>();
-
-/// The histograms of the current series, in any order and including replaced ones; the values refer to them by position.
-#[derive(Default)]
-struct Found {
-    histograms: Vec<Option<Histogram>>,
-    bytes: usize,
-    /// Limit on these histograms and the columns together.
-    bytes_max: Option<usize>,
-    /// If set, each histogram is converted to a float by this function and not kept.
-    as_float: Option<fn(&Histogram) -> f64>,
-    /// See [`Reader::outlines_as`].
-    of_outline: Option<Box<OutlineValue>>,
-    cancellation: Cancellation,
-}
-
-type OutlineValue = dyn Fn(SeriesId, i64, &mut LazyOutline) -> Result<Option<f64>> + Send + Sync;
-
-impl Found {
-    /// The value that stands for a histogram.
-    fn add(&mut self, histogram: Histogram) -> Result<f64> {
-        if let Some(as_float) = self.as_float {
-            return Ok(as_float(&histogram));
-        }
-        self.bytes += histogram.memory_bytes() + HISTOGRAM_COPIES_BYTES;
-        self.check_fits(0)?;
-        self.cancellation.count(histogram.memory_bytes())?;
-        self.histograms.push(Some(histogram));
-        Ok(histogram::mark_of_place(self.histograms.len() - 1))
-    }
-
-    fn check_fits(&self, samples: usize) -> Result<()> {
-        match self.bytes_max {
-            Some(bytes_max) if self.bytes + samples * SAMPLE_BYTES > bytes_max => Err(StorageError::SeriesTooLarge(bytes_max)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Like [`Self::append`], but decodes only the samples that [`Self::of_outline`] has no value for.
-    fn append_sealed(&mut self, series: SeriesId, samples: &mut EncodedSamples, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
-        if let Some(value_of) = &self.of_outline {
-            samples.extract(|time_ms, outline| value_of(series, time_ms, outline), times, values)?;
-        }
-        self.append(samples, times, values)
-    }
-
-    fn append(&mut self, samples: &EncodedSamples, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
-        for sample in samples.iter() {
-            let (time_ms, histogram) = sample?;
-            values.push(self.add(histogram)?);
-            timestamps.push(time_ms);
-        }
-        Ok(())
-    }
-}
 
 /// Reads the samples of one shard. Not shared between threads; make one for each.
 pub struct Reader {
@@ -102,7 +44,7 @@ pub struct Reader {
     /// Tables that may hold samples of the range, from old to new.
     sources: Vec<(Arc<SortedTable>, Source)>,
     head: HeadSamples,
-    found: Found,
+    found: FoundHistograms,
     sealed_histograms: EncodedSamples,
     histograms: Vec<(u32, Histogram)>,
     rolled: Option<RolledSamples>,
@@ -193,7 +135,6 @@ impl Reader {
     /// Makes `read` fail with `Canceled` once this returns true. It is called for about each megabyte that is read or decoded.
     pub fn cancel_when(&mut self, is_canceled: &IsCanceled) {
         self.cancellation.is_canceled = Some(Arc::clone(is_canceled));
-        self.found.cancellation.is_canceled = Some(Arc::clone(is_canceled));
     }
 
     /// Reads ahead only the chunks of these series.
@@ -274,11 +215,6 @@ impl Reader {
         Ok(self.head.timestamps.len())
     }
 
-    /// How many deletions still hide samples in files.
-    pub fn tombstone_count(&self) -> usize {
-        self.tables.tombstones.len()
-    }
-
     pub(super) fn tables(&self) -> &Arc<TableList> {
         &self.tables
     }
@@ -336,7 +272,7 @@ impl Reader {
             read.or_else(|error| {
                 if self.skips_damage && error.is_damage() { self.state.record_damage(Err(error)).or(Ok(())) } else { Err(error) }
             })?;
-            self.found.append(&rolled.histograms, timestamps, values)?;
+            self.found.append(&rolled.histograms, timestamps, values, &self.cancellation)?;
         }
         deleted.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
         let sealed_rise = self.read_sealed(series, start_ms, end_ms, &deleted, timestamps, values)?;
@@ -372,7 +308,7 @@ impl Reader {
             let Some(encoded) = histogram::place_of_mark(*value).map(|place| &self.head.histograms[place]) else { continue };
             let mut outline = || Ok(Outline { sum: histogram::sum_of(encoded)?, bytes_min: encoded.len() });
             let known = self.found.of_outline.as_ref().map_or(Ok(None), |value_of| value_of(series, *time_ms, &mut outline))?;
-            *value = known.map_or_else(|| self.found.add(Histogram::decode(encoded)?), Ok)?;
+            *value = known.map_or_else(|| self.found.add(Histogram::decode(encoded)?, &self.cancellation), Ok)?;
         }
         Ok(())
     }
@@ -443,7 +379,7 @@ impl Reader {
             }
             if !histograms.rows.is_empty() {
                 // Large series are read from disk again, unless the day has expired meanwhile.
-                let appended = self.found.append_sealed(series, histograms, timestamps, values);
+                let appended = self.found.append_sealed(series, histograms, timestamps, values, disk.cancellation);
                 appended.or_else(|error| if state.db.rocks.has_family(&table.key.family()) { Err(error) } else { Ok(()) })?;
             }
             if !deleted.is_empty() {

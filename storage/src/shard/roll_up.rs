@@ -24,7 +24,6 @@ use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
 use crate::shard::compact::{MergedTables, Next, SeriesSamples};
 use crate::shard::lookups::filters::HA_REACH_MS;
-use crate::shard::reader::Reader;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
@@ -47,15 +46,13 @@ fn closing() -> StorageError {
     StorageError::Refused("the node is closing".into())
 }
 
-impl Reader {
-    /// Whether applying this batch now would have to roll up a day first. It may block while an entry is applied.
+impl ShardState {
+    /// See [`crate::Shard::waits_for_roll_up`].
     pub fn waits_for_roll_up(&self, batch: &[u8]) -> bool {
         let ranges = BatchReader::parse(batch).map(|batch| days_that_matter(&batch)).unwrap_or_default();
-        self.state.series.applied().pending_days.keys().any(|day| ranges.iter().any(|range| range.contains(day)))
+        self.series.applied().pending_days.keys().any(|day| ranges.iter().any(|range| range.contains(day)))
     }
-}
 
-impl ShardState {
     /// Pending days that must be rolled up before this entry is applied.
     pub fn pending_days_changed_by(&self, index: u64, payload: &[u8]) -> Vec<(i64, RollUpOrder)> {
         let applied = self.series.applied();

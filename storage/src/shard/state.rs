@@ -124,6 +124,24 @@ pub struct ShardStats {
 }
 
 impl ShardState {
+    pub fn stats(&self) -> ShardStats {
+        // Taken separately: apply holds this lock while it waits for others.
+        let exemplars = self.exemplars.lock().exemplars.len() as u64;
+        let index_bytes = self.series.memory_bytes() as u64;
+        let tables = self.tables.list();
+        ShardStats {
+            series: u64::from(self.series.live()),
+            head_samples: self.head.open_samples(),
+            head_bytes: self.head.open_bytes(),
+            index_bytes,
+            memory_bytes: index_bytes + self.head.memory_bytes() as u64,
+            tables: tables.all().count() as u64,
+            oldest_day_ms: tables.days().first().map(|day| day.saturating_mul(DAY_MS)),
+            exemplars,
+            tombstones: tables.tombstones.len() as u64,
+        }
+    }
+
     /// See [`crate::Shard::metadata`]. Every write needs the lock, so it is released between a few metrics.
     pub fn metadata(&self, metric: Option<&str>) -> Vec<Arc<Metadata>> {
         if let Some(metric) = metric {

@@ -119,7 +119,7 @@ fn only_a_deletion_that_cuts_a_pending_day_waits_for_its_rollup() {
     let waits = |world: &World, end_ms: i64| {
         let (mut builder, matchers) = (BatchBuilder::new(ConflictPolicy::LastWriteWins), vec![model::matcher::Matcher::equal("a", "b")]);
         builder.push_deletion(&Deletion { matchers, start_ms: 0, end_ms: FIRST_DAY * DAY_MS + end_ms });
-        world.shard.reader().waits_for_roll_up(&builder.encode())
+        world.shard.waits_for_roll_up(&builder.encode())
     };
     assert!(!waits(&world, 7));
     world.order_roll_up((FIRST_DAY + 4) * DAY_MS);
