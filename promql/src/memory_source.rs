@@ -117,7 +117,15 @@ impl Source for MemorySource {
         let cursor = |part: &[(&'a Labels, &'a MemorySeries)]| -> Box<dyn SeriesCursor + Send + 'a> {
             let (labels, start_ms, end_ms) = (request.hints.labels.clone(), request.start_ms, request.end_ms);
             let needs = if request.hints.is_one_window { request.hints.needs } else { Needs::All };
-            Box::new(MemoryCursor { series: part.to_vec(), labels, needs, next: 0, start_ms, end_ms })
+            Box::new(MemoryCursor {
+                series: part.to_vec(),
+                labels,
+                needs,
+                only_newest: request.hints.only_newest,
+                next: 0,
+                start_ms,
+                end_ms,
+            })
         };
         Ok(selected.chunks(part).map(cursor).collect())
     }
@@ -129,6 +137,7 @@ struct MemoryCursor<'a> {
     labels: Option<Arc<[Arc<str>]>>,
     /// Likewise for samples.
     needs: Needs,
+    only_newest: bool,
     next: usize,
     start_ms: i64,
     end_ms: i64,
@@ -140,6 +149,7 @@ impl SeriesCursor for MemoryCursor<'_> {
         self.next += 1;
         let from = series.timestamps.partition_point(|timestamp| *timestamp < self.start_ms);
         let to = series.timestamps.partition_point(|timestamp| *timestamp <= self.end_ms).max(from);
+        let from = if self.only_newest { from.max(to.saturating_sub(1)) } else { from };
         buffer.clear();
         buffer.labels = match &self.labels {
             Some(names) => labels.filter(|name| names.iter().any(|wanted| &**wanted == name)),

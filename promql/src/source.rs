@@ -121,6 +121,8 @@ pub struct SelectHints {
     /// Whether the requested range is a single window. Then samples that are not needed may be omitted and buckets merged, in series
     /// without histograms and start timestamps.
     pub is_one_window: bool,
+    /// Whether only the newest sample of each series is used, as by an instant selector at one time.
+    pub only_newest: bool,
     /// The only labels that the query looks at; the source may leave out others. None for all.
     pub labels: Option<Arc<[Arc<str>]>>,
 }

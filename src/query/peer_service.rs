@@ -296,7 +296,8 @@ fn sample_frames(
     metrics: Arc<SelfMetrics>,
 ) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let hints = SelectHints { step_ms: request.step_ms, range_ms: request.range_ms, ..SelectHints::default() };
+    let hints =
+        SelectHints { step_ms: request.step_ms, range_ms: request.range_ms, only_newest: request.only_newest, ..SelectHints::default() };
     let matchers = compile(matchers, &deadline)?;
     let mut cursor = LocalCursor::open(replica, &matchers, (start_ms, end_ms), (&hints, usize::MAX), &deadline, metrics).map_err(status)?;
     Ok(Box::new(move || {

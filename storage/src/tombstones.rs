@@ -98,7 +98,9 @@ impl Tombstones {
     /// What is hidden of one series.
     pub fn of_series(&self, series: SeriesId) -> DeletedIntervals {
         let list = self.candidates(series).filter(|tombstone| tombstone.series.contains(series));
-        DeletedIntervals(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect())
+        let mut deleted = DeletedIntervals(list.map(|tombstone| (tombstone.start_ms, tombstone.end_ms, tombstone.bound)).collect());
+        deleted.0.sort_unstable();
+        deleted
     }
 
     pub fn bound_max(&self) -> u64 {
@@ -135,7 +137,7 @@ impl Tombstones {
     }
 }
 
-/// What is hidden of one series: ranges of time with the seal up to which they hide.
+/// What is hidden of one series: ranges of time with the seal up to which they hide, sorted by start.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeletedIntervals(SmallVec<[(i64, i64, u64); 2]>);
 
@@ -165,8 +167,9 @@ impl DeletedIntervals {
     }
 
     /// Removes hidden samples from the part `range` of the columns, which this seal wrote. Returns how many.
+    #[inline]
     pub fn cut(&self, seal: u64, range: Range<usize>, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> usize {
-        if self.is_empty() {
+        if self.is_empty() || range.is_empty() {
             return 0;
         }
         let kept = self.move_visible(seal, range.clone(), range.start, timestamps, values);
@@ -175,13 +178,25 @@ impl DeletedIntervals {
         range.end - kept
     }
 
+    /// Removes the hidden ones of some samples that this seal wrote.
+    pub fn retain_visible<T>(&self, seal: u64, samples: &mut Vec<T>, time_ms: impl Fn(&T) -> i64) {
+        if !self.is_empty() && !samples.is_empty() {
+            let hides = self.hides(seal);
+            samples.retain(|sample| !hides(time_ms(sample)));
+        }
+    }
+
+    /// Whether a sample of this seal is hidden, by its time.
+    fn hides(&self, seal: u64) -> impl Fn(i64) -> bool {
+        let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
+        // Each end is raised to the running maximum, for a binary search.
+        (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));
+        move |time| hidden[..hidden.partition_point(|(start, _)| *start <= time)].last().is_some_and(|(_, end)| time <= *end)
+    }
+
     /// Moves the samples of `range` that are not hidden to the positions from `kept` on. Returns the position after the last one.
     fn move_visible(&self, seal: u64, range: std::ops::Range<usize>, mut kept: usize, timestamps: &mut [i64], values: &mut [f64]) -> usize {
-        // The hidden intervals, sorted by start. Each end is then raised to the running maximum, for a binary search.
-        let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
-        hidden.sort_unstable();
-        (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));
-        let hides = |time: i64| hidden[..hidden.partition_point(|(start, _)| *start <= time)].last().is_some_and(|(_, end)| time <= *end);
+        let hides = self.hides(seal);
         for at in range {
             if !hides(timestamps[at]) {
                 timestamps[kept] = timestamps[at];

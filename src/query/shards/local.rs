@@ -54,6 +54,7 @@ struct ReadOptions {
     resolution: Resolution,
     needs: Needs,
     is_one_window: bool,
+    only_newest: bool,
     bytes_max: usize,
     deadline: QueryDeadline,
 }
@@ -76,6 +77,7 @@ impl LocalCursor {
             resolution,
             needs: hints.needs,
             is_one_window: hints.is_one_window,
+            only_newest: hints.only_newest,
             bytes_max,
             deadline: deadline.clone(),
         };
@@ -91,7 +93,9 @@ impl LocalCursor {
         metrics: Arc<SelfMetrics>,
     ) -> LocalCursor {
         let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
-        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
+        // The counter reset hint of a histogram depends on the sample before it.
+        let newest = options.only_newest.then_some(2);
+        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).only_newest(newest).at_most(bytes_max);
         let mut summaries =
             (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
         let is_canceled = is_canceled(&options.deadline);

@@ -54,7 +54,8 @@ impl RemoteCursor {
         selection: wire::Selection,
         hints: &SelectHints,
     ) -> RemoteCursor {
-        let request = wire::SamplesRequest { step_ms: hints.step_ms, range_ms: hints.range_ms, ..Default::default() };
+        let request =
+            wire::SamplesRequest { step_ms: hints.step_ms, range_ms: hints.range_ms, only_newest: hints.only_newest, ..Default::default() };
         RemoteCursor::ask(peers, runtime, deadline, selection, request)
     }
 

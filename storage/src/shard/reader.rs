@@ -50,6 +50,8 @@ pub struct Reader {
     rolled: Option<RolledSamples>,
     /// See [`Self::read_at`].
     only_at: Option<Vec<i64>>,
+    /// See [`Self::only_newest`].
+    only_newest: Option<usize>,
 }
 
 /// Where a table's chunks come from.
@@ -80,6 +82,7 @@ impl Reader {
             histograms,
             rolled,
             only_at,
+            only_newest: None,
         }
     }
 
@@ -123,6 +126,12 @@ impl Reader {
     /// Makes `read` fail before a series takes much more memory than this. Size on disk is no bound: constant samples take almost none.
     pub fn at_most(mut self, bytes: usize) -> Self {
         self.set_bytes_max(bytes);
+        self
+    }
+
+    /// With a count, only so many of the newest samples that `read` returns are valid. Older histograms are not decoded.
+    pub fn only_newest(mut self, count: Option<usize>) -> Self {
+        self.only_newest = count;
         self
     }
 
@@ -275,6 +284,11 @@ impl Reader {
             self.found.append(&rolled.histograms, timestamps, values, &self.cancellation)?;
         }
         deleted.cut_parts(&self.head.parts, &mut self.head.timestamps, &mut self.head.values);
+        if let Some(count) = self.only_newest.filter(|_| !self.head.histograms.is_empty()) {
+            merge(&mut self.head.timestamps, &mut self.head.values);
+            keep_last(&mut self.head.timestamps, count);
+            keep_last(&mut self.head.values, count);
+        }
         let sealed_rise = self.read_sealed(series, start_ms, end_ms, &deleted, timestamps, values)?;
         let sealed = timestamps.len();
         self.found.check_fits(sealed + self.head.timestamps.len())?;
@@ -363,14 +377,17 @@ impl Reader {
                         }
                         let _ = state.record_damage::<()>(Err(error));
                         // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
-                        let range = start_ms..=end_ms;
-                        skip_damage(table.read_one(rocks, metric, series, range.clone(), timestamps, values))?;
-                        skip_damage(table.read_one_histograms(rocks, metric, series, range, histograms))?;
+                        skip_damage(table.read_one(rocks, metric, series, start_ms..=end_ms, timestamps, values))?;
+                        skip_damage(table.read_one_histograms(rocks, metric, series, start_ms..=end_ms, histograms))?;
                     }
                 }
             }
             if let Some(wanted) = &self.only_at {
                 histograms.rows.retain(|row| wanted.binary_search(&row.time_ms).is_ok());
+            }
+            if let Some(count) = self.only_newest {
+                deleted.retain_visible(table.key.seal.into(), &mut histograms.rows, |row| row.time_ms);
+                keep_last(&mut histograms.rows, count);
             }
             rise &= histograms.rows.is_empty() && rises(&timestamps[from.saturating_sub(1)..timestamps.len().min(from + 1)]);
             self.found.check_fits(timestamps.len())?;
@@ -382,9 +399,7 @@ impl Reader {
                 let appended = self.found.append_sealed(series, histograms, timestamps, values, disk.cancellation);
                 appended.or_else(|error| if state.db.rocks.has_family(&table.key.family()) { Err(error) } else { Ok(()) })?;
             }
-            if !deleted.is_empty() {
-                deleted.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);
-            }
+            deleted.cut(u64::from(table.key.seal), from..timestamps.len(), timestamps, values);
         }
         Ok(rise)
     }
@@ -400,6 +415,10 @@ impl Source {
             }
         })
     }
+}
+
+fn keep_last<T>(items: &mut Vec<T>, count: usize) {
+    items.drain(..items.len().saturating_sub(count));
 }
 
 /// Drops raw floats that a rollup bucket covers. These arrived after their day was rolled up.

@@ -450,3 +450,28 @@ fn chunks_of_histograms_are_spilled_by_a_seal_and_their_reader_can_be_canceled()
     let without_samples = reader.read(0, sample(0).0 + 1, sample(0).0 + 2, &mut times, &mut Vec::new());
     assert!(matches!(without_samples, Err(tern_storage::StorageError::Canceled)));
 }
+
+/// Series 0 gets 100 histograms of 512 KiB each.
+fn write_wide_histograms(world: &mut World, first_ms: i64) {
+    world.write([(0, first_ms, 1.0)].into_iter());
+    let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; 1 << 16], negative: Vec::new() };
+    let wide = Histogram { sum: 0.0, counts, positive_spans: vec![Span { offset: 0, length: 1 << 16 }], ..Histogram::stale() }.encoded();
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    (1..=100).for_each(|at| builder.push_histogram(0, first_ms + at, &wide));
+    world.apply(builder);
+}
+
+#[test]
+fn the_newest_samples_of_a_series_that_is_too_large_can_be_read() {
+    let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
+    write_wide_histograms(&mut world, first_ms);
+    for (place, last_ms) in [("in the head", first_ms + 90), ("sealed", first_ms + 80)] {
+        world.delete(last_ms + 1, i64::MAX);
+        let mut times = Vec::new();
+        let mut read =
+            |count| world.shard.reader().at_most(4 << 20).only_newest(count).read(0, first_ms, i64::MAX, &mut times, &mut Vec::new());
+        assert!(read(None).is_err() && read(Some(2)).is_ok(), "{place}");
+        assert!(times.ends_with(&[last_ms - 1, last_ms]), "{place}: {times:?}");
+        world.seal();
+    }
+}

@@ -40,7 +40,8 @@ impl Evaluator<'_> {
         let start_ms = if without_buckets { start_ms - 1 } else { start_ms };
         let is_plain = selector.extension == Extension::None && !without_buckets && !self.count_first_value;
         let is_one_window = grid.steps == 1 && selector.hints.range_ms > 0 && is_plain;
-        let hints = SelectHints { labels: parts.labels.cloned(), is_one_window, ..selector.hints.clone() };
+        let only_newest = grid.steps == 1 && selector.hints.range_ms == 0 && is_plain;
+        let hints = SelectHints { labels: parts.labels.cloned(), is_one_window, only_newest, ..selector.hints.clone() };
         let request = SelectRequest { matchers: selector.matchers.clone(), start_ms, end_ms, hints };
         let select = || match parts.offer {
             Some(offer) => self.source.select_or_evaluate(&request, &offer.subplan),
