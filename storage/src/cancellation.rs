@@ -23,6 +23,10 @@ pub(crate) struct Cancellation {
 pub(crate) static NEVER: Cancellation = Cancellation { is_canceled: None, bytes: AtomicUsize::new(0) };
 
 impl Cancellation {
+    pub fn new(is_canceled: Option<IsCanceled>) -> Self {
+        Self { is_canceled, bytes: AtomicUsize::new(0) }
+    }
+
     /// Counts bytes that were read or skipped.
     #[inline]
     pub fn count(&self, bytes: usize) -> Result<()> {

@@ -16,6 +16,7 @@ use proto::raft as wire;
 use storage::batch::Command;
 use storage::{Digest, SeriesId};
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::context::NodeContext;
 use crate::convert;
@@ -72,13 +73,21 @@ async fn check(context: &NodeContext, group: &Group, cursors: &mut BTreeMap<Grou
     let fitting = u64::from(cursor.count) * BUDGET_MS / took_ms.max(1);
     cursor.count = fitting.clamp(1, SERIES_MAX.min(4 * cursor.count).into()) as u32;
     let digests = answers.into_iter().flatten().filter_map(|(node, answer)| Some((node, convert::digest_from_proto(answer)?)));
-    let digests = Some(digests.collect::<Vec<_>>()).filter(|digests| digests.len() > 1)?;
+    let (digests, next) = (Vec::from_iter(digests), if series.end < numbered { series.end } else { 0 });
+    if digests.len() < 2 {
+        // Or one series that is too large would keep all others from being checked.
+        if series.len() == 1 {
+            tracing::warn!(shard = shard.id(), series = series.start, "the consistency check skips a series: too few replicas answered");
+            cursor.first = next;
+        }
+        return None;
+    }
     context.check_results.lock().checks += 1;
 
     let found = compare(&digests, voters.len());
     // A replica that is fetched again is checked again on the same series.
     if found.as_ref().is_none_or(|(outvoted, _)| outvoted.is_none()) {
-        cursor.first = if series.end < numbered { series.end } else { 0 };
+        cursor.first = next;
     }
     let (outvoted, description) = found?;
     let mismatch = wire::Mismatch { group: group.id, index, description };
@@ -116,14 +125,17 @@ fn compare(digests: &[(NodeId, Digest)], voters: usize) -> Option<(Option<NodeId
     undecided.map(|description| (None, description))
 }
 
-/// This node's digest; `None` when its replica lags, is damaged, or has not applied that entry itself.
+/// This node's digest; `None` when its replica lags, is damaged, has not applied that entry itself, or takes too long.
 pub async fn local_digest(context: &NodeContext, request: wire::DigestRequest) -> Option<wire::DigestAnswer> {
     let wire::DigestRequest { group, index, now_ms } = request;
     timeout(TIMEOUT, context.groups.get(group)?.wait_applied(EntryAt { term: 0, index })).await.ok()?;
     let engine = &context.common.engine;
     let shard = engine.shard(shard_of(group)?).filter(|shard| !engine.is_damaged(shard.id()))?;
     let begun = Instant::now();
-    let digest = blocking(move || shard.digest(index, now_ms)).await.ok()??;
+    let ended = CancellationToken::new();
+    let _cancel_on_drop = ended.clone().drop_guard();
+    let reading = blocking(move || shard.digest(index, now_ms, Some(Arc::new(move || ended.is_cancelled()))));
+    let digest = timeout(TIMEOUT, reading).await.ok()?.ok()??;
     Some(convert::digest_to_proto(digest, begun.elapsed().as_millis() as u64))
 }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::batch::{self, BatchReader, Columns, Command, ConflictPolicy, ExemplarTarget};
+use crate::cancellation::NEVER;
 use crate::error::Error;
 use crate::exemplars::{ExemplarBatch, ExemplarsAndMetadata};
 use crate::fault::{Result, StorageError};
@@ -164,7 +165,7 @@ impl ShardState {
         outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
         outcome.first_replacing = tally.first_replacing.map(|first| format!("{} at timestamp {}", self.describe(first), first.1).into());
         if let Some(first_ms) = first_ms {
-            outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms)?;
+            outcome.downsampled = self.count_downsampled(&scratch.columns, first_ms, &NEVER)?;
             if outcome.accepted > 0 {
                 applied.journal.record_stored(index, first_ms);
             }

@@ -13,6 +13,7 @@ use model::histogram::Histogram;
 use model::rollup::RollupBucket;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::cancellation::Cancellation;
 use crate::fault::{Result, StorageError};
 use crate::head::HeadSamples;
 use crate::histogram::Encoded;
@@ -23,6 +24,7 @@ use crate::shard::applied::AppliedState;
 use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::{DigestView, SeriesView, ShardState};
+use crate::state_db::window::Fetching;
 
 /// A series that takes more memory is read in pieces.
 const PIECE_BYTES: usize = 16 << 20;
@@ -126,7 +128,7 @@ impl ShardState {
     }
 
     /// See [`crate::Shard::digest`].
-    pub fn digest(self: &Arc<Self>, index: u64, now_ms: i64) -> Result<Option<Digest>> {
+    pub fn digest(self: &Arc<Self>, index: u64, now_ms: i64, cancellation: &Cancellation) -> Result<Option<Digest>> {
         let Some(mut view) = self.digest_view.lock().take_if(|view| view.index == index) else { return Ok(None) };
         let retentions_ms = self.db.options.retentions_ms();
         let start_ms = |retention_ms: i64| now_ms.saturating_sub(retention_ms - (retention_ms / 4).min(DAY_MS));
@@ -137,19 +139,20 @@ impl ShardState {
         for of_metric in view.series.chunk_by_mut(|left, right| self.series.metric(left.id) == self.series.metric(right.id)) {
             let mut reader =
                 Reader::of_tables(Arc::clone(self), Arc::clone(&view.tables)).histograms_as(Histogram::placeholder).at_most(PIECE_BYTES);
+            cancellation.is_canceled.iter().for_each(|is_canceled| reader.cancel_when(is_canceled));
             let mut rollups = Resolution::ALL.map(|resolution| (resolution, RolledSamples::new(resolution)));
             for SeriesView { id, seed, head } in of_metric {
                 let (head, mut last_day) = (std::mem::take(head), None);
                 in_pieces(parts[0].start_ms, now_ms, |range| {
                     reader.read_with_head_copy(*id, &head, range, &mut timestamps, &mut values)?;
                     parts[0].add_piece(*seed, timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits())), &mut last_day);
-                    Ok(())
+                    cancellation.count(timestamps.len() * SAMPLE_BYTES)
                 })?;
                 for ((resolution, rolled), part) in rollups.iter_mut().zip(&mut parts[1..]) {
                     let days = &view.tables.rolled;
                     rolled.read(
                         self,
-                        self.fetching(false, None),
+                        Fetching { cancellation, ..self.fetching(false, None) },
                         &view.tables,
                         *id,
                         (part.start_ms, i64::MAX),
@@ -158,8 +161,10 @@ impl ShardState {
                     let is_kept =
                         |(time_ms, _): &(i64, u64)| days.0.get(&day_of(*time_ms)).is_some_and(|day| day.kept[*resolution as usize]);
                     part.add(*seed, rolled.buckets.iter().map(|bucket| (bucket.first_ms, hash_bucket(&bucket))).filter(is_kept));
-                    let placeholders =
-                        rolled.histograms.iter().map(|sample| sample.map(|(time_ms, it)| (time_ms, it.placeholder().to_bits())));
+                    let placeholders = rolled.histograms.iter().map(|sample| {
+                        let (time_ms, histogram) = sample?;
+                        cancellation.count(histogram.memory_bytes()).map(|()| (time_ms, histogram.placeholder().to_bits()))
+                    });
                     part.add(*seed, placeholders.collect::<Result<Vec<_>, _>>()?.into_iter().filter(is_kept));
                 }
             }

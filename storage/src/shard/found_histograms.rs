@@ -30,12 +30,12 @@ pub(super) type OutlineValue = dyn Fn(SeriesId, i64, &mut LazyOutline) -> Result
 impl FoundHistograms {
     /// The value that stands for a histogram.
     pub fn add(&mut self, histogram: Histogram, cancellation: &Cancellation) -> Result<f64> {
+        cancellation.count(histogram.memory_bytes())?;
         if let Some(as_float) = self.as_float {
             return Ok(as_float(&histogram));
         }
         self.bytes += histogram.memory_bytes() + HISTOGRAM_COPIES_BYTES;
         self.check_fits(0)?;
-        cancellation.count(histogram.memory_bytes())?;
         self.histograms.push(Some(histogram));
         Ok(histogram::mark_of_place(self.histograms.len() - 1))
     }

@@ -32,6 +32,7 @@ use model::labels::Labels;
 use model::matcher::Matcher;
 use model::needs::Needs;
 
+use crate::cancellation::{Cancellation, IsCanceled};
 use crate::exemplar::{Exemplar, Metadata};
 use crate::fault::{Result, StorageError};
 use crate::head::{BLOCK_BYTES, HeadExtent};
@@ -135,10 +136,11 @@ impl Shard {
     }
 
     /// The digest that the entry `index` ordered; available once. `now_ms` decides which samples are too old to be compared. `None` when
-    /// the replica has no view of that entry: not any more, or it was too large. Reads all samples of the named series.
-    pub fn digest(&self, index: u64, now_ms: i64) -> Result<Option<Digest>> {
+    /// the replica has no view of that entry: not any more, or it was too large. Reads all samples of the named series, or fails with
+    /// `Canceled`.
+    pub fn digest(&self, index: u64, now_ms: i64, is_canceled: Option<IsCanceled>) -> Result<Option<Digest>> {
         let state = self.state();
-        state.record_damage(state.digest(index, now_ms))
+        state.record_damage(state.digest(index, now_ms, &Cancellation::new(is_canceled)))
     }
 
     /// How many series there ever were; all numbers are smaller.

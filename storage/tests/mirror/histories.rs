@@ -287,7 +287,7 @@ impl History {
 
     fn compare_digests(&mut self) -> Result<(), String> {
         self.apply(&command(&Command::Digest { series: 0..1000 }))?;
-        let [here, there] = [&self.node, &self.other].map(|it| it.shard().digest(it.log.len() as u64, BASE_MS).unwrap().unwrap());
+        let [here, there] = [&self.node, &self.other].map(|it| it.shard().digest(it.log.len() as u64, BASE_MS, None).unwrap().unwrap());
         here.difference(&there).map_or(Ok(()), Err)
     }
 

@@ -248,7 +248,7 @@ fn a_digest_is_of_its_entry_and_shows_any_other_sample() {
             node.apply(&sample(name, time + 5, value));
             node.seal();
         }
-        node.shard().digest(2, BASE_MS).unwrap().unwrap()
+        node.shard().digest(2, BASE_MS, None).unwrap().unwrap()
     };
     let first = digest("x", BASE_MS, 1.0, false);
     assert_eq!(first, digest("x", BASE_MS, 1.0, true));
@@ -268,7 +268,7 @@ fn a_digest_does_not_copy_a_dense_head() {
     }
     for (series, fits) in [(0..2, false), (1..2, true)] {
         node.apply(&command(&batch::Command::Digest { series }));
-        assert_eq!(node.shard().digest(node.log.len() as u64, BASE_MS).unwrap().is_some(), fits);
+        assert_eq!(node.shard().digest(node.log.len() as u64, BASE_MS, None).unwrap().is_some(), fits);
     }
 }
 

@@ -279,7 +279,7 @@ fn the_floats_of_a_dense_series_are_never_decoded_all_at_once() {
     builder.set_command(&batch::Command::Digest { series: 1..2 });
     world.apply(builder);
     let digest = || {
-        let day = world.shard.digest(world.entries, start_ms + DAY_MS).unwrap().unwrap().parts[0].days[&FIRST_DAY];
+        let day = world.shard.digest(world.entries, start_ms + DAY_MS, None).unwrap().unwrap().parts[0].days[&FIRST_DAY];
         assert_eq!((day.series, day.count), (1, samples.len() as u64 + 5));
     };
     let peak = peak_of(digest);
@@ -474,4 +474,16 @@ fn the_newest_samples_of_a_series_that_is_too_large_can_be_read() {
         assert!(times.ends_with(&[last_ms - 1, last_ms]), "{place}: {times:?}");
         world.seal();
     }
+}
+
+#[test]
+fn a_digest_can_be_canceled_within_one_series() {
+    let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
+    write_wide_histograms(&mut world, first_ms);
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.set_command(&batch::Command::Digest { series: 0..1 });
+    world.apply(builder);
+    let digest = world.shard.digest(world.entries, first_ms + DAY_MS, Some(Arc::new(|| true)));
+    assert!(matches!(digest, Err(tern_storage::StorageError::Canceled)), "{digest:?}");
+    assert!(!world.engine.is_damaged(world.shard.id()));
 }

@@ -112,6 +112,6 @@ impl Reader {
         let Some(first_ms) = columns.timestamps.iter().copied().min() else { return Ok(()) };
         let late = self.state.head.late_samples(columns, 0, self.state.series.count(), &self.tables().tombstones, &mut Vec::new());
         self.state.look_up(&late, columns, policy, self.cancellation.is_canceled.as_ref(), &mut SealedValues::default())?;
-        self.state.count_downsampled(columns, first_ms).map(drop)
+        self.state.count_downsampled(columns, first_ms, &self.cancellation).map(drop)
     }
 }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::batch::{Columns, ConflictPolicy};
-use crate::cancellation::IsCanceled;
+use crate::cancellation::{Cancellation, IsCanceled};
 use crate::fault::Result;
 use crate::head::SealedValues;
 use crate::histogram::{self, Encoded, size_class};
@@ -18,13 +18,13 @@ use crate::shard::reader::Reader;
 use crate::shard::rolled_samples::RolledSamples;
 use crate::shard::state::ShardState;
 use crate::state_db::keys::{TimeBucket, bucket_of};
-use crate::state_db::window::NextSeries;
+use crate::state_db::window::{Fetching, NextSeries};
 use crate::waiting::block_in_place;
 
 impl ShardState {
     /// Counts the float samples in hours for which their series already has an aggregate. An aggregate cannot tell whether it includes a
     /// sample, so it is not changed. `first_ms` is the time of the oldest sample.
-    pub fn count_downsampled(&self, columns: &Columns, first_ms: i64) -> Result<u64> {
+    pub fn count_downsampled(&self, columns: &Columns, first_ms: i64, cancellation: &Cancellation) -> Result<u64> {
         let list = self.tables.list();
         if list.rolled.days_between(first_ms, i64::MAX).next().is_none() {
             return Ok(0);
@@ -38,7 +38,8 @@ impl ShardState {
         let (mut rolled, mut count) = (RolledSamples::new(Resolution::Hour), 0);
         for of_series in samples.chunk_by(|left, right| left.0 == right.0) {
             let series = of_series[0].0;
-            rolled.read(self, self.fetching(false, None), &list, series, (first_ms, last_ms), &list.tombstones.of_series(series))?;
+            let from = Fetching { cancellation, ..self.fetching(false, None) };
+            rolled.read(self, from, &list, series, (first_ms, last_ms), &list.tombstones.of_series(series))?;
             count += of_series.iter().filter(|(_, time_ms)| rolled.covers(*time_ms)).count() as u64;
         }
         Ok(count)
