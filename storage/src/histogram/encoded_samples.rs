@@ -102,6 +102,16 @@ impl EncodedSamples {
         self.held_bytes = 0;
     }
 
+    /// Forgets the chunks that no row refers to. Their records stay.
+    pub fn drop_unused_chunks(&mut self) {
+        let mut numbers = vec![None; self.chunks.len()];
+        self.rows.iter().for_each(|row| numbers[row.chunk as usize] = Some(0));
+        numbers.iter_mut().flatten().zip(0..).for_each(|(number, new)| *number = new);
+        self.rows.iter_mut().for_each(|row| row.chunk = numbers[row.chunk as usize].unwrap_or_default());
+        let mut numbers = numbers.into_iter();
+        self.chunks.retain(|_| numbers.next().flatten().is_some());
+    }
+
     /// The bytes of the chunks that are in memory.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes

@@ -44,6 +44,8 @@ const DAY_SETTLED_MS: i64 = 6 * 3_600_000;
 const DAY_LIFE_MS_MIN: i64 = DAY_MS;
 /// A day is not merged if one series has more samples in it: they are held in memory, 16 bytes a sample.
 const DAY_SERIES_SAMPLES_MAX: usize = 4 << 20;
+/// From so many histograms of one series on, replaced and deleted ones are dropped between two tables.
+const HISTOGRAM_ROWS_MAX: usize = 1 << 14;
 /// Tables are merged when all but the largest make up at least `1 / NEW_SHARE_MIN` of their total bytes.
 const NEW_SHARE_MIN: u64 = 4;
 /// A past bucket with more tables than this is merged too: a reader visits each of them.
@@ -283,7 +285,7 @@ impl<'a> MergedTables<'a> {
         samples.timestamps.clear();
         samples.values.clear();
         samples.histograms.clear();
-        let deleted = self.tombstones.of_series(series.1);
+        let (deleted, mut rows_max) = (self.tombstones.of_series(series.1), HISTOGRAM_ROWS_MAX);
         for cursor in &mut self.cursors {
             let from = samples.timestamps.len();
             cursor.take_series(self.state, series, &range, samples_max, samples)?;
@@ -295,8 +297,9 @@ impl<'a> MergedTables<'a> {
                 deleted.cut(u64::from(cursor.table.key.seal), here, &mut samples.timestamps, &mut samples.values);
             }
             // Deduplicate early: any number of tables may have the same timestamps.
-            if samples.timestamps.len() > from.max(DAY_SERIES_SAMPLES_MAX) {
-                merge(&mut samples.timestamps, &mut samples.values);
+            if samples.timestamps.len() > from.max(DAY_SERIES_SAMPLES_MAX) || samples.histograms.rows.len() > rows_max {
+                samples.drop_replaced();
+                rows_max = HISTOGRAM_ROWS_MAX + samples.histograms.rows.len() * 3 / 2;
             }
         }
         // The decoded timestamps of a whole day can exceed the memory limit for tables.
@@ -316,6 +319,19 @@ pub(super) struct SeriesSamples {
 }
 
 impl SeriesSamples {
+    /// Sorts the samples, and frees those that were replaced or cut from the columns.
+    fn drop_replaced(&mut self) {
+        merge(&mut self.timestamps, &mut self.values);
+        let found = std::mem::take(&mut self.histograms.rows);
+        for value in &mut self.values {
+            if let Some(row) = histogram::place_of_mark(*value).and_then(|place| found.get(place)) {
+                *value = histogram::mark_of_place(self.histograms.rows.len());
+                self.histograms.rows.push(*row);
+            }
+        }
+        self.histograms.drop_unused_chunks();
+    }
+
     /// Merges all samples. Only floats are left in the columns.
     fn merge(&mut self) {
         merge(&mut self.timestamps, &mut self.values);

@@ -487,3 +487,27 @@ fn a_digest_can_be_canceled_within_one_series() {
     assert!(matches!(digest, Err(tern_storage::StorageError::Canceled)), "{digest:?}");
     assert!(!world.engine.is_damaged(world.shard.id()));
 }
+
+/// The times and positions of all two million take 32 MiB.
+#[test]
+fn compaction_frees_deleted_histograms_table_by_table() {
+    const SAMPLES: i64 = 20_000;
+    const SEALS: i64 = 100;
+    let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
+    world.write([(0, first_ms, 1.0)].into_iter());
+    for seal in 0..SEALS {
+        let (mut builder, encoded) =
+            (BatchBuilder::new(ConflictPolicy::LastWriteWins), Histogram { sum: seal as f64, ..Histogram::stale() }.encoded());
+        (seal..SAMPLES).for_each(|at| builder.push_histogram(0, first_ms + at, &encoded));
+        world.apply(builder);
+        world.seal();
+        world.delete(first_ms + seal + 1, i64::MAX);
+    }
+    world.seal();
+    let [bucket] = world.shard.with_too_many_tables()[..] else { panic!("one bucket") };
+    let peak = peak_of(|| assert_eq!(world.shard.compact(bucket).unwrap(), SEALS as u64));
+    assert!(peak < 16 << 20, "{peak} bytes");
+    let mut reader = world.shard.reader();
+    reader.read(0, first_ms, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
+    assert!(reader.histograms().iter().map(|(_, histogram)| histogram.sum as i64).eq(0..SEALS));
+}
