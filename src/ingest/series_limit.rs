@@ -125,7 +125,8 @@ impl SelectorQuotas<'_> {
             let (replica_of, shards) = (&self.replica_of, self.shards);
             let remaining = self.remaining.entry((at, shard)).or_insert_with(|| {
                 let now_ms = clock::now_ms();
-                let living = replica_of(shard).map_or(0, |replica| replica.count(&limit.matchers, now_ms - ACTIVE_WINDOW_MS, now_ms));
+                let living =
+                    replica_of(shard).map_or(0, |replica| replica.count_with_new(&limit.matchers, now_ms - ACTIVE_WINDOW_MS, now_ms));
                 share_of(limit.value, shards).saturating_sub(living as usize)
             });
             match remaining.checked_sub(1) {

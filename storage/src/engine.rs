@@ -188,6 +188,7 @@ impl Engine {
         for shard in self.shards() {
             let state = shard.state();
             state.forget_digest_view();
+            state.record_day(day_of_bucket(bucket_of(now_ms)));
             dropped += state.remove_before(first_bucket);
             if shard.forget_days_before(first_day) {
                 let mut writer = CatalogWriter::new(rocks, state.owner());

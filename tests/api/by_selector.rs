@@ -88,3 +88,15 @@ async fn newcomers_beyond_a_limit_are_refused_and_others_go_on() -> TestResult {
     assert!(refused.text().contains("ingest.new_series_max"), "{}", refused.text());
     cluster.finish()
 }
+
+#[tokio::test]
+async fn series_that_are_created_with_old_samples_count_against_their_limit() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-series-max-by-selector", "{team=\"a\"} 12"]).await?;
+    let (client, now) = (cluster.client(1), recent_second());
+    for days in [5, 4, 3, 0] {
+        let series = |number| element("limited", &[("team", "a"), ("number", &format!("{days}.{number}"))], now - days * DAY, number);
+        expect_status(&client.ingest(&(0..200).map(series).collect()).await?, 400);
+    }
+    assert_eq!(client.number("count(count_over_time(limited[7d]))", now as f64).await?, Some(12.0));
+    cluster.finish()
+}

@@ -26,8 +26,10 @@ const PATTERNS_IN_ORDER: usize = 4;
 
 impl Index {
     /// Those of the series that were active in a day of `start_ms..=end_ms`.
-    pub(super) fn active_of(&self, mut series: SeriesSet, start_ms: i64, end_ms: i64) -> SeriesSet {
-        if let Some(active) = self.active_between(start_ms, end_ms).filter(|_| !series.is_empty()) {
+    pub fn active_of(&self, mut series: SeriesSet, start_ms: i64, end_ms: i64) -> SeriesSet {
+        if !series.is_empty()
+            && let Some(active) = self.active_between(start_ms, end_ms)
+        {
             series.intersect_with(&active);
         }
         series

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use model::matcher::{Matcher, RegexDeadline};
 
-use crate::index::matching_in_steps;
+use crate::index::{day_of, matching_in_steps};
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
 
@@ -21,6 +21,29 @@ impl ShardState {
     pub(super) fn count_matching(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
         let matching = self.matching_if_any(matchers);
         self.series.index().count(matching, start_ms, end_ms)
+    }
+
+    /// See [`crate::Shard::count_with_new`].
+    pub(super) fn count_with_new(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
+        let (day, first_new) = *self.first_new_series.lock();
+        let (mut older, is_current) = (self.matching(matchers), day.is_none_or(|day| day >= day_of(start_ms)));
+        let mut new = older.clone();
+        older.truncate(if is_current { first_new } else { self.series.count() });
+        new.subtract(&older);
+        let index = self.series.index();
+        // Few series are new and not active, so all days are rarely read.
+        let active = index.active_of(new.clone(), start_ms, end_ms);
+        new.subtract(&active);
+        active.len() as u64 + index.count(Some(older), start_ms, end_ms) + index.count(Some(new), i64::MIN, i64::MAX)
+    }
+
+    /// Notes the present day, for [`Self::count_with_new`].
+    pub fn record_day(&self, day: i64) {
+        let count = self.series.count();
+        let (before, first_new) = &mut *self.first_new_series.lock();
+        if before.replace(day).is_some_and(|before| before != day) {
+            *first_new = count;
+        }
     }
 
     /// `None` if there is no matcher.

@@ -231,6 +231,11 @@ impl Shard {
         self.state().count_matching(matchers, start_ms, end_ms)
     }
 
+    /// Like [`Self::count`] up to the present, and also those that were created today with samples of other days. A restart forgets these.
+    pub fn count_with_new(&self, matchers: &[Matcher], start_ms: i64, now_ms: i64) -> u64 {
+        self.state().count_with_new(matchers, start_ms, now_ms)
+    }
+
     /// The extent of the samples that are only in memory. Visits every series.
     pub fn head_extent(&self) -> HeadExtent {
         self.state().head.extent()

@@ -59,6 +59,8 @@ pub(crate) struct ShardState {
     pub(super) rollup_rewrites: AtomicU64,
     /// Days that were measured because the disk is full. No other lock is taken while this one is held.
     pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
+    /// The day of the last expiry, and the first series that was created on it or after loading. No other lock is taken while this one is held.
+    pub(super) first_new_series: Mutex<(Option<i64>, SeriesId)>,
     /// Whether a newer state has replaced this one. Damage that its remaining readers find is then not reported for the shard.
     is_replaced: AtomicBool,
 }
@@ -206,6 +208,7 @@ impl ShardState {
             digest_view: Ranked::mutex(Rank::DigestView, None),
             rollup_rewrites: AtomicU64::new(0),
             measured_days: Mutex::default(),
+            first_new_series: Mutex::new((None, count)),
             is_replaced: AtomicBool::new(false),
         })
     }

@@ -193,3 +193,12 @@ fn the_time_of_a_shortened_retention_is_remembered_until_it_is_raised() {
     };
     assert_eq!([run(9, 1), run(9, 2), run(3, 3), run(3, 4), run(5, 5)], [i64::MIN, i64::MIN, 3, 3, i64::MIN]);
 }
+
+#[test]
+fn series_with_old_samples_count_as_new_until_the_next_day() {
+    let (mut world, now_ms) = (World::new(), (FIRST_DAY + 1) * DAY_MS);
+    world.engine.expire(now_ms).unwrap();
+    world.write([(0, now_ms - 1, 1.0)].into_iter());
+    let count_at = |now_ms| world.engine.expire(now_ms).map(|_| world.shard.count_with_new(&[], now_ms, now_ms)).unwrap();
+    assert_eq!([count_at(now_ms + 1) > 0, count_at(now_ms + DAY_MS) > 0], [true, false]);
+}
