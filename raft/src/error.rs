@@ -40,6 +40,9 @@ pub enum WriteError {
     /// Only from [`crate::Node::write_without_lookups`]: applying the batch may read stored samples. Nothing was written.
     #[error("the write must be compared with stored samples")]
     NeedsLookups,
+    /// Only from [`crate::Node::write_without_lookups`]: the leader's [`crate::Node::delayed_write_rate`]. Nothing was written.
+    #[error("seals are behind, and each client may write {rate} bytes per second")]
+    Delayed { rate: u64 },
     /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]
     ShuttingDown,

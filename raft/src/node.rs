@@ -191,7 +191,7 @@ impl Node {
     }
 
     /// Like [`Self::write`], but fails with [`WriteError::NeedsLookups`] if the leader may have to read stored samples, which can be slow.
-    /// That is not checked if the first node asked does not answer.
+    /// It fails with [`WriteError::Delayed`] while the leader's seals are behind. Neither is checked if the first node asked does not answer.
     pub async fn write_without_lookups(&self, shard: ShardId, payload: Bytes, deadline: Instant) -> Result<Written, WriteError> {
         self.context.proposals.write(shard, payload, true, deadline).await
     }

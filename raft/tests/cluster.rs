@@ -153,6 +153,25 @@ fn three_nodes_purge_the_sealed_log_that_all_have_applied() {
     });
 }
 
+#[test]
+fn a_leader_whose_seals_are_behind_tells_other_nodes_the_rate_for_writes() {
+    support::run(async {
+        let seal_check_interval = Duration::from_secs(3600);
+        let settings = Settings { seal_bytes: 1 << 20, head_step_bytes_min: 8 << 20, seal_check_interval, ..settings() };
+        let (cluster, mut round) = (Cluster::found(21_170, 3, settings).await, 0);
+        while (1..=3).any(|node| cluster.node(node).delayed_write_rate(0).is_none()) {
+            cluster.backfill(1, round).await;
+            round += 1;
+        }
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        for node in 1..=3 {
+            let written = cluster.node(node).write_without_lookups(0, support::batch("small"), deadline).await;
+            assert!(matches!(written, Err(raft::WriteError::Delayed { rate: 1.. })), "node {node}");
+        }
+        cluster.stop().await;
+    });
+}
+
 /// The leader waits only for its own seals. A follower with a slower disk would otherwise run out of memory.
 #[test]
 fn a_follower_whose_seals_fall_behind_refuses_entries_and_catches_up() {

@@ -152,11 +152,13 @@ impl Committer {
         let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all targets are one client, so their small writes are exempt.
-        if is_large || *commit.client != Client::Node {
-            let delay = queue
-                .delay(commit.client, is_large, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight, || self.node.delayed_write_rate(shard));
-            delay.await.ok_or_else(|| WriteFailure::Unavailable(SEALS_BEHIND.to_owned()))?;
-        }
+        let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
+        let delay = |of_leader: Option<u64>| {
+            let rate = move || of_leader.or_else(|| self.node.delayed_write_rate(shard)).filter(|_| is_limited);
+            queue.delay(commit.client, is_large, bytes, rate)
+        };
+        let seals_behind = || WriteFailure::Unavailable(SEALS_BEHIND.to_owned());
+        delay(None).await.ok_or_else(seals_behind)?;
         let mut outcome = PartOutcome::default();
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
@@ -179,7 +181,11 @@ impl Committer {
                 true => self.node.write(shard, part.clone(), turn.deadline).await,
                 false => self.node.write_without_lookups(shard, part.clone(), turn.deadline).await,
             };
-            if matches!(written, Err(WriteError::NeedsLookups)) {
+            if matches!(written, Err(WriteError::NeedsLookups | WriteError::Delayed { .. })) {
+                drop(turn);
+                if let Err(WriteError::Delayed { rate }) = written {
+                    delay(Some(rate)).await.ok_or_else(seals_behind)?;
+                }
                 (payload, has_dry_run) = (part, true);
                 continue;
             }

@@ -49,6 +49,8 @@ pub enum Rejected {
     Refused(String),
     /// The sender asked for a write without lookups, and this one may need some; nothing was appended.
     NeedsLookups,
+    /// See [`crate::WriteError::Delayed`].
+    Delayed { rate: u64 },
 }
 
 type ProposalAnswer = Result<Applied, Rejected>;

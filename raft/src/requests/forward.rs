@@ -74,6 +74,10 @@ pub fn answer_to_proto(id: u64, answer: Result<Applied, Rejected>) -> wire::Prop
         }
         Err(Rejected::DiskFull) => message.set_outcome(wire::ProposeOutcome::DiskFull),
         Err(Rejected::NeedsLookups) => message.set_outcome(wire::ProposeOutcome::NeedsLookups),
+        Err(Rejected::Delayed { rate }) => {
+            message.set_outcome(wire::ProposeOutcome::NeedsLookups);
+            message.delayed_write_rate = rate;
+        }
         Err(Rejected::NoGroup) => message.set_outcome(wire::ProposeOutcome::NoGroup),
         Err(Rejected::Refused(reason)) => {
             message.set_outcome(wire::ProposeOutcome::Refused);
@@ -98,6 +102,7 @@ fn answer_from_proto(answer: wire::ProposeAnswer) -> Result<Applied, Rejected> {
         wire::ProposeOutcome::Refused => Err(Rejected::Refused(answer.problem)),
         wire::ProposeOutcome::Forgotten => Err(Rejected::Forgotten(Forgotten { session: answer.forgotten_start })),
         wire::ProposeOutcome::DiskFull => Err(Rejected::DiskFull),
+        wire::ProposeOutcome::NeedsLookups if answer.delayed_write_rate > 0 => Err(Rejected::Delayed { rate: answer.delayed_write_rate }),
         wire::ProposeOutcome::NeedsLookups => Err(Rejected::NeedsLookups),
         wire::ProposeOutcome::Unknown => Err(Rejected::Unknown),
     }

@@ -58,6 +58,9 @@ impl Proposals {
     pub async fn propose_here(&self, group: GroupId, proposal: Proposal, without_lookups: bool) -> Result<Applied, Rejected> {
         // First, because the sender does not ask again in a retry.
         if without_lookups && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) {
+            if let Some(rate) = self.common.settings.delayed_write_rate(&replica) {
+                return Err(Rejected::Delayed { rate });
+            }
             let (payload, is_small) = (proposal.payload.clone(), proposal.payload.len() <= SMALL_BATCH_BYTES);
             let check = move || replica.reader().needs_lookups(&payload);
             // This thread may carry heartbeats.
@@ -189,6 +192,7 @@ impl Proposals {
                 Ok(Ok(applied)) => return Ok(applied),
                 Ok(Err(Rejected::Refused(reason))) => return Err(WriteError::Refused { reason }),
                 Ok(Err(Rejected::NeedsLookups)) => return Err(WriteError::NeedsLookups),
+                Ok(Err(Rejected::Delayed { rate })) => return Err(WriteError::Delayed { rate }),
                 Ok(Err(Rejected::Forgotten(forgotten))) => {
                     self.raise_session_id(forgotten).await;
                     return Err(WriteError::Forgotten { what: group_name(group) });
@@ -242,7 +246,7 @@ impl Proposals {
         };
         match answer {
             Ok(_) => self.leaders.remember(group, target),
-            Err(Rejected::NeedsLookups) => {}
+            Err(Rejected::NeedsLookups | Rejected::Delayed { .. }) => {}
             Err(_) => self.leaders.forget(group, target),
         }
         answer
