@@ -169,7 +169,8 @@ impl Manager {
         }
     }
 
-    /// Removes expired silences from the index. If the clock was set back, reindexes those that are active again.
+    /// Removes expired silences from the index, and from the alerts that are charged for them. If the clock was set back, reindexes
+    /// those that are active again.
     pub(super) fn follow_silences(&mut self, now_ms: i64) {
         let silences = &self.current.silences;
         if silences.all().any(|silence| silence.ends_ms > now_ms && !silences.is_indexed(&silence.id)) {
@@ -179,6 +180,14 @@ impl Manager {
         for (id, claim) in expired.map(|silence| (silence.id.clone(), silence.claim(now_ms))).collect::<Vec<_>>() {
             Arc::make_mut(&mut self.current.silences).unindex(&id);
             self.silence_quota.set(id, claim);
+        }
+        let taken = self.current.silences.positions();
+        for (fingerprint, record) in &mut self.current.alerts {
+            let charged = record.silences.as_ref().filter(|set| set.bytes() > FREE_SILENCES_BYTES);
+            if let Some(narrowed) = charged.and_then(|set| set.narrowed_to(&taken)) {
+                Arc::make_mut(record).silences = Some(narrowed);
+                self.alert_quota.set(*fingerprint, record.claim());
+            }
         }
     }
 

@@ -131,4 +131,9 @@ fn alerts_are_charged_for_the_silences_that_match_them_and_not_for_others() {
         world.manager.alert_bytes() - before
     };
     assert_eq!([charged_after(640, true), charged_after(4 * 64, false), charged_after(65, false)], [0, 0, 10 * 2 * 16]);
+    for silence in world.get("/silences").1.as_array().unwrap() {
+        assert_eq!(world.call("b", "DELETE", &format!("/silence/{}", silence["id"].as_str().unwrap()), &Value::Null).0, 200);
+    }
+    world.manager.tick(START_MS + 31_000);
+    assert_eq!(world.manager.alert_bytes(), before, "after they have expired");
 }

@@ -51,6 +51,12 @@ impl SilenceSet {
         words.flat_map(|(number, word)| (0..64).filter(move |bit| word & (1 << bit) != 0).map(move |bit| number * 64 + bit))
     }
 
+    /// The positions that are also in `other`; `None` if all are.
+    pub fn narrowed_to(&self, other: &SilenceSet) -> Option<SilenceSet> {
+        let words = || self.0.iter().map(|(number, bits)| (*number, bits & other.word(*number))).filter(|(_, word)| *word != 0);
+        words().ne(self.0.iter().copied()).then(|| SilenceSet(Box::<[_]>::from_iter(words()).into_vec()))
+    }
+
     pub fn bytes(&self) -> usize {
         self.0.len() * Self::WORD_BYTES
     }
@@ -113,6 +119,13 @@ impl Silences {
 
     pub fn at_position(&self, position: usize) -> Option<&Silence> {
         self.by_position.get(position)?.as_ref().map(|indexed| &*indexed.silence)
+    }
+
+    /// The positions that are not free.
+    pub fn positions(&self) -> SilenceSet {
+        let mut taken = SilenceSet::default();
+        (0..self.by_position.len()).filter(|position| self.by_position[*position].is_some()).for_each(|position| taken.toggle(position));
+        taken
     }
 
     /// The silences that mute at a time.
