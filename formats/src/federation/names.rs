@@ -2,8 +2,9 @@
 //! <https://prometheus.io/docs/instrumenting/escaping_schemes/>
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
-use model::labels::is_legacy_metric_name;
+use model::labels::{Label, METRIC_NAME, is_legacy_metric_name};
 use scraping::exposition::Escaping;
 
 /// Escapes a name by a scheme.
@@ -28,6 +29,31 @@ pub fn escaped(name: &str, escaping: Escaping) -> Cow<'_, str> {
             Cow::Owned(format!("U__{escaped}"))
         }
     }
+}
+
+/// The escaped names of a series' labels, with their values. A name that escaping makes equal to another gets its position as a suffix:
+/// Prometheus fails a whole scrape for one duplicate.
+pub fn escaped_labels(labels: &[Label], escaping: Escaping) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
+    let mut taken: Option<HashSet<Cow<str>>> = None;
+    labels.iter().enumerate().map(move |(position, label)| {
+        let mut name = escaped_label_name(&label.name, escaping);
+        if *name != *label.name {
+            let taken = taken.get_or_insert_with(|| {
+                let names = labels.iter().map(|label| &*label.name);
+                names.filter(|name| escaped_label_name(name, escaping) == *name).chain([METRIC_NAME]).map(Cow::Borrowed).collect()
+            });
+            while !taken.insert(name.clone()) {
+                name = format!("{name}_{position}").into();
+            }
+        }
+        (name, &*label.value)
+    })
+}
+
+/// Unlike the name of a metric, a classic label name has no colons.
+fn escaped_label_name(name: &str, escaping: Escaping) -> Cow<'_, str> {
+    let name = escaped(name, escaping);
+    if escaping != Escaping::AllowUtf8 && name.contains(':') { name.replace(':', "_").into() } else { name }
 }
 
 fn is_valid(position: usize, character: char) -> bool {

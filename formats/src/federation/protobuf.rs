@@ -7,7 +7,7 @@ use scraping::exposition::Escaping;
 use storage::varint;
 
 use crate::federation::family::{Kind, Newest, NewestValue};
-use crate::federation::names::escaped;
+use crate::federation::names::{escaped, escaped_labels};
 use crate::remote_read::message::{
     put_bytes, put_differences, put_double, put_floats, put_integer, put_message, put_signed, put_spans, put_unsigned,
 };
@@ -55,10 +55,10 @@ pub fn write_family<E: From<io::Error>>(
 
 /// `Metric { repeated LabelPair label = 1; Untyped untyped = 5; int64 timestamp_ms = 6; Histogram histogram = 7; }`
 fn put_metric(out: &mut Vec<u8>, sample: &Newest, escaping: Escaping) {
-    for label in &sample.labels {
+    for (label, text) in escaped_labels(&sample.labels, escaping) {
         put_message(out, 1, |out| {
-            put_bytes(out, 1, escaped(&label.name, escaping).as_bytes());
-            put_bytes(out, 2, label.value.as_bytes());
+            put_bytes(out, 1, label.as_bytes());
+            put_bytes(out, 2, text.as_bytes());
         });
     }
     if let NewestValue::Float(value) = &sample.value {

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
-use model::labels::is_legacy_metric_name;
+use model::labels::{is_classic_label_name, is_legacy_metric_name};
 use scraping::exposition::Escaping;
 
 use crate::federation::family::{Kind, Newest, NewestValue};
-use crate::federation::names::escaped;
+use crate::federation::names::{escaped, escaped_labels};
 use crate::number::{push_exponent, push_integer, push_timestamp, push_value};
 
 /// Which of the two text formats.
@@ -21,7 +21,7 @@ pub fn write_family(out: &mut impl Write, samples: &[Newest], format: TextFormat
     let Some(first) = samples.first().filter(|first| first.kind() == Kind::Float) else { return Ok(()) };
     let name = escaped(&first.name, escaping);
     let mut lines = b"# TYPE ".to_vec();
-    put_name(&mut lines, &name);
+    put_name(&mut lines, &name, is_legacy_metric_name);
     lines.extend_from_slice(if format == TextFormat::Prometheus { b" untyped\n" } else { b" unknown\n" });
     for sample in samples {
         if let NewestValue::Float(value) = sample.value {
@@ -50,12 +50,12 @@ fn put_sample(out: &mut Vec<u8>, name: &str, sample: &Newest, value: f64, format
         put_quoted(out, name);
         separator = b',';
     }
-    for label in &sample.labels {
+    for (label, text) in escaped_labels(&sample.labels, escaping) {
         out.push(separator);
         separator = b',';
-        put_name(out, &escaped(&label.name, escaping));
+        put_name(out, &label, is_classic_label_name);
         out.push(b'=');
-        put_quoted(out, &label.value);
+        put_quoted(out, text);
     }
     if separator == b',' {
         out.push(b'}');
@@ -81,8 +81,8 @@ fn put_sample(out: &mut Vec<u8>, name: &str, sample: &Newest, value: f64, format
 }
 
 /// A name, in quotes unless it is a classic name.
-fn put_name(out: &mut Vec<u8>, name: &str) {
-    if is_legacy_metric_name(name) { out.extend_from_slice(name.as_bytes()) } else { put_quoted(out, name) }
+fn put_name(out: &mut Vec<u8>, name: &str, is_classic: impl Fn(&str) -> bool) {
+    if is_classic(name) { out.extend_from_slice(name.as_bytes()) } else { put_quoted(out, name) }
 }
 
 fn put_quoted(out: &mut Vec<u8>, text: &str) {
@@ -150,5 +150,13 @@ mod tests {
             page(&samples, TextFormat::Prometheus, Escaping::Underscores),
             "# TYPE http_requests untyped\nhttp_requests{a_b=\"1\"} 0.5 1700000000123\n"
         );
+    }
+
+    #[test]
+    fn label_names_stay_distinct_and_valid() {
+        let samples = [sample("m", &[("..name..", "0"), ("a.b", "1"), ("a:b", "2"), ("a_b", "3"), ("a_b_1", "4")], 1.0)];
+        let has = |escaping, labels| page(&samples, TextFormat::Prometheus, escaping).contains::<&str>(labels);
+        assert!(has(Escaping::Underscores, r#"m{__name___0="0",a_b_1_1="1",a_b_2="2",a_b="3",a_b_1="4"}"#));
+        assert!(has(Escaping::AllowUtf8, r#"m{"..name.."="0","a.b"="1","a:b"="2",a_b="3",a_b_1="4"}"#));
     }
 }
