@@ -1,5 +1,6 @@
 //! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -91,6 +92,8 @@ pub struct Outcome {
     pub samples: usize,
     /// How long each rule took.
     pub rule_seconds: Vec<f64>,
+    /// See [`RunningGroup::query_time`].
+    pub query_time: Duration,
 }
 
 /// Which rules of an iteration are evaluated.
@@ -112,7 +115,7 @@ impl Evaluator {
         metrics: &GroupMetrics,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written, running) = (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits));
+        let (mut unwritten, mut written, mut running) = (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits));
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
@@ -126,7 +129,7 @@ impl Evaluator {
             }
             let start = Instant::now();
             let is_available =
-                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, &running), (&mut outcome, &mut unwritten)).await;
+                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, &mut running), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -165,16 +168,15 @@ impl Evaluator {
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, since, running): (i64, Instant, &RunningGroup<'_>),
+        (eval_ms, since, running): (i64, Instant, &mut RunningGroup<'_>),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = eval_ms - group.group.query_offset_ms;
-        let query = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout));
-        let result = if self.slots.was_slow(&rule.definition.expr) { query.await } else { running.query(query).await };
-        let result = result.inspect(|(_, took)| running.record(*took)).map(|(value, _)| value);
+        let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, running)).await;
+        outcome.query_time = running.query_time;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
@@ -271,7 +273,8 @@ impl Evaluator {
             let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
             // The result of a recording rule becomes its series at once, and counts as those.
             let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
-            let query = |text: &str| template_samples(evaluator.template_query(&running, text, eval_ms)?);
+            let queries = RefCell::new(RunningGroup::new(&evaluator.permits));
+            let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),
                 checkpoint: Some(&|| running.measure()),
@@ -305,18 +308,18 @@ impl Evaluator {
     /// unavailable.
     pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) -> bool {
         let Some(done_ms) = state.done_ms else { return true };
-        let (query_ms, since) = (done_ms - group.query_offset_ms, Instant::now());
+        let (query_ms, since, mut running) = (done_ms - group.query_offset_ms, Instant::now(), RunningGroup::new(&self.permits));
         let external_labels = self.external_labels();
         for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
             if !rule.has_forgotten_series(state, done_ms) {
                 continue;
             }
-            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN).await;
+            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN, &mut running).await;
             if matches!(result, Err(EvalError::Unavailable(_))) {
                 // The remaining rules would time out too, and meanwhile the group's alerts would expire.
                 return false;
             }
-            let result = result.map(|(value, _)| value).map_err(EvalError::text);
+            let result = result.map_err(EvalError::text);
             let allowance = memory.allow(QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) };
@@ -332,22 +335,23 @@ impl Evaluator {
         true
     }
 
-    fn template_query(&self, running: &RunningStep<'_>, text: &str, time_ms: i64) -> Result<Value, String> {
+    fn template_query(&self, running: &RunningStep<'_>, group: &mut RunningGroup<'_>, text: &str, time_ms: i64) -> Result<Value, String> {
         let parse = || self.queries.parse(text).map_err(|failure| failure.to_string());
         let may_compile = (text.contains('~') || text.contains("label_replace")) && !self.queries.has_parsed(text);
         let expression = if may_compile { running.compile(parse)? } else { parse()? };
         let query = RuleQuery { text, expression: &expression, count_first_value: false };
-        let answer = self.query(query, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN);
-        running.query(async { answer.await.map(|(value, _)| value).map_err(EvalError::text) })
+        let answer = self.query(query, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN, group);
+        running.query(async { answer.await.map_err(EvalError::text) })
     }
 
-    /// Runs an instant query that sees all writes acknowledged before `since`. Also returns how long it ran, without its waiting.
+    /// Runs an instant query that sees all writes acknowledged before `since`.
     async fn query(
         &self,
         RuleQuery { text, expression, count_first_value }: RuleQuery<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
-    ) -> Result<(Value, Duration), EvalError> {
+        group: &mut RunningGroup<'_>,
+    ) -> Result<Value, EvalError> {
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
             let deadline = Instant::now() + timeout.min(self.queries.timeout());
@@ -364,7 +368,7 @@ impl Evaluator {
                 no_cache: true,
                 client: None,
             };
-            match self.ask(text, query, since, deadline).await {
+            match self.ask(text, query, since, deadline, group).await {
                 Ok(value) => return Ok(value),
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -383,17 +387,17 @@ impl Evaluator {
         query: impl Fn() -> Query,
         since: Instant,
         deadline: Instant,
-    ) -> Result<(Value, Duration), QueryFailure> {
+        group: &mut RunningGroup<'_>,
+    ) -> Result<Value, QueryFailure> {
         // Before the slot, so that an election does not make a query count as slow.
         let (replicas, passed) = (self.barrier.pass(&self.queries, since, deadline).await?, Instant::now());
         let run = || async {
             let (query, admitted) = (query(), self.admission.enter(&Client::Node).await?);
             let is_recent = passed.elapsed() < AGE_MAX;
             let replicas = if is_recent { replicas.clone() } else { self.barrier.pass(&self.queries, since, deadline).await? };
-            let began = Instant::now();
-            Ok((self.queries.run_over(query, admitted, replicas).await?.output.value, began.elapsed()))
+            Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
         };
-        let answer = self.slots.run(text, &self.permits, deadline.into(), run).await;
+        let answer = self.slots.run(text, group, deadline.into(), run).await;
         answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))
     }
 

@@ -68,6 +68,8 @@ struct Owner {
     to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
+    /// [`Outcome::query_time`] of the last iteration.
+    query_time: Duration,
     last_eval: LastEvalTime,
 }
 
@@ -89,6 +91,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         may_have_missed_iterations: true,
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
+        query_time: Duration::ZERO,
         last_eval,
     };
     if owner.take_over(committed).await.is_err() {
@@ -171,7 +174,7 @@ impl Owner {
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Some(permit) = evaluator.permits.acquire().await else { return Err(NotOwner) };
+        let Some(permit) = evaluator.permits.acquire(self.query_time).await else { return Err(NotOwner) };
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
@@ -190,7 +193,7 @@ impl Owner {
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
         self.commit_and_send(eval_ms, outcome, permit).await?;
         if !self.to_backfill.is_empty() {
-            let _permit = evaluator.permits.acquire().await.ok_or(NotOwner)?;
+            let _permit = evaluator.permits.acquire(self.query_time).await.ok_or(NotOwner)?;
             self.continue_backfill().await;
         }
         Ok(())
@@ -205,7 +208,7 @@ impl Owner {
             .evaluator
             .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics)
             .await;
-        self.wrote = since;
+        (self.wrote, self.query_time) = (since, outcome.query_time);
         *self.last_eval.lock() = self.stored.state.done_ms;
         outcome
     }

@@ -1,19 +1,19 @@
 //! Limits how many queries of rules run at once, so that slow ones do not delay quick ones.
 //!
 //! A query begins in a slot for quick queries. If it is still running after [`SLOW`], it moves to a slot for slow ones; if none is free,
-//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once. Those that were [`CHEAP`]
-//! the last time have their own queue for quick slots.
+//! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once.
+//!
+//! Groups share the time of the quick slots equally. A quarter more slots are reserved for queries that were [`CHEAP`] the last time.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::running_step::{GroupPermits, SLOW};
-use crate::fairness::FairSemaphore;
+use super::running_step::{RunningGroup, SLOW};
+use crate::fairness::VirtualTimeQueue;
 use crate::system::mutex::Mutex;
 
 /// Most queries of rules take less.
@@ -25,8 +25,7 @@ const REMEMBERED_MAX: usize = 100_000;
 
 /// One per node.
 pub struct QuerySlots {
-    /// By whether the query was cheap the last time.
-    quick: Arc<FairSemaphore<bool>>,
+    quick: VirtualTimeQueue,
     slow: Semaphore,
     /// Hashes of the texts of the queries that were slow the last time.
     were_slow: Mutex<HashSet<u64>>,
@@ -37,45 +36,47 @@ impl QuerySlots {
     /// `concurrency` is `rules.concurrency`.
     pub fn new(concurrency: usize) -> QuerySlots {
         QuerySlots {
-            quick: FairSemaphore::new(concurrency, usize::MAX),
+            quick: VirtualTimeQueue::new(concurrency, concurrency.div_ceil(4)),
             slow: Semaphore::new(concurrency.max(SLOW_SLOTS_MIN)),
             were_slow: Mutex::default(),
             were_cheap: Mutex::default(),
         }
     }
 
-    /// The number of slots of both kinds, with those that a [`FairSemaphore`] reserves.
+    /// The number of slots of both kinds, with the reserved ones.
     pub fn count(concurrency: usize) -> usize {
         concurrency + concurrency.div_ceil(4) + concurrency.max(SLOW_SLOTS_MIN)
     }
 
-    /// Whether this query was slow the last time, and so will not take a slot for quick ones.
-    pub fn was_slow(&self, text: &str) -> bool {
-        let hash = xxh3_64(text.as_bytes());
-        self.were_slow.lock().contains(&hash)
-    }
-
     /// Calls `query` up to twice. While it is slow, another group may run in the place of its own. `None` if no slot was free before the
     /// `deadline`.
-    pub async fn run<F: Future>(&self, text: &str, groups: &GroupPermits, deadline: Instant, query: impl Fn() -> F) -> Option<F::Output> {
+    pub async fn run<F: Future>(
+        &self,
+        text: &str,
+        group: &mut RunningGroup<'_>,
+        deadline: Instant,
+        query: impl Fn() -> F,
+    ) -> Option<F::Output> {
         let hash = xxh3_64(text.as_bytes());
-        let was_slow = self.was_slow(text);
+        let was_slow = self.were_slow.lock().contains(&hash);
         if !was_slow {
             let was_cheap = self.were_cheap.lock().contains(&hash);
-            let quick = timeout_at(deadline, self.quick.acquire(was_cheap)).await.ok()?;
+            let quick = timeout_at(deadline, group.slot(&self.quick, was_cheap)).await.ok()?;
             let (began, mut running) = (Instant::now(), Box::pin(query()));
-            if let Ok(output) = timeout(SLOW, &mut running).await {
+            let output = timeout(SLOW, &mut running).await;
+            group.charge(began.elapsed());
+            if let Ok(output) = output {
                 self.record(hash, began.elapsed().min(SLOW));
                 return Some(output);
             }
             self.record(hash, Duration::MAX);
             drop(quick);
             if let Ok(_slow) = self.slow.try_acquire() {
-                let _other_group = groups.try_add();
+                group.give_way();
                 return Some(running.await);
             }
         }
-        let _other_group = groups.try_add();
+        group.give_way();
         let Ok(_slow) = timeout_at(deadline, self.slow.acquire()).await else {
             // Perhaps it was slow only because the machine was busy.
             set_member(&self.were_slow, hash, !was_slow);
@@ -104,7 +105,7 @@ fn set_member(hashes: &Mutex<HashSet<u64>>, hash: u64, is_member: bool) {
 mod tests {
     use futures::future::join_all;
 
-    use super::super::running_step::RunningGroup;
+    use super::super::running_step::GroupPermits;
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -112,7 +113,7 @@ mod tests {
     /// How long a query that needs `time` takes, with its waiting.
     async fn took(slots: &QuerySlots, text: &str, time: Duration) -> Option<Duration> {
         let (began, groups) = (Instant::now(), GroupPermits::new(1));
-        slots.run(text, &groups, began + 5 * MINUTE, || tokio::time::sleep(time)).await.map(|()| began.elapsed())
+        slots.run(text, &mut RunningGroup::new(&groups), began + 5 * MINUTE, || tokio::time::sleep(time)).await.map(|()| began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
@@ -136,21 +137,37 @@ mod tests {
         assert_eq!(took(&slots, "slow", MINUTE).await, None);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn groups_of_many_quick_queries_delay_another_group_briefly() {
-        let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
-        let group = |after: Duration, queries: usize, time: Duration| async move {
-            tokio::time::sleep(after).await;
-            let (began, _permit, running) = (Instant::now(), permits.acquire().await, RunningGroup::new(permits));
-            for _ in 0..queries {
-                running.query(took(slots, "query", time)).await.expect("no timeout");
-                running.record(time);
+    /// Evaluates a group every 15 s for ten minutes. Its queries take a millisecond in the first minute, and then `time`.
+    /// Returns how long each iteration took.
+    async fn iterations(slots: &QuerySlots, permits: &GroupPermits, offset: Duration, queries: usize, time: Duration) -> Vec<Duration> {
+        let (start, mut last, mut all) = (Instant::now(), Duration::ZERO, Vec::new());
+        tokio::time::sleep(offset).await;
+        while start.elapsed() < 10 * MINUTE {
+            let (began, permit, mut group) = (Instant::now(), permits.acquire(last).await, RunningGroup::new(permits));
+            for query in 0..queries {
+                let run = || tokio::time::sleep(if start.elapsed() < MINUTE { Duration::from_millis(1) } else { time });
+                slots.run(&format!("{offset:?} {query}"), &mut group, began + 99 * MINUTE, run).await.expect("no timeout");
             }
-            began.elapsed()
-        };
-        let busy = join_all((0..20).map(|_| group(Duration::ZERO, 100, SLOW / 5)));
-        let (_, quick) = tokio::join!(busy, group(MINUTE, 1, Duration::ZERO));
-        assert!(quick < SLOW, "{quick:?}");
+            last = group.query_time;
+            drop((permit, group));
+            all.push(began.elapsed());
+            tokio::time::sleep_until(began + MINUTE / 4).await;
+        }
+        all
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_that_overload_the_slots_delay_a_light_one_briefly() {
+        for (groups, queries, ms, at_first_s, later_s) in
+            [(20, 100, 100, 3, 1), (70, 3, 300, 12, 1), (70, 30, 40, 3, 3), (300, 1, 300, 90, 3)]
+        {
+            let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
+            let heavy = (0..groups).map(|at| iterations(slots, permits, MINUTE / 4 * at / groups, queries, Duration::from_millis(ms)));
+            let (heavy, light) = tokio::join!(join_all(heavy), iterations(slots, permits, MINUTE / 7 + SLOW, 6, Duration::from_millis(1)));
+            let is_within = |times: &[Duration], seconds| times.iter().all(|time| time.as_secs() < seconds);
+            assert!(is_within(&light, at_first_s) && is_within(&light[light.len() - 15..], later_s), "{groups} x {queries}: {light:?}");
+            assert!(heavy.iter().all(|times| times.len() > 5), "one starves");
+        }
     }
 
     #[tokio::test(start_paused = true)]

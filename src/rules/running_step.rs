@@ -15,8 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use super::memory::{EvaluationBudget, out_of_memory};
-use crate::fairness::Lease;
-use crate::system::mutex::Mutex;
+use crate::fairness::{Flow, FlowPermit, Lease, VirtualTimeQueue};
 use crate::system::throttle;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
@@ -37,14 +36,14 @@ const CANCELED: &str = "the group was changed, or has moved to another node";
 pub struct GroupPermits {
     groups: Arc<Semaphore>,
     slow_steps: Arc<Semaphore>,
-    /// For the queries of busy groups; see [`RunningGroup`].
-    busy_queries: Semaphore,
+    /// Decides which group gets the next permit.
+    order: VirtualTimeQueue,
     /// For compiling the regular expressions of templates' queries, whose memory can only be counted afterwards.
     compilations: Semaphore,
 }
 
 /// While it exists, one more group may run.
-pub struct ExtraPermit<'a> {
+struct ExtraPermit<'a> {
     groups: &'a Arc<Semaphore>,
     slow_step: Option<OwnedSemaphorePermit>,
 }
@@ -55,18 +54,21 @@ impl GroupPermits {
         GroupPermits {
             groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)),
             slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)),
-            busy_queries: Semaphore::new(queries + 1),
+            order: VirtualTimeQueue::new(1, 0),
             compilations: Semaphore::new(queries + 1),
         }
     }
 
-    /// Waits until one more group may run.
-    pub async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
+    /// Waits until one more group may run. Groups whose last [`RunningGroup::query_time`] was short go first.
+    pub async fn acquire(&self, query_time: Duration) -> Option<SemaphorePermit<'_>> {
+        let mut flow = Flow::default();
+        flow.charge(query_time);
+        let _is_next = self.order.acquire(&mut flow, false).await;
         self.groups.acquire().await.ok()
     }
 
     /// Lets one more group run, unless too many are slow already.
-    pub fn try_add(&self) -> Option<ExtraPermit<'_>> {
+    fn try_add(&self) -> Option<ExtraPermit<'_>> {
         let extra = ExtraPermit { slow_step: Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?), groups: &self.groups };
         self.groups.add_permits(1);
         Some(extra)
@@ -93,39 +95,47 @@ impl Drop for ExtraPermit<'_> {
     }
 }
 
-/// One iteration of a group. It is *busy* once its quick queries have taken [`SLOW`] together. Then another group may run in its place,
-/// and it takes turns with the other busy groups, so that few of their queries are ahead of anybody else's.
+/// The queries of one iteration of a group. Once they have waited and run for [`SLOW`] together, another group may run in its place.
 pub struct RunningGroup<'a> {
     pub began: Instant,
+    /// Its time in the slots for quick queries.
+    pub query_time: Duration,
+    flow: Flow,
     permits: &'a GroupPermits,
-    query_time: Mutex<Duration>,
+    until_slow: Duration,
     extra_permit: OnceLock<ExtraPermit<'a>>,
 }
 
 impl<'a> RunningGroup<'a> {
     pub fn new(permits: &'a GroupPermits) -> RunningGroup<'a> {
-        RunningGroup { began: Instant::now(), permits, query_time: Mutex::default(), extra_permit: OnceLock::new() }
+        let (query_time, flow, extra_permit) = Default::default();
+        RunningGroup { began: Instant::now(), query_time, flow, permits, until_slow: SLOW, extra_permit }
     }
 
-    /// Records how long a query ran, without its waiting. A slow one does not count, because it has left the slots of quick ones.
-    pub fn record(&self, took: Duration) {
-        if took < SLOW {
-            *self.query_time.lock() += took;
-        }
-    }
-
-    /// Runs a query; in a busy group, once it is its turn. A turn ends after [`SLOW`].
-    pub async fn query<F: Future>(&self, query: F) -> F::Output {
-        let mut query = pin!(query);
-        let is_busy = *self.query_time.lock() >= SLOW;
-        if is_busy {
+    /// Waits for a slot for a quick query.
+    pub async fn slot<'q>(&mut self, slots: &'q VirtualTimeQueue, is_cheap: bool) -> FlowPermit<'q> {
+        let (began, mut acquiring) = (tokio::time::Instant::now(), pin!(slots.acquire(&mut self.flow, is_cheap)));
+        let early = tokio::time::timeout(self.until_slow, &mut acquiring).await;
+        self.until_slow = self.until_slow.saturating_sub(began.elapsed());
+        if self.until_slow.is_zero() {
             self.permits.add_once(&self.extra_permit);
-            let _turn = self.permits.busy_queries.acquire().await;
-            if let Ok(output) = tokio::time::timeout(SLOW, &mut query).await {
-                return output;
-            }
         }
-        query.await
+        match early {
+            Ok(slot) => slot,
+            Err(_) => acquiring.await,
+        }
+    }
+
+    /// Records how long a query has held that slot.
+    pub fn charge(&mut self, took: Duration) {
+        self.flow.charge(took);
+        self.query_time += took;
+        self.until_slow = self.until_slow.saturating_sub(took);
+    }
+
+    /// Lets another group run in its place from now on.
+    pub fn give_way(&self) {
+        self.permits.add_once(&self.extra_permit);
     }
 }
 
@@ -275,7 +285,7 @@ mod tests {
     #[tokio::test]
     async fn an_extra_permit_is_taken_back() {
         let permits = GroupPermits::new(1);
-        let free = || Vec::from_iter(std::iter::from_fn(|| permits.acquire().now_or_never().flatten()));
+        let free = || Vec::from_iter(std::iter::from_fn(|| permits.acquire(Duration::ZERO).now_or_never().flatten()));
         let (running, extra) = (free(), permits.try_add());
         let in_its_place = free();
         assert_eq!((running.len(), in_its_place.len()), (GROUPS_PER_QUERY, 1));

@@ -1,0 +1,141 @@
+//! A semaphore that shares time among flows of work, by self-clocked fair queueing (Golestani, 1994).
+//!
+//! Each flow has a *tag*, a virtual time, and the waiter with the lowest tag is served first. A new flow begins at the tag that was served
+//! last, and its tag grows by the time that it uses. So light flows overtake heavy ones, and none starves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::system::mutex::Mutex;
+
+/// A flow keeps its tag until it has used this much, so that it queues only once for many tiny pieces of work.
+const QUANTUM: Duration = Duration::from_millis(50);
+/// What a new flow is charged. Without it, a stream of new flows would keep the virtual time from advancing.
+const START_COST: Duration = Duration::from_millis(10);
+
+/// The virtual time, and the number of the flow.
+type Tag = (Duration, u64);
+
+/// Bounds how much work runs at once.
+pub struct VirtualTimeQueue {
+    permits: usize,
+    reserved: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    now: Duration,
+    flows: u64,
+    held: usize,
+    held_cheap: usize,
+    /// With whether the work is cheap.
+    waiting: BTreeMap<Tag, (bool, oneshot::Sender<()>)>,
+}
+
+/// A sequence of work in one queue, one piece at a time.
+#[derive(Default)]
+pub struct Flow {
+    tag: Option<Tag>,
+    /// The time that is not in the tag yet.
+    used: Duration,
+}
+
+impl Flow {
+    /// Counts time that the flow has used, or is expected to use.
+    pub fn charge(&mut self, time: Duration) {
+        self.used += time;
+    }
+}
+
+/// Dropping it gives the permit back.
+pub struct FlowPermit<'a> {
+    queue: &'a VirtualTimeQueue,
+    tag: Tag,
+    is_cheap: bool,
+}
+
+impl VirtualTimeQueue {
+    /// Cheap work may always hold `reserved` permits, if need be beyond `permits`.
+    pub fn new(permits: usize, reserved: usize) -> VirtualTimeQueue {
+        VirtualTimeQueue { permits, reserved, state: Mutex::default() }
+    }
+
+    /// Waits for a permit. Dropping the future leaves the queue. The flow's previous permit must have been dropped.
+    pub async fn acquire(&self, flow: &mut Flow, is_cheap: bool) -> FlowPermit<'_> {
+        let (waiter, granted) = oneshot::channel();
+        let permit = {
+            let state = &mut *self.state.lock();
+            state.flows += u64::from(flow.tag.is_none());
+            let tag = flow.tag.get_or_insert((state.now + START_COST, state.flows));
+            if flow.used >= QUANTUM {
+                tag.0 = tag.0.max(state.now) + std::mem::take(&mut flow.used);
+            }
+            state.waiting.insert(*tag, (is_cheap, waiter));
+            self.grant(state);
+            FlowPermit { queue: self, tag: *tag, is_cheap }
+        };
+        // Cannot fail: the sender is dropped only by a grant, or by the permit.
+        let _ = granted.await;
+        permit
+    }
+
+    fn grant(&self, state: &mut State) {
+        while state.held < self.permits || state.held_cheap < self.reserved {
+            let is_free = state.held < self.permits;
+            let next = state.waiting.extract_if(.., |_, (is_cheap, _)| is_free || *is_cheap).next();
+            let Some(((time, _), (is_cheap, waiter))) = next else { return };
+            // A reserved permit is granted out of turn.
+            state.now = if is_free { state.now.max(time) } else { state.now };
+            state.held += 1;
+            state.held_cheap += usize::from(is_cheap);
+            // A waiter that has just left gives the permit back when it is dropped.
+            let _ = waiter.send(());
+        }
+    }
+}
+
+impl Drop for FlowPermit<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.queue.state.lock();
+        if state.waiting.remove(&self.tag).is_none() {
+            state.held -= 1;
+            state.held_cheap -= usize::from(self.is_cheap);
+            self.queue.grant(state);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use tokio::time::{Instant, sleep, timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_cheap_flows_starve_no_heavy_one_and_leave_no_permit_behind() {
+        let (queue, start) = (VirtualTimeQueue::new(1, 1), Instant::now());
+        let cheap = async |_| {
+            while start.elapsed() < Duration::from_secs(600) {
+                let _permit = queue.acquire(&mut Flow::default(), true).await;
+                sleep(QUANTUM).await;
+            }
+        };
+        let heavy = async {
+            let mut flow = Flow::default();
+            for _ in 0..3 {
+                flow.charge(10 * QUANTUM);
+                let _permit = queue.acquire(&mut flow, false).await;
+                sleep(10 * QUANTUM).await;
+            }
+            start.elapsed()
+        };
+        let (_, took) = tokio::join!(biased; timeout(Duration::from_secs(60), join_all((0..4).map(cheap))), heavy);
+        assert!(took < Duration::from_secs(40), "{took:?}");
+        let state = queue.state.lock();
+        assert_eq!((state.held, state.held_cheap, state.waiting.len()), (0, 0, 0));
+    }
+}
