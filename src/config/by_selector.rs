@@ -16,9 +16,11 @@ pub struct BySelector<T> {
 }
 
 impl<T> BySelector<T> {
-    /// Whether the selector matches the series with these canonical label bytes.
-    pub fn covers(&self, canonical: &[u8]) -> bool {
-        self.matchers.iter().all(|matcher| matcher.matches(labels::get(canonical, &matcher.name).unwrap_or_default()))
+    /// The lines whose selector matches the series with these canonical label bytes, with their positions.
+    pub fn covering<'a>(lines: &'a [Self], canonical: &[u8]) -> impl Iterator<Item = (usize, &'a Self)> {
+        let labels = Vec::from_iter(labels::iter(canonical));
+        let value = move |name: &str| labels.binary_search_by_key(&name, |label| label.0).map_or("", |at| labels[at].1);
+        lines.iter().enumerate().filter(move |(_, line)| line.matchers.iter().all(|matcher| matcher.matches(value(&matcher.name))))
     }
 }
 
@@ -65,10 +67,10 @@ mod tests {
     fn each_line_holds_for_its_series() {
         let lines = by_selector("{env=\"dev\", job!=\"db\"} 2d\n\n  up{a=~\"x y|z\"}:  12h", value::duration).expect("valid lines");
         assert_eq!(lines.iter().map(|line| line.value.as_secs() / 3600).collect::<Vec<_>>(), [48, 12]);
-        let covered = |labels| lines.iter().map(|line| line.covers(&canonical(labels))).collect::<Vec<_>>();
-        assert_eq!(covered(&[("env", "dev")]), [true, false]);
-        assert_eq!(covered(&[("env", "dev"), ("job", "db")]), [false, false]);
-        assert_eq!(covered(&[("__name__", "up"), ("a", "x y")]), [false, true]);
+        let covered = |labels| Vec::from_iter(BySelector::covering(&lines, &canonical(labels)).map(|(at, _)| at));
+        assert_eq!(covered(&[("env", "dev")]), [0]);
+        assert_eq!(covered(&[("env", "dev"), ("job", "db")]), [0_usize; 0]);
+        assert_eq!(covered(&[("__name__", "up"), ("a", "x y")]), [1]);
     }
 
     #[test]

@@ -17,4 +17,5 @@ mod shard_queue;
 pub mod dry_run;
 mod committer;
 pub mod size_class;
+pub mod raw_body;
 pub mod writer;

@@ -139,9 +139,14 @@ impl Router {
         routed.open_lookups.is_empty()
     }
 
+    /// Whether [`Self::encode`] may count series in the index, which can take long however small the request is.
+    pub fn checks_selector_limits(&self, routed: &Routed) -> bool {
+        self.limits.has_selectors() && routed.cache_misses() > 0
+    }
+
     /// Applies the selector limits and time bounds, and returns batches of the remaining samples, ordered by shard.
     pub fn encode(&self, routed: &mut Routed, conflicts: ConflictPolicy, memory: &WriteMemory) -> Result<Vec<ShardBatch>, OverBudget> {
-        if self.limits.has_selectors() && routed.cache_misses() > 0 {
+        if self.checks_selector_limits(routed) {
             let mut quotas = self.limits.selector_quotas(|shard| self.node.replica(shard), routed.topology.shards);
             routed.limit_new_series(|shard, hash, canonical| quotas.enter(shard, hash, canonical).map_err(str::to_owned));
         }

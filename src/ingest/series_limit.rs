@@ -121,7 +121,7 @@ impl SelectorQuotas<'_> {
         if self.entered.contains(&hash) {
             return Ok(());
         }
-        for (at, limit) in self.limits.iter().enumerate().filter(|(_, limit)| limit.covers(canonical)) {
+        for (at, limit) in BySelector::covering(self.limits, canonical) {
             let (replica_of, shards) = (&self.replica_of, self.shards);
             let remaining = self.remaining.entry((at, shard)).or_insert_with(|| {
                 let now_ms = clock::now_ms();

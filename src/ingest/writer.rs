@@ -24,6 +24,7 @@ use crate::ingest::budget::{ByteBudget, Reservation, WriteMemory};
 use crate::ingest::committer::{Commit, Committer};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::origin::{Origins, Protocol};
+use crate::ingest::raw_body::{Parser, RawBody};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::Router;
 use crate::ingest::series_limit::SeriesLimits;
@@ -43,18 +44,8 @@ const POOLED_BYTES_MAX: usize = 64 << 20;
 const POOLED_MAX: usize = 64;
 /// Queue length per slot. One client may use three quarters of the queue.
 const WAITING_FACTOR: usize = 14;
-/// A request that holds more memory is encoded on a blocking thread: it would take milliseconds.
-const ENCODED_INLINE_BYTES_MAX: usize = 2 << 20;
-/// Requests up to this size, uncompressed, do not wait for larger ones, which may hold a parser for many seconds.
-const MEDIUM_BYTES_MAX: usize = 4 << 20;
-/// Up to this size, uncompressed, a medium request of linear cost is parsed inline. Prometheus' full requests have about half of it.
-const LINEAR_BYTES_MAX: usize = 1 << 20;
-/// After such a request has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
+/// After a [`Parser::Linear`] job has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
 const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
-/// [`MEDIUM_BYTES_MAX`] for a compressed body that declares no size. The limit on the compression ratio keeps it below 13 MiB uncompressed.
-const MEDIUM_COMPRESSED_BYTES_MAX: usize = 64 << 10;
-/// A compressed body of up to this size that declares no size does not wait for medium requests either.
-const SMALL_COMPRESSED_BYTES_MAX: usize = 4 << 10;
 /// A job that decompresses part of a stream ends after this many steps, however little they yield.
 const STREAM_JOB_STEPS_MAX: usize = 64;
 /// It also ends once it has made this many bytes.
@@ -76,59 +67,6 @@ pub struct WriteRules {
     pub may_be_ha_pair: bool,
     /// Whether the work is proportional to the body's size. It is not if one label of the request can be given to many series.
     pub has_linear_cost: bool,
-}
-
-/// The input of a write.
-#[derive(Default)]
-pub struct RawBody {
-    pub bytes: Bytes,
-    /// The `Content-Encoding` of a body that the writer has to decompress and to check against `ingest.decompressed_bytes`.
-    pub encoding: Option<String>,
-    /// The uncompressed size, if the body declares it.
-    pub claimed_bytes: Option<usize>,
-    /// The memory already reserved for the request. The writer grows this reservation, because only a single one may exceed a share.
-    pub reservation: Option<Reservation>,
-}
-
-/// Where a job runs: on the current thread, or on a blocking thread among the jobs of its size.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Parser {
-    Inline,
-    Small,
-    /// Waits for a permit, but then runs on the current thread unless that is paused.
-    Linear,
-    Medium,
-    Large,
-}
-
-impl RawBody {
-    /// For samples that are already decoded and take about `bytes` of memory. There is no body.
-    pub fn staged(bytes: usize) -> RawBody {
-        RawBody { claimed_bytes: Some(bytes), ..RawBody::default() }
-    }
-
-    /// Whether it queues with the small requests. Only one that declares its size may be parsed inline.
-    fn size_class(&self) -> SizeClass {
-        let is_tiny = self.claimed_bytes.is_none() && self.encoding.is_some() && self.bytes.len() <= SMALL_COMPRESSED_BYTES_MAX;
-        if is_tiny { SizeClass::Small } else { SizeClass::of(self.claimed_bytes) }
-    }
-
-    fn parser(&self, has_linear_cost: bool, is_paused: bool) -> Parser {
-        match self.size_class() {
-            SizeClass::Small if self.claimed_bytes.is_some() && !is_paused => Parser::Inline,
-            SizeClass::Small => Parser::Small,
-            SizeClass::Large if has_linear_cost && self.claimed_bytes.is_some_and(|bytes| bytes <= LINEAR_BYTES_MAX) => Parser::Linear,
-            SizeClass::Large if self.is_at_most_medium() => Parser::Medium,
-            SizeClass::Large => Parser::Large,
-        }
-    }
-
-    fn is_at_most_medium(&self) -> bool {
-        match self.claimed_bytes {
-            Some(bytes) => bytes <= MEDIUM_BYTES_MAX,
-            None => self.encoding.is_some() && self.bytes.len() <= MEDIUM_COMPRESSED_BYTES_MAX,
-        }
-    }
 }
 
 /// The result of `job`, and the CPU time that it took.
@@ -330,9 +268,9 @@ impl Writer {
             return Err(WriteFailure::Unavailable(problem.to_owned()));
         }
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
-        let (writer, is_large) = (Arc::clone(self), memory.bytes() > ENCODED_INLINE_BYTES_MAX);
+        let (writer, parser) = (Arc::clone(self), parser.for_encoding(memory.bytes(), self.router.checks_selector_limits(&routed)));
         let encode = move || (writer.router.encode(&mut routed, conflicts, &memory), routed, memory);
-        let (batches, mut routed, memory) = if is_large { self.run(parser.max(Parser::Medium), client, encode).await? } else { encode() };
+        let (batches, mut routed, memory) = self.run(parser, client, encode).await?;
 
         // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
         let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
@@ -476,49 +414,5 @@ impl Writer {
             }
         }));
         outcomes.await.into_iter().collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_job_decompresses_a_bounded_part_of_a_stream() {
-        let gzip = |plain: &[u8]| {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-            std::io::Write::write_all(&mut encoder, plain).expect("memory");
-            encoder.finish().expect("memory")
-        };
-        for packed in [gzip(b"a").repeat(5000), gzip(&vec![b'a'; 4 << 20])] {
-            let (mut decompressor, mut plain) = (StreamDecompressor::new(compression::Encoding::Gzip).expect("gzip"), Vec::new());
-            let taken = decompress_prefix(&mut decompressor, &packed, &mut plain).expect("sound");
-            assert!(taken > 0 && taken < packed.len() && plain.len() < 2 << 20, "{taken} bytes became {}", plain.len());
-        }
-    }
-
-    #[test]
-    fn only_what_cannot_be_large_gets_a_medium_parser() {
-        assert!(RawBody::staged(100 << 10).is_at_most_medium() && !RawBody::staged(120 << 20).is_at_most_medium());
-        let gzip = |bytes: usize| RawBody { bytes: vec![0u8; bytes].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
-        assert!(gzip(20 << 10).is_at_most_medium() && !gzip(600 << 10).is_at_most_medium());
-        assert_eq!((gzip(300).size_class(), gzip(20 << 10).size_class()), (SizeClass::Small, SizeClass::Large));
-        assert!(!RawBody::default().is_at_most_medium(), "its size does not bound its work");
-    }
-
-    #[test]
-    fn only_a_small_body_that_declares_its_size_is_parsed_inline() {
-        let tiny = RawBody { bytes: vec![0u8; 300].into(), encoding: Some("gzip".to_owned()), ..RawBody::default() };
-        let bodies = [RawBody::staged(300), tiny, RawBody::staged(100 << 10), RawBody::staged(120 << 20)];
-        let parsers = bodies.map(|body| body.parser(false, false));
-        assert_eq!(parsers, [Parser::Inline, Parser::Small, Parser::Medium, Parser::Large]);
-    }
-
-    #[test]
-    fn linear_cost_counts_only_with_a_declared_size_that_bounds_it() {
-        let zstd = RawBody { bytes: vec![0u8; 20 << 10].into(), encoding: Some("zstd".to_owned()), ..RawBody::default() };
-        let bodies = [RawBody::staged(300), RawBody::staged(LINEAR_BYTES_MAX), RawBody::staged(LINEAR_BYTES_MAX + 1), zstd];
-        let parsers = bodies.map(|body| body.parser(true, false));
-        assert_eq!(parsers, [Parser::Inline, Parser::Linear, Parser::Medium, Parser::Medium]);
     }
 }

@@ -22,9 +22,10 @@ use crate::coordination::store::{self, StoreError};
 use crate::fairness::{Client, FairSemaphore, Permit};
 use crate::ingest::budget::Reservation;
 use crate::ingest::origin::{Origin, Origins};
+use crate::ingest::raw_body::RawBody;
 use crate::ingest::size_class::SizeClass;
 use crate::ingest::write_report::WriteReport;
-use crate::ingest::writer::{RawBody, WriteRules, Writer};
+use crate::ingest::writer::{WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
 use crate::system::inline_pause::InlinePause;
 

@@ -19,9 +19,10 @@ use storage::batch::ConflictPolicy;
 use crate::coordination::batcher::Batcher;
 use crate::fairness::Client;
 use crate::ingest::origin::{Origin, Origins, Protocol};
+use crate::ingest::raw_body::RawBody;
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteFailure;
-use crate::ingest::writer::{RawBody, WriteRules, Writer};
+use crate::ingest::writer::{WriteRules, Writer};
 
 /// Evaluating an iteration again gives the same samples, or better ones because more data has arrived.
 const RULES: WriteRules =

@@ -28,9 +28,9 @@ use crate::http::write::extra_labels::extra_labels;
 use crate::http::write::log_entries;
 use crate::http::write::request::{LAST_WINS, content_encoding};
 use crate::ingest::origin::Origin;
+use crate::ingest::raw_body::RawBody;
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::WriteReport;
-use crate::ingest::writer::RawBody;
 
 const JSON_HINT: &str = "send lines of {\"metric\":{\"__name__\":\"up\"},\"values\":[1],\"timestamps\":[1700000000000]}";
 const CSV_HINT: &str = "send rows, and say what their columns hold: ?format=1:label:host,2:metric:load,3:time:unix_s";

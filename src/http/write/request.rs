@@ -12,8 +12,9 @@ use crate::http::failure::Failure;
 use crate::http::params::Params;
 use crate::http::transport::body::Upload;
 use crate::http::write::extra_labels::extra_labels;
+use crate::ingest::raw_body::RawBody;
 use crate::ingest::write_report::WriteReport;
-use crate::ingest::writer::{RawBody, WriteRules};
+use crate::ingest::writer::WriteRules;
 
 /// The last write of a sample wins.
 pub const LAST_WINS: WriteRules = WriteRules { conflicts: ConflictPolicy::LastWriteWins, ..FIRST_WINS };

@@ -351,7 +351,7 @@ impl Routed {
             if self.columns.labels(&self.body, series, &mut pairs).is_err() || labels::canonicalize(&mut pairs, &mut canonical).is_err() {
                 continue;
             }
-            let Some(oldest_ms) = rules.iter().filter(|rule| rule.covers(&canonical)).map(oldest_ms).max() else { continue };
+            let Some(oldest_ms) = BySelector::covering(rules, &canonical).map(|(_, rule)| oldest_ms(rule)).max() else { continue };
             // Samples beyond the global retention are rejected separately.
             if self.refuse_times(RefusalCause::Expired, series, |t| t < oldest_ms && bounds.contain(t), EXPIRED) {
                 self.kept_shorter.push((series as u32, oldest_ms));

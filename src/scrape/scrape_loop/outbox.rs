@@ -20,10 +20,11 @@ use super::staging::{Staged, WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
 use crate::fairness::{Client, FairBudget, FairSemaphore, Lease};
 use crate::ingest::origin::{Origin, Origins, Protocol};
+use crate::ingest::raw_body::RawBody;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::refusals::RefusalCause;
 use crate::ingest::write_report::{WriteFailure, WriteReport};
-use crate::ingest::writer::{RawBody, WriteRules, Writer};
+use crate::ingest::writer::{WriteRules, Writer};
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::mutex::Mutex;
 
