@@ -22,7 +22,7 @@ const CLIENTS_MAX: usize = 256;
 const SECRET_BYTES_MIN: usize = 6;
 /// The same for one segment of a path or query.
 const TOKEN_BYTES_MIN: usize = 16;
-const SECRETS_MAX: usize = 16;
+const SECRETS_MAX: usize = 64;
 /// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -52,11 +52,12 @@ impl ReceiverClients {
         let exchange = async {
             let client = self.client(files.http_config(http)?);
             let (credentials, outgoing) = (client.credentials().await?, for_client(request)?);
-            let secrets = secrets(&request.url, credentials.values().chain(outgoing.headers.values()));
+            let secrets =
+                secrets(&request.url, credentials.values().chain(outgoing.headers.values())).filter(|_| !request.is_url_templated);
             if !may_send() {
                 return Ok(None);
             }
-            read(client.send(outgoing).await?, &secrets).await.map(Some)
+            read(client.send(outgoing).await?, secrets).await.map(Some)
         };
         match tokio::time::timeout(timeout, exchange).await {
             Ok(Ok(answer)) => answer.map(ReceiverResponse::Http),
@@ -91,27 +92,26 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-/// The parts of a request to redact from an error response, which is shown in the history. Longest first.
-fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Vec<String> {
+/// The parts of a request to redact from an error response, which is shown in the history. Longest first. `None` if they are too many.
+fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<String>> {
     let target = url.splitn(4, '/').nth(3).unwrap_or_default();
     let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
     let values = headers.filter(|value| value.is_sensitive()).filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
     let all = target.split('?').chain(tokens).chain(values);
     let mut secrets: Vec<String> = all.filter(|secret| secret.len() >= SECRET_BYTES_MIN).map(str::to_owned).collect();
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-    secrets.truncate(SECRETS_MAX);
-    secrets
+    (secrets.len() <= SECRETS_MAX).then_some(secrets)
 }
 
-async fn read(mut response: Response, secrets: &[String]) -> Result<HttpResponse, String> {
+async fn read(mut response: Response, secrets: Option<Vec<String>>) -> Result<HttpResponse, String> {
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
-    // The body of a failure is quoted in its error, so it is not read after a redirect.
-    let bytes_max = if is_redirected(&response) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
+    // The body of a failure is quoted in its error, so it is not read after a redirect, or if its secrets are unknown.
+    let bytes_max = if (is_redirected(&response) || secrets.is_none()) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
     let mut body = read_beginning(&mut response, bytes_max).await?;
     if !status.is_success() {
         let text = String::from_utf8_lossy(&body).into_owned();
-        body = secrets.iter().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
+        body = secrets.iter().flatten().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
     }
     Ok(HttpResponse { status: status.as_u16(), headers, body })
 }
@@ -207,5 +207,15 @@ mod tests {
         let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
+    }
+
+    #[tokio::test]
+    async fn an_error_page_is_not_shown_if_alerts_could_keep_its_secrets_from_being_found() {
+        for (path, is_url_templated) in [("label".to_owned(), true), ("a-segment-that-is-long/".repeat(SECRETS_MAX), false)] {
+            let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 19\r\n\r\nCannot POST /secret").await;
+            let request = Request { is_url_templated, ..Request::new("POST", format!("http://{address}/secret/{path}")) };
+            let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+            assert_eq!((answer.status, answer.shown()), (404, String::new()));
+        }
     }
 }

@@ -49,6 +49,8 @@ impl Step {
 pub struct Request {
     pub method: &'static str,
     pub url: String,
+    /// Whether alerts have a part in the URL. Then its secrets cannot be recognised in a response.
+    pub is_url_templated: bool,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
     /// The configured timeout of this request, if any.
@@ -66,7 +68,7 @@ impl std::fmt::Debug for Request {
 impl Request {
     pub fn new(method: &'static str, url: impl Into<String>) -> Self {
         let headers = vec![("User-Agent".to_owned(), USER_AGENT.to_owned())];
-        Request { method, url: url.into(), headers, body: Vec::new(), timeout_ms: None, reusable_ms: 0 }
+        Request { method, url: url.into(), is_url_templated: false, headers, body: Vec::new(), timeout_ms: None, reusable_ms: 0 }
     }
 
     /// A request with a JSON body.

@@ -19,7 +19,8 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[ReceiverResponse]) -> R
     if let Some(answer) = answers.first() {
         return answer.success(&[]).map(|_| done());
     }
-    let url = texts.text(&texts.secret(&webhook.url.0, &webhook.url_file)?)?;
+    let template = texts.secret(&webhook.url.0, &webhook.url_file)?;
+    let (url, is_url_templated) = (texts.text(&template)?, template.contains("{{"));
     if url.is_empty() {
         return Err(refused("webhook URL is empty after templating"));
     }
@@ -28,7 +29,7 @@ pub fn step(webhook: &Webhook, texts: &Texts, answers: &[ReceiverResponse]) -> R
         Some(payload) => Request::json("POST", url.as_str(), &texts.of(&visible(texts.notification, webhook.max_alerts)).value(payload)?),
         None => post(url.as_str(), message(texts, "4", webhook.max_alerts, usize::MAX)),
     };
-    Ok(Step::Request(request.with_timeout(webhook.timeout.0)))
+    Ok(Step::Request(Request { is_url_templated, ..request }.with_timeout(webhook.timeout.0)))
 }
 
 pub fn step_incidentio(incidentio: &IncidentIo, texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
