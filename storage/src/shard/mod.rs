@@ -418,19 +418,7 @@ impl Shard {
             (state, pending, frozen)
         };
         frozen.map_or(Ok(()), Frozen::seal)?;
-        state.record_damage(state.clean_rolled_days(should_continue))?;
-        let mut done = Vec::new();
-        for (day, order) in pending {
-            if bytes_max().map_or(Ok(true), |bytes_max| state.record_damage(state.fits(day, order, bytes_max, should_continue)))? {
-                state.record_damage(state.roll_up(day, order, should_continue))?;
-                // The next day may need the disk space that this one frees.
-                state.remove_retired()?;
-                done.push(day);
-            }
-        }
-        state.remove_retired()?;
-        state.forget_tombstones();
-        Ok(done)
+        state.roll_up_pending(pending, bytes_max, should_continue)
     }
 
     /// Whether applying this batch now would have to roll up a day first. It may block while an entry is applied.

@@ -96,6 +96,28 @@ impl ShardState {
         order.finest.map(|finest| if has_five_minutes { Resolution::FiveMinutes } else { finest })
     }
 
+    /// Rolls up those days that fit, and returns them. The image must hold the entries that ordered them.
+    pub fn roll_up_pending(
+        &self,
+        pending: BTreeMap<i64, RollUpOrder>,
+        bytes_max: &dyn Fn() -> Option<u64>,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<Vec<i64>> {
+        self.record_damage(self.clean_rolled_days(should_continue))?;
+        let mut done = Vec::new();
+        for (day, order) in pending {
+            if bytes_max().map_or(Ok(true), |bytes_max| self.record_damage(self.fits(day, order, bytes_max, should_continue)))? {
+                self.record_damage(self.roll_up(day, order, should_continue))?;
+                // The next day may need the disk space that this one frees.
+                self.remove_retired()?;
+                done.push(day);
+            }
+        }
+        self.remove_retired()?;
+        self.forget_tombstones();
+        Ok(done)
+    }
+
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
     pub fn roll_up(&self, day: i64, order: RollUpOrder, should_continue: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
