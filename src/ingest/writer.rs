@@ -416,3 +416,22 @@ impl Writer {
         outcomes.await.into_iter().collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_decompresses_a_bounded_part_of_a_stream() {
+        let gzip = |plain: &[u8]| {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            std::io::Write::write_all(&mut encoder, plain).expect("memory");
+            encoder.finish().expect("memory")
+        };
+        for packed in [gzip(b"a").repeat(5000), gzip(&vec![b'a'; 4 << 20])] {
+            let (mut decompressor, mut plain) = (StreamDecompressor::new(compression::Encoding::Gzip).expect("gzip"), Vec::new());
+            let taken = decompress_prefix(&mut decompressor, &packed, &mut plain).expect("sound");
+            assert!(taken > 0 && taken < packed.len() && plain.len() < 2 << 20, "{taken} bytes became {}", plain.len());
+        }
+    }
+}

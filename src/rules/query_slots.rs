@@ -156,10 +156,11 @@ mod tests {
         all
     }
 
+    /// It waits at most for one turn of each other group: a query, or several that take 50 ms together.
     #[tokio::test(start_paused = true)]
     async fn groups_that_overload_the_slots_delay_a_light_one_briefly() {
         for (groups, queries, ms, at_first_s, later_s) in
-            [(20, 100, 100, 3, 1), (70, 3, 300, 12, 1), (70, 30, 40, 3, 3), (300, 1, 300, 90, 3)]
+            [(20, 100, 100, 3, 1), (70, 3, 300, 12, 1), (70, 30, 40, 6, 6), (300, 1, 300, 90, 3)]
         {
             let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
             let heavy = (0..groups).map(|at| iterations(slots, permits, MINUTE / 4 * at / groups, queries, Duration::from_millis(ms)));
