@@ -1,12 +1,14 @@
-//! A semaphore that shares time among flows of work, by self-clocked fair queueing (Golestani, 1994).
+//! A semaphore that shares time among flows of work, by fair queueing (Demers, Keshav and Shenker, 1989).
 //!
-//! Each flow has a *tag*, a virtual time, and the waiter with the lowest tag is served first. A new flow begins at the tag that was served
-//! last, and its tag grows by the time that it uses. So light flows overtake heavy ones, and none starves.
+//! The *virtual time* passes as the share of one flow does: the more flows wait, the slower. Each flow has a *tag*, which begins at the
+//! virtual time and grows by the time that the flow uses. The lowest tag is served first. So light flows overtake heavy ones, and none
+//! starves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::system::mutex::Mutex;
 
@@ -28,11 +30,22 @@ pub struct VirtualTimeQueue {
 #[derive(Default)]
 struct State {
     now: Duration,
+    advanced_at: Option<Instant>,
     flows: u64,
     held: usize,
     held_cheap: usize,
     /// With whether the work is cheap.
     waiting: BTreeMap<Tag, (bool, oneshot::Sender<()>)>,
+}
+
+impl State {
+    /// The virtual time does not pass a waiter, or new flows would queue behind the whole backlog.
+    fn advance(&mut self) {
+        let real = Instant::now();
+        let share = (real - self.advanced_at.replace(real).unwrap_or(real)) / (self.waiting.len() as u32 + 1);
+        let first = self.waiting.keys().next().map_or(Duration::MAX, |tag| tag.0);
+        self.now = self.now.max(first.min(self.now + share));
+    }
 }
 
 /// A sequence of work in one queue, one piece at a time.
@@ -68,6 +81,7 @@ impl VirtualTimeQueue {
         let (waiter, granted) = oneshot::channel();
         let permit = {
             let state = &mut *self.state.lock();
+            state.advance();
             state.flows += u64::from(flow.tag.is_none());
             let tag = flow.tag.get_or_insert((state.now + START_COST, state.flows));
             if flow.used >= QUANTUM {
@@ -86,9 +100,7 @@ impl VirtualTimeQueue {
         while state.held < self.permits || state.held_cheap < self.reserved {
             let is_free = state.held < self.permits;
             let next = state.waiting.extract_if(.., |_, (is_cheap, _)| is_free || *is_cheap).next();
-            let Some(((time, _), (is_cheap, waiter))) = next else { return };
-            // A reserved permit is granted out of turn.
-            state.now = if is_free { state.now.max(time) } else { state.now };
+            let Some((_, (is_cheap, waiter))) = next else { return };
             state.held += 1;
             state.held_cheap += usize::from(is_cheap);
             // A waiter that has just left gives the permit back when it is dropped.
@@ -100,6 +112,7 @@ impl VirtualTimeQueue {
 impl Drop for FlowPermit<'_> {
     fn drop(&mut self) {
         let state = &mut *self.queue.state.lock();
+        state.advance();
         if state.waiting.remove(&self.tag).is_none() {
             state.held -= 1;
             state.held_cheap -= usize::from(self.is_cheap);
@@ -111,7 +124,7 @@ impl Drop for FlowPermit<'_> {
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use tokio::time::{Instant, sleep, timeout};
+    use tokio::time::{sleep, timeout};
 
     use super::*;
 
