@@ -195,7 +195,8 @@ ingest:
   # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more. A series that
   # has expired or was deleted still counts 20 bytes.
   series_bytes_max: 0
-  # Maximum number of series with samples today that match a selector, one selector per line. Example:
+  # Maximum number of series with samples today that match a selector. Series that were created today with older samples count too,
+  # so raise it for a backfill or a restore. One selector per line. Example:
   # - '{team="search"} 200000'
   series_max_by_selector: ""
   # Deduplication for an HA pair of Prometheus servers that write here: set it to their shortest scrape interval. Each series' own interval
