@@ -451,13 +451,13 @@ fn chunks_of_histograms_are_spilled_by_a_seal_and_their_reader_can_be_canceled()
     assert!(matches!(without_samples, Err(tern_storage::StorageError::Canceled)));
 }
 
-/// Series 0 gets 100 histograms of 512 KiB each.
+/// Series 1 gets 100 histograms of 512 KiB each.
 fn write_wide_histograms(world: &mut World, first_ms: i64) {
-    world.write([(0, first_ms, 1.0)].into_iter());
+    world.write([(1, first_ms, 1.0)].into_iter());
     let counts = Counts::Integer { count: 0, zero_count: 0, positive: vec![0; 1 << 16], negative: Vec::new() };
     let wide = Histogram { sum: 0.0, counts, positive_spans: vec![Span { offset: 0, length: 1 << 16 }], ..Histogram::stale() }.encoded();
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-    (1..=100).for_each(|at| builder.push_histogram(0, first_ms + at, &wide));
+    (1..=100).for_each(|at| builder.push_histogram(1, first_ms + at, &wide));
     world.apply(builder);
 }
 
@@ -469,7 +469,7 @@ fn the_newest_samples_of_a_series_that_is_too_large_can_be_read() {
         world.delete(last_ms + 1, i64::MAX);
         let mut times = Vec::new();
         let mut read =
-            |count| world.shard.reader().at_most(4 << 20).only_newest(count).read(0, first_ms, i64::MAX, &mut times, &mut Vec::new());
+            |count| world.shard.reader().at_most(4 << 20).only_newest(count).read(1, first_ms, i64::MAX, &mut times, &mut Vec::new());
         assert!(read(None).is_err() && read(Some(2)).is_ok(), "{place}");
         assert!(times.ends_with(&[last_ms - 1, last_ms]), "{place}: {times:?}");
         world.seal();
@@ -481,7 +481,7 @@ fn a_digest_can_be_canceled_within_one_series() {
     let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
     write_wide_histograms(&mut world, first_ms);
     let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-    builder.set_command(&batch::Command::Digest { series: 0..1 });
+    builder.set_command(&batch::Command::Digest { series: 1..2 });
     world.apply(builder);
     let digest = world.shard.digest(world.entries, first_ms + DAY_MS, Some(Arc::new(|| true)));
     assert!(matches!(digest, Err(tern_storage::StorageError::Canceled)), "{digest:?}");
@@ -494,11 +494,11 @@ fn compaction_frees_deleted_histograms_table_by_table() {
     const SAMPLES: i64 = 20_000;
     const SEALS: i64 = 100;
     let (mut world, first_ms) = (World::new(), FIRST_DAY * DAY_MS);
-    world.write([(0, first_ms, 1.0)].into_iter());
+    world.write([(1, first_ms, 1.0)].into_iter());
     for seal in 0..SEALS {
         let (mut builder, encoded) =
             (BatchBuilder::new(ConflictPolicy::LastWriteWins), Histogram { sum: seal as f64, ..Histogram::stale() }.encoded());
-        (seal..SAMPLES).for_each(|at| builder.push_histogram(0, first_ms + at, &encoded));
+        (seal..SAMPLES).for_each(|at| builder.push_histogram(1, first_ms + at, &encoded));
         world.apply(builder);
         world.seal();
         world.delete(first_ms + seal + 1, i64::MAX);
@@ -508,6 +508,6 @@ fn compaction_frees_deleted_histograms_table_by_table() {
     let peak = peak_of(|| assert_eq!(world.shard.compact(bucket).unwrap(), SEALS as u64));
     assert!(peak < 16 << 20, "{peak} bytes");
     let mut reader = world.shard.reader();
-    reader.read(0, first_ms, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
+    reader.read(1, first_ms, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
     assert!(reader.histograms().iter().map(|(_, histogram)| histogram.sum as i64).eq(0..SEALS));
 }
