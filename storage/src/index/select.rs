@@ -7,6 +7,7 @@
 //! Patterns come last, in their order, and only a value of a remaining series can make a query miss its deadline at once. Otherwise its
 //! error would tell a tenant about the values of other tenants.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, Deref, RangeInclusive};
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ use crate::series_set::{Posting, SeriesSet};
 
 /// Reading the labels of a series costs as much as intersecting this many postings with a few series, because of cache misses.
 const PAIRS_PER_LOOK: usize = 4;
+/// If a label has this many values for each remaining series, a pattern is tried only on theirs, and its result is not cached.
+const VALUES_PER_SERIES_MAX: usize = 64;
 /// Label values, or series, that are looked at between two checks of a deadline: a few milliseconds at most.
 const VALUES_AT_ONCE: usize = 128;
 /// If a selector has dozens of patterns, only this many run in order; a proxy's come first. The rest are grouped by label name.
@@ -128,13 +131,21 @@ impl Index {
         // Neighbours often have the same value.
         let mut before = None;
         let series = until_overdue(labeled.to_vec().into_iter(), matcher).filter(|&series| {
-            let mut pairs = self.pair_list(series).unwrap_or_default().iter();
-            pairs.find(|&&pair| self.pairs.pair(pair).name == name).is_some_and(|&pair| match before {
+            self.pair_of(series, name).is_some_and(|pair| match before {
                 Some((same, accepted)) if same == pair => accepted,
                 _ => before.insert((pair, accepts(pair))).1,
             })
         });
         SeriesSet::of(&series.collect::<Vec<_>>())
+    }
+
+    fn pair_of(&self, series: SeriesId, name: NameId) -> Option<PairId> {
+        self.pair_list(series)?.iter().copied().find(|&pair| self.pairs.pair(pair).name == name)
+    }
+
+    /// See [`VALUES_PER_SERIES_MAX`]. Otherwise one tenant's values would slow down the patterns of all.
+    fn has_far_more_values(&self, name: NameId, series: &SeriesSet) -> bool {
+        self.pairs.name(name).pairs.len() > series.len() * VALUES_PER_SERIES_MAX
     }
 
     /// As `active_of`, sorted as sealed chunks are: by metric, then by series number. Drops `index` before it sorts.
@@ -185,6 +196,10 @@ impl Index {
                     }
                 }
             }
+            Shape::Opaque if self.has_far_more_values(name, labeled) => {
+                let own = BTreeSet::from_iter(until_overdue(labeled.to_vec().into_iter(), matcher).filter_map(|id| self.pair_of(id, name)));
+                pairs.extend(until_overdue(own.into_iter(), matcher).filter(|pair| matcher.accepts(&self.pairs.pair(*pair).value)));
+            }
             Shape::Everything | Shape::NonEmpty | Shape::Opaque => {
                 return Some(self.regexes.accepted(matcher, name, &self.pairs)).filter(|pairs| pairs.len() <= most);
             }
@@ -211,6 +226,19 @@ pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: i
 
 /// The values of a label that any of `series` has, until the deadline of `matcher`.
 fn values_in_steps<I: Deref<Target = Index>>(series: &SeriesSet, name: &str, matcher: &Matcher, lock: impl Fn() -> I) -> Vec<Arc<str>> {
+    let are_few = |index: I| index.pairs.name_id(name).is_some_and(|name| index.has_far_more_values(name, series));
+    if are_few(lock()) {
+        let mut values = BTreeSet::new();
+        for some in series.to_vec().chunks(VALUES_AT_ONCE).take_while(|_| !matcher.is_overdue()) {
+            matcher.checkpoint();
+            let index = lock();
+            let pairs = some.iter().filter_map(|id| index.pair_of(*id, index.pairs.name_id(name)?));
+            let found = Vec::from_iter(pairs.map(|pair| Arc::clone(&index.pairs.pair(pair).value)));
+            drop(index);
+            values.extend(found);
+        }
+        return Vec::from_iter(values);
+    }
     let (mut cursor, mut values) = (ValueCursor::new(name), Vec::new());
     while !cursor.has_ended && !matcher.is_overdue() {
         matcher.checkpoint();

@@ -425,3 +425,19 @@ fn the_index_may_be_rebuilt_between_two_steps() {
         assert_eq!(counts, Vec::from_iter(pods(10..2400).into_iter().map(|pod| (Arc::from(pod), 2))));
     }
 }
+
+#[test]
+fn a_pattern_over_few_series_does_not_visit_the_values_of_all() {
+    let labels =
+        |at: u32| LabelSet::from([("team".into(), if at < 4 { "b" } else { "a" }.into()), ("pod".into(), format!("{at}-{}-x", at % 2))]);
+    let index = index_of(&Vec::from_iter((0..10_000).map(labels)));
+    for (op, expected) in [(MatchOp::Regex, [1, 3]), (MatchOp::NotRegex, [0, 2])] {
+        let (matchers, locks) = ([Matcher::equal("team", "b"), Matcher::new(op, "pod", ".*-1-.*").unwrap()], Cell::new(0));
+        let lock = || {
+            locks.set(locks.get() + 1);
+            &index
+        };
+        assert_eq!([index.matching(&matchers).to_vec(), matching_in_steps(&matchers, lock).to_vec()], [expected; 2]);
+        assert!(locks.get() < 10, "{} steps", locks.get());
+    }
+}
