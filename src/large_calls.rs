@@ -1,14 +1,14 @@
 //! Accounts for the memory of large messages from other nodes, and decodes them on blocking threads. Otherwise tonic would decode them on
-//! the threads that carry heartbeats. Large answers are accounted for too; see [`large_answer`].
+//! the threads that carry heartbeats. The same holds for large answers; see [`large_answer`].
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt, StreamBody};
+use futures::{FutureExt, StreamExt, TryFutureExt};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::{Request, Response};
 use tokio::sync::Semaphore;
 use tonic::Status;
@@ -22,6 +22,7 @@ use crate::system::blocking::run_in_slot;
 /// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
 const SMALL_BYTES: usize = 256 << 10;
 static DECODERS: Semaphore = Semaphore::const_new(4);
+static ENCODERS: Semaphore = Semaphore::const_new(4);
 /// Enough for two answers of the largest size, or many smaller ones.
 static ANSWER_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| FairBudget::new(768 << 20, "the memory for answers to other nodes"));
 
@@ -54,11 +55,17 @@ impl AsRef<[u8]> for CountedBytes {
     }
 }
 
-/// Moves the lease of a [`large_answer`] to its body and its bytes, which outlive the head.
-fn count_until_sent(mut response: Response<Body>) -> Response<Body> {
-    let Some(memory) = response.extensions_mut().remove::<Arc<Lease>>() else { return response };
+/// Encodes a [`large_answer`] on a blocking thread, and moves its lease to its body and its bytes, which outlive the head.
+async fn encode_large(mut response: Response<Body>) -> Result<Response<Body>, Status> {
+    let Some(memory) = response.extensions_mut().remove::<Arc<Lease>>() else { return Ok(response) };
     let counted = move |bytes| Bytes::from_owner(CountedBytes { bytes, _memory: Arc::clone(&memory) });
-    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&counted))))
+    let encode = move |body: Body| {
+        let mut frames = StreamExt::fuse(BodyStream::new(body.map_frame(move |frame| frame.map_data(&counted))));
+        // The first poll encodes the message, and frees it.
+        let first = frames.next().now_or_never().flatten();
+        Body::new(StreamBody::new(futures::stream::iter(first).chain(frames)))
+    };
+    run_in_slot(&ENCODERS, move || response.map(encode)).await.map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Wraps a generated gRPC server. Each of its calls must send one message: a request is read to its end before the server sees it.
@@ -99,7 +106,7 @@ where
         let mut server = self.server.clone();
         let begin = Box::new(move |request: Request<Body>| -> Answer { Box::pin(server.call(request)) });
         let answer = receive(Arc::clone(&self.budget), request, begin);
-        Box::pin(answer.map(|answer| Ok::<_, Infallible>(answer.map_or_else(Status::into_http::<Body>, count_until_sent))))
+        Box::pin(answer.and_then(encode_large).map(|answer| Ok::<_, Infallible>(answer.unwrap_or_else(Status::into_http::<Body>))))
     }
 }
 
@@ -169,13 +176,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_answer_counts_until_its_bytes_are_sent() {
+    async fn a_large_answer_is_encoded_on_another_thread_and_counts_until_its_bytes_are_sent() {
         let budget = FairBudget::new(4 * SMALL_BYTES, "a test");
-        let answer = || answer_within(&budget, 2 * SMALL_BYTES, || Body::new(Full::new(Bytes::from_static(b"answer"))));
+        let here = std::thread::current().id();
+        let encode = move |frame: hyper::body::Frame<Bytes>| {
+            assert_ne!(std::thread::current().id(), here);
+            frame
+        };
+        let answer = || answer_within(&budget, 2 * SMALL_BYTES, || Body::new(Full::new(Bytes::from_static(b"answer")).map_frame(encode)));
         let (_, body, extensions) = answer().expect("it fits").into_parts();
         let mut response = Response::new(body);
         *response.extensions_mut() = extensions;
-        let mut body = count_until_sent(response).into_body();
+        let mut body = encode_large(response).await.expect("encoded").into_body();
         let unsent = body.frame().await;
         drop(body);
         assert_eq!(answer().err().map(|refusal| refusal.code()), Some(tonic::Code::Unavailable));
