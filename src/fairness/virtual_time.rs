@@ -1,10 +1,11 @@
 //! A semaphore that shares time among flows of work, by fair queueing (Demers, Keshav and Shenker, 1989).
 //!
 //! The *virtual time* passes as the share of one flow does: the more flows wait, the slower. Each flow has a *tag*, which begins at the
-//! virtual time and grows by the time that the flow uses. The lowest tag is served first. So light flows overtake heavy ones, and none
-//! starves.
+//! virtual time and grows by the time that the flow uses. The lowest tag is served first, so light flows overtake heavy ones.
+//! But every second permit goes to the oldest waiter, so that heavy work does not wait for many rounds and miss its deadline.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -14,10 +15,8 @@ use crate::system::mutex::Mutex;
 
 /// A flow keeps its tag until it has used this much, so that it queues only once for many tiny pieces of work.
 const QUANTUM: Duration = Duration::from_millis(50);
-/// What a new flow is charged. Without it, a stream of new flows would keep the virtual time from advancing.
-const START_COST: Duration = Duration::from_millis(10);
 
-/// The virtual time, and the number of the flow.
+/// The virtual time, and a number that makes it unique.
 type Tag = (Duration, u64);
 
 /// Bounds how much work runs at once.
@@ -31,11 +30,17 @@ pub struct VirtualTimeQueue {
 struct State {
     now: Duration,
     advanced_at: Option<Instant>,
-    flows: u64,
+    arrivals: u64,
+    is_oldest_next: bool,
     held: usize,
     held_cheap: usize,
-    /// With whether the work is cheap.
-    waiting: BTreeMap<Tag, (bool, oneshot::Sender<()>)>,
+    waiting: BTreeMap<Tag, Waiter>,
+}
+
+struct Waiter {
+    arrival: u64,
+    is_cheap: bool,
+    grant: oneshot::Sender<()>,
 }
 
 impl State {
@@ -52,14 +57,35 @@ impl State {
 #[derive(Default)]
 pub struct Flow {
     tag: Option<Tag>,
-    /// The time that is not in the tag yet.
+    usage: Arc<Mutex<Usage>>,
+}
+
+#[derive(Default)]
+struct Usage {
+    /// The virtual time of the last tag.
+    time: Duration,
+    /// What was used since then.
     used: Duration,
 }
 
 impl Flow {
     /// Counts time that the flow has used, or is expected to use.
-    pub fn charge(&mut self, time: Duration) {
-        self.used += time;
+    pub fn charge(&self, time: Duration) {
+        self.usage.lock().used += time;
+    }
+
+    /// A flow that queues anew, and shares its used time with this one.
+    pub fn resume(&self) -> Flow {
+        Flow { tag: None, usage: Arc::clone(&self.usage) }
+    }
+
+    fn tag(&mut self, now: Duration, arrival: u64) -> Tag {
+        let Usage { time, used } = &mut *self.usage.lock();
+        self.tag.take_if(|_| *used >= QUANTUM);
+        *self.tag.get_or_insert_with(|| {
+            *time = now.max(*time) + std::mem::take(used);
+            (*time, arrival)
+        })
     }
 }
 
@@ -78,18 +104,15 @@ impl VirtualTimeQueue {
 
     /// Waits for a permit. Dropping the future leaves the queue. The flow's previous permit must have been dropped.
     pub async fn acquire(&self, flow: &mut Flow, is_cheap: bool) -> FlowPermit<'_> {
-        let (waiter, granted) = oneshot::channel();
+        let (grant, granted) = oneshot::channel();
         let permit = {
             let state = &mut *self.state.lock();
             state.advance();
-            state.flows += u64::from(flow.tag.is_none());
-            let tag = flow.tag.get_or_insert((state.now + START_COST, state.flows));
-            if flow.used >= QUANTUM {
-                tag.0 = tag.0.max(state.now) + std::mem::take(&mut flow.used);
-            }
-            state.waiting.insert(*tag, (is_cheap, waiter));
+            state.arrivals += 1;
+            let tag = flow.tag(state.now, state.arrivals);
+            state.waiting.insert(tag, Waiter { arrival: state.arrivals, is_cheap, grant });
             self.grant(state);
-            FlowPermit { queue: self, tag: *tag, is_cheap }
+            FlowPermit { queue: self, tag, is_cheap }
         };
         // Cannot fail: the sender is dropped only by a grant, or by the permit.
         let _ = granted.await;
@@ -99,12 +122,14 @@ impl VirtualTimeQueue {
     fn grant(&self, state: &mut State) {
         while state.held < self.permits || state.held_cheap < self.reserved {
             let is_free = state.held < self.permits;
-            let next = state.waiting.extract_if(.., |_, (is_cheap, _)| is_free || *is_cheap).next();
-            let Some((_, (is_cheap, waiter))) = next else { return };
+            let mut ready = state.waiting.iter().filter(|(_, waiter)| is_free || waiter.is_cheap);
+            let next = if state.is_oldest_next { ready.min_by_key(|(_, waiter)| waiter.arrival) } else { ready.next() };
+            let Some(Waiter { is_cheap, grant, .. }) = next.map(|(tag, _)| *tag).and_then(|tag| state.waiting.remove(&tag)) else { return };
+            state.is_oldest_next = !state.is_oldest_next;
             state.held += 1;
             state.held_cheap += usize::from(is_cheap);
             // A waiter that has just left gives the permit back when it is dropped.
-            let _ = waiter.send(());
+            let _ = grant.send(());
         }
     }
 }
@@ -147,7 +172,7 @@ mod tests {
             start.elapsed()
         };
         let (_, took) = tokio::join!(biased; timeout(Duration::from_secs(60), join_all((0..4).map(cheap))), heavy);
-        assert!(took < Duration::from_secs(40), "{took:?}");
+        assert!(took < Duration::from_secs(4), "{took:?}");
         let state = queue.state.lock();
         assert_eq!((state.held, state.held_cheap, state.waiting.len()), (0, 0, 0));
     }

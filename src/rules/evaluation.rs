@@ -16,7 +16,7 @@ use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::query_slots::QuerySlots;
-use super::running_step::{GroupPermits, RunningGroup, RunningStep, copied_bytes, histogram_size};
+use super::running_step::{GroupFlows, GroupPermits, RunningGroup, RunningStep, copied_bytes, histogram_size};
 use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::unwritten::{Unwritten, has_in_templates};
@@ -113,9 +113,11 @@ impl Evaluator {
         (state, memory): (&mut GroupState, &mut GroupMemory),
         (eval_ms, rules, since): (i64, Rules, &mut Instant),
         metrics: &GroupMetrics,
+        flows: &GroupFlows,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written, mut running) = (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits));
+        let (mut unwritten, mut written, mut running) =
+            (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits, flows));
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
@@ -183,8 +185,7 @@ impl Evaluator {
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (mut step, allowance) =
-            self.step((group, index), before, result, (eval_ms, is_settling, running.began), memory.allow(timeout)).await;
+        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, running), memory.allow(timeout)).await;
         if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
             memory.keep(index, allowance);
         }
@@ -246,7 +247,7 @@ impl Evaluator {
         (group, index): (&Arc<RuleGroup>, usize),
         state: RuleState,
         result: Result<Value, String>,
-        (eval_ms, is_settling, began): (i64, bool, Instant),
+        (eval_ms, is_settling, running): (i64, bool, &RunningGroup<'_>),
         allowance: EvaluationBudget,
     ) -> (Step, Option<EvaluationBudget>) {
         // Cannot fail: as above.
@@ -264,7 +265,7 @@ impl Evaluator {
             );
             return (step, Some(allowance));
         }
-        let kept = state.clone();
+        let (kept, began, flows) = (state.clone(), running.began, running.flows.resume());
         let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
         let canceled = CancellationToken::new();
         let _cancels_when_dropped = canceled.clone().drop_guard();
@@ -273,7 +274,7 @@ impl Evaluator {
             let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
             // The result of a recording rule becomes its series at once, and counts as those.
             let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
-            let queries = RefCell::new(RunningGroup::new(&evaluator.permits));
+            let queries = RefCell::new(RunningGroup::new(&evaluator.permits, &flows));
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),
@@ -308,7 +309,8 @@ impl Evaluator {
     /// unavailable.
     pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) -> bool {
         let Some(done_ms) = state.done_ms else { return true };
-        let (query_ms, since, mut running) = (done_ms - group.query_offset_ms, Instant::now(), RunningGroup::new(&self.permits));
+        let (query_ms, since, mut running) =
+            (done_ms - group.query_offset_ms, Instant::now(), RunningGroup::new(&self.permits, &GroupFlows::default()));
         let external_labels = self.external_labels();
         for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
             if !rule.has_forgotten_series(state, done_ms) {

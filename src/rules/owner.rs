@@ -26,6 +26,7 @@ use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
+use super::running_step::GroupFlows;
 use super::state::StoredState;
 use crate::alertmanager::CALL_TIME_MAX;
 use crate::clock;
@@ -70,6 +71,7 @@ struct Owner {
     wrote: Instant,
     /// [`Outcome::query_time`] of the last iteration.
     query_time: Duration,
+    flows: GroupFlows,
     last_eval: LastEvalTime,
 }
 
@@ -92,6 +94,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
         query_time: Duration::ZERO,
+        flows: GroupFlows::default(),
         last_eval,
     };
     if owner.take_over(committed).await.is_err() {
@@ -206,7 +209,7 @@ impl Owner {
         let mut since = due.max(self.wrote);
         let outcome = self
             .evaluator
-            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics)
+            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics, &self.flows)
             .await;
         (self.wrote, self.query_time) = (since, outcome.query_time);
         *self.last_eval.lock() = self.stored.state.done_ms;

@@ -3,12 +3,12 @@
 //! A query begins in a slot for quick queries. If it is still running after [`SLOW`], it moves to a slot for slow ones; if none is free,
 //! it is cancelled and starts again in one. A query that was slow the last time waits for such a slot at once.
 //!
-//! Groups share the time of the quick slots equally. A quarter more slots are reserved for queries that were [`CHEAP`] the last time.
+//! Groups share the time of both kinds of slots. A quarter more quick ones are reserved for queries that were [`CHEAP`] the last time.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use futures::FutureExt;
 use tokio::time::{Instant, timeout, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,7 +26,7 @@ const REMEMBERED_MAX: usize = 100_000;
 /// One per node.
 pub struct QuerySlots {
     quick: VirtualTimeQueue,
-    slow: Semaphore,
+    slow: VirtualTimeQueue,
     /// Hashes of the texts of the queries that were slow the last time.
     were_slow: Mutex<HashSet<u64>>,
     were_cheap: Mutex<HashSet<u64>>,
@@ -37,7 +37,7 @@ impl QuerySlots {
     pub fn new(concurrency: usize) -> QuerySlots {
         QuerySlots {
             quick: VirtualTimeQueue::new(concurrency, concurrency.div_ceil(4)),
-            slow: Semaphore::new(concurrency.max(SLOW_SLOTS_MIN)),
+            slow: VirtualTimeQueue::new(concurrency.max(SLOW_SLOTS_MIN), 0),
             were_slow: Mutex::default(),
             were_cheap: Mutex::default(),
         }
@@ -61,7 +61,10 @@ impl QuerySlots {
         let was_slow = self.were_slow.lock().contains(&hash);
         if !was_slow {
             let was_cheap = self.were_cheap.lock().contains(&hash);
-            let quick = timeout_at(deadline, group.slot(&self.quick, was_cheap)).await.ok()?;
+            let Ok(quick) = timeout_at(deadline, group.slot(&self.quick, was_cheap)).await else {
+                group.query_time += if was_cheap { CHEAP } else { SLOW };
+                return None;
+            };
             let (began, mut running) = (Instant::now(), Box::pin(query()));
             let output = timeout(SLOW, &mut running).await;
             group.charge(began.elapsed());
@@ -71,19 +74,21 @@ impl QuerySlots {
             }
             self.record(hash, Duration::MAX);
             drop(quick);
-            if let Ok(_slow) = self.slow.try_acquire() {
+            let free = self.slow.acquire(&mut group.flows.slow, false).now_or_never();
+            if let Some(_slow) = free {
                 group.give_way();
-                return Some(running.await);
+                return Some(group.run_slow(running).await.0);
             }
         }
         group.give_way();
-        let Ok(_slow) = timeout_at(deadline, self.slow.acquire()).await else {
+        let Ok(_slow) = timeout_at(deadline, self.slow.acquire(&mut group.flows.slow, false)).await else {
+            group.query_time += SLOW;
             // Perhaps it was slow only because the machine was busy.
             set_member(&self.were_slow, hash, !was_slow);
             return None;
         };
-        let (began, output) = (Instant::now(), Box::pin(query()).await);
-        self.record(hash, began.elapsed());
+        let (output, took) = group.run_slow(Box::pin(query())).await;
+        self.record(hash, took);
         Some(output)
     }
 
@@ -105,7 +110,7 @@ fn set_member(hashes: &Mutex<HashSet<u64>>, hash: u64, is_member: bool) {
 mod tests {
     use futures::future::join_all;
 
-    use super::super::running_step::GroupPermits;
+    use super::super::running_step::{GroupFlows, GroupPermits};
     use super::*;
 
     const MINUTE: Duration = Duration::from_secs(60);
@@ -113,7 +118,10 @@ mod tests {
     /// How long a query that needs `time` takes, with its waiting.
     async fn took(slots: &QuerySlots, text: &str, time: Duration) -> Option<Duration> {
         let (began, groups) = (Instant::now(), GroupPermits::new(1));
-        slots.run(text, &mut RunningGroup::new(&groups), began + 5 * MINUTE, || tokio::time::sleep(time)).await.map(|()| began.elapsed())
+        slots
+            .run(text, &mut RunningGroup::new(&groups, &GroupFlows::default()), began + 5 * MINUTE, || tokio::time::sleep(time))
+            .await
+            .map(|()| began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
@@ -131,43 +139,52 @@ mod tests {
     async fn a_query_that_was_slow_once_times_out_behind_slow_ones_only_once() {
         let slots = QuerySlots::new(1);
         took(&slots, "up", MINUTE).await;
-        let _others = slots.slow.acquire_many(2).await;
+        let _others = join_all([(); 2].map(async |()| slots.slow.acquire(&mut GroupFlows::default().slow, false).await)).await;
         assert_eq!(took(&slots, "up", Duration::ZERO).await, None);
         assert_eq!(took(&slots, "up", Duration::ZERO).await, Some(Duration::ZERO));
         assert_eq!(took(&slots, "slow", MINUTE).await, None);
     }
 
     /// Evaluates a group every 15 s for ten minutes. Its queries take a millisecond in the first minute, and then `time`.
-    /// Returns how long each iteration took.
+    /// Returns how long each iteration took; `Duration::MAX` if a query waited for 15 s.
     async fn iterations(slots: &QuerySlots, permits: &GroupPermits, offset: Duration, queries: usize, time: Duration) -> Vec<Duration> {
         let (start, mut last, mut all) = (Instant::now(), Duration::ZERO, Vec::new());
+        let flows = GroupFlows::default();
         tokio::time::sleep(offset).await;
         while start.elapsed() < 10 * MINUTE {
-            let (began, permit, mut group) = (Instant::now(), permits.acquire(last).await, RunningGroup::new(permits));
+            let (began, permit, mut group) = (Instant::now(), permits.acquire(last).await, RunningGroup::new(permits, &flows));
+            let mut is_complete = true;
             for query in 0..queries {
                 let run = || tokio::time::sleep(if start.elapsed() < MINUTE { Duration::from_millis(1) } else { time });
-                slots.run(&format!("{offset:?} {query}"), &mut group, began + 99 * MINUTE, run).await.expect("no timeout");
+                is_complete &= slots.run(&format!("{offset:?} {query}"), &mut group, Instant::now() + MINUTE / 4, run).await.is_some();
             }
             last = group.query_time;
             drop((permit, group));
-            all.push(began.elapsed());
+            all.push(if is_complete { began.elapsed() } else { Duration::MAX });
             tokio::time::sleep_until(began + MINUTE / 4).await;
         }
         all
     }
 
-    /// It waits at most for one turn of each other group: a query, or several that take 50 ms together.
+    /// Not in the first two iterations of the overload: until a query has run, its cost is unknown.
     #[tokio::test(start_paused = true)]
     async fn groups_that_overload_the_slots_delay_a_light_one_briefly() {
-        for (groups, queries, ms, at_first_s, later_s) in
-            [(20, 100, 100, 3, 1), (70, 3, 300, 12, 1), (70, 30, 40, 6, 6), (300, 1, 300, 90, 3)]
-        {
+        for (groups, queries, ms) in [(20, 100, 100), (70, 3, 300), (70, 30, 40), (300, 1, 300)] {
             let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
             let heavy = (0..groups).map(|at| iterations(slots, permits, MINUTE / 4 * at / groups, queries, Duration::from_millis(ms)));
             let (heavy, light) = tokio::join!(join_all(heavy), iterations(slots, permits, MINUTE / 7 + SLOW, 6, Duration::from_millis(1)));
-            let is_within = |times: &[Duration], seconds| times.iter().all(|time| time.as_secs() < seconds);
-            assert!(is_within(&light, at_first_s) && is_within(&light[light.len() - 15..], later_s), "{groups} x {queries}: {light:?}");
+            assert!(light[6..].iter().all(|time| time.as_secs() < 3), "{groups} x {queries}: {light:?}");
             assert!(heavy.iter().all(|times| times.len() > 5), "one starves");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_of_several_queries_is_not_starved_by_groups_of_one() {
+        for (groups, their_ms, own_ms, seconds_max) in [(50, 400, 100, 25), (70, 800, 20, 15)] {
+            let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
+            let others = (0..groups).map(|at| iterations(slots, permits, MINUTE / 4 * at / groups, 1, Duration::from_millis(their_ms)));
+            let (_, own) = tokio::join!(join_all(others), iterations(slots, permits, MINUTE / 7 + SLOW, 3, Duration::from_millis(own_ms)));
+            assert!(own[8..].iter().all(|time| time.as_secs() < seconds_max), "{groups}: {own:?}");
         }
     }
 

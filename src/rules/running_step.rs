@@ -95,26 +95,40 @@ impl Drop for ExtraPermit<'_> {
     }
 }
 
+/// The time that a group has used in the slots for quick and for slow queries. It lasts from one iteration to the next.
+#[derive(Default)]
+pub struct GroupFlows {
+    quick: Flow,
+    pub slow: Flow,
+}
+
+impl GroupFlows {
+    /// See [`Flow::resume`].
+    pub fn resume(&self) -> GroupFlows {
+        GroupFlows { quick: self.quick.resume(), slow: self.slow.resume() }
+    }
+}
+
 /// The queries of one iteration of a group. Once they have waited and run for [`SLOW`] together, another group may run in its place.
 pub struct RunningGroup<'a> {
     pub began: Instant,
-    /// Its time in the slots for quick queries.
+    /// How long its queries have run, with an estimate for those that got no slot.
     pub query_time: Duration,
-    flow: Flow,
+    pub flows: GroupFlows,
     permits: &'a GroupPermits,
     until_slow: Duration,
     extra_permit: OnceLock<ExtraPermit<'a>>,
 }
 
 impl<'a> RunningGroup<'a> {
-    pub fn new(permits: &'a GroupPermits) -> RunningGroup<'a> {
-        let (query_time, flow, extra_permit) = Default::default();
-        RunningGroup { began: Instant::now(), query_time, flow, permits, until_slow: SLOW, extra_permit }
+    pub fn new(permits: &'a GroupPermits, flows: &GroupFlows) -> RunningGroup<'a> {
+        let (query_time, extra_permit) = Default::default();
+        RunningGroup { began: Instant::now(), query_time, flows: flows.resume(), permits, until_slow: SLOW, extra_permit }
     }
 
     /// Waits for a slot for a quick query.
     pub async fn slot<'q>(&mut self, slots: &'q VirtualTimeQueue, is_cheap: bool) -> FlowPermit<'q> {
-        let (began, mut acquiring) = (tokio::time::Instant::now(), pin!(slots.acquire(&mut self.flow, is_cheap)));
+        let (began, mut acquiring) = (tokio::time::Instant::now(), pin!(slots.acquire(&mut self.flows.quick, is_cheap)));
         let early = tokio::time::timeout(self.until_slow, &mut acquiring).await;
         self.until_slow = self.until_slow.saturating_sub(began.elapsed());
         if self.until_slow.is_zero() {
@@ -128,9 +142,17 @@ impl<'a> RunningGroup<'a> {
 
     /// Records how long a query has held that slot.
     pub fn charge(&mut self, took: Duration) {
-        self.flow.charge(took);
+        self.flows.quick.charge(took);
         self.query_time += took;
         self.until_slow = self.until_slow.saturating_sub(took);
+    }
+
+    /// Runs a query that has a slot for slow ones, and returns how long it took.
+    pub async fn run_slow<F: Future>(&mut self, query: F) -> (F::Output, Duration) {
+        let (began, output) = (tokio::time::Instant::now(), query.await);
+        self.flows.slow.charge(began.elapsed());
+        self.query_time += began.elapsed();
+        (output, began.elapsed())
     }
 
     /// Lets another group run in its place from now on.
