@@ -51,6 +51,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The listen backlog; Linux caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
+/// While an address has so many TLS handshakes waiting for the CPU, its new connections are closed. Otherwise they would fill the
+/// backlog, where all addresses wait in one queue.
+const WAITING_HANDSHAKES_MAX: usize = 512;
 /// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
 /// sent, so a slow client would look like one that does not read.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -98,7 +101,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let worker_time = Arc::new(WorkerTime::new(tokio::runtime::Handle::current().metrics().num_workers()));
     loop {
         let accepted = tokio::select! {
-            accepted = accept(&listener, &connections) => accepted,
+            accepted = accept(&listener, &connections, &handshakes) => accepted,
             () = stop.cancelled() => break,
         };
         match accepted {
@@ -119,8 +122,18 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     }
 }
 
-async fn accept(listener: &TcpListener, connections: &Arc<Connections>) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
-    let (stream, peer) = listener.accept().await?;
+async fn accept(
+    listener: &TcpListener,
+    connections: &Arc<Connections>,
+    handshakes: &FairSemaphore<IpAddr>,
+) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
+    let (stream, peer) = loop {
+        let (stream, peer) = listener.accept().await?;
+        if handshakes.waiting(&peer.ip()) < WAITING_HANDSHAKES_MAX {
+            break (stream, peer);
+        }
+        tracing::debug!(%peer, "closed a new connection: too many TLS handshakes of its address are waiting");
+    };
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     Ok((stream, peer, connections.enter(peer.ip()).await?))
@@ -131,7 +144,10 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
-            let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), tls.accept(stream));
+            // An RSA signature takes milliseconds, during which this worker must go on accepting.
+            let mut accepting = Box::pin(tls.accept(stream));
+            let accepting = poll_fn(move |context| storage::block_in_place(|| accepting.as_mut().poll(context)));
+            let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), accepting);
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
             serve_connection(stream, accepted, &slot, &web).await
         };
@@ -482,5 +498,22 @@ mod tests {
     async fn a_request_does_not_wait_for_the_pipelines_of_other_connections() {
         let before = served_before_the_last_connection(&b"GET /x HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100)).await;
         assert!(before <= 500, "{before} requests were served first");
+    }
+
+    #[tokio::test]
+    async fn an_address_whose_handshakes_wait_gets_no_further_connection() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let (handshakes, connections) = (FairSemaphore::new(0, usize::MAX), Connections::new(8));
+        let [flooding, other] = [2, 3].map(|host| IpAddr::from([127, 0, 0, host]));
+        let mut waiting = Vec::from_iter((0..WAITING_HANDSHAKES_MAX).map(|_| handshakes.acquire(flooding).boxed()));
+        assert!(waiting.iter_mut().all(|handshake| handshake.now_or_never().is_none()));
+        let connect = async |from| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(SocketAddr::new(from, 0)).unwrap();
+            socket.connect(listener.local_addr().unwrap()).await.unwrap()
+        };
+        let (mut closed, _open) = (connect(flooding).await, connect(other).await);
+        assert_eq!(accept(&listener, &connections, &handshakes).await.unwrap().1.ip(), other);
+        assert_eq!(closed.read(&mut [0]).await.unwrap(), 0);
     }
 }
