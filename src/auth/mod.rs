@@ -60,13 +60,9 @@ impl Authenticator {
         Ok(Authenticator { accounts, passwords: PasswordChecker::new(settings.password_concurrency, settings.password_queue) })
     }
 
-    /// See [`Watched::refresh`].
+    /// See [`Watched::refresh`]. Cached passwords stay, because each is bound to its hash.
     pub fn refresh(&self) -> Result<bool, FileError> {
-        let changed = self.accounts.refresh()?;
-        if changed {
-            self.passwords.forget();
-        }
-        Ok(changed)
+        self.accounts.refresh()
     }
 
     /// Authenticates the value of the header `Authorization`, sent from `address`.

@@ -64,10 +64,6 @@ impl PasswordChecker {
         Ok(is_right)
     }
 
-    pub fn forget(&self) {
-        self.known.lock().clear();
-    }
-
     fn remember(&self, tag: [u8; 32]) {
         let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
@@ -136,7 +132,7 @@ mod tests {
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {
             assert_eq!(checker.check(None, user, &hash, password.into()).await, Err(QueueFull));
         }
-        checker.forget();
+        let hash = hash_password("changed").expect("hashed");
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Err(QueueFull));
     }
 
