@@ -108,11 +108,6 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         self.state.lock().clients.get(client).is_some_and(|queue| queue.held > 0)
     }
 
-    /// How many requests of the client wait.
-    pub fn waiting(&self, client: &K) -> usize {
-        self.state.lock().clients.get(client).map_or(0, |queue| queue.waiters.len())
-    }
-
     /// Whether a client that holds no permit waits for one.
     pub fn is_awaited(&self) -> bool {
         self.state.lock().clients.values().any(|queue| queue.held == 0)

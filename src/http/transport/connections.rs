@@ -35,6 +35,7 @@ pub struct Connections {
 struct Open {
     next_id: u64,
     by_id: HashMap<u64, Connection>,
+    count_by_address: HashMap<IpAddr, usize>,
 }
 
 struct Connection {
@@ -85,8 +86,15 @@ impl Connections {
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
+        *open.count_by_address.entry(address).or_default() += 1;
         open.by_id.insert(id, Connection { address, opened: Instant::now(), activity: Arc::clone(&activity), evicted: evicted.clone() });
         Ok(ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
+    }
+
+    /// Whether an address holds more than a quarter of the slots, and more than a browser or a single sender would.
+    pub fn has_over_a_quarter(&self, address: IpAddr) -> bool {
+        const ORDINARY: usize = 64;
+        self.open.lock().count_by_address.get(&address).is_some_and(|count| *count > ORDINARY.max(self.count / 4))
     }
 
     fn evict_one(&self) {
@@ -94,10 +102,8 @@ impl Connections {
         if open.by_id.values().any(|connection| connection.evicted.is_cancelled()) {
             return;
         }
-        let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
-        open.by_id.values().for_each(|connection| *by_address.entry(connection.address).or_default() += 1);
-        let most = by_address.into_iter().max_by_key(|(_, count)| *count).filter(|(_, count)| *count > quarter);
-        let candidates = open.by_id.values().filter(|connection| most.is_none_or(|(address, _)| address == connection.address));
+        let most = open.count_by_address.iter().max_by_key(|(_, count)| **count).filter(|(_, count)| **count > quarter);
+        let candidates = open.by_id.values().filter(|connection| most.is_none_or(|(address, _)| *address == connection.address));
         let phases: Vec<_> = candidates.map(|connection| (connection.activity.phase(now), connection)).collect();
         let mut ranked: Vec<_> =
             phases.iter().filter_map(|(phase, connection)| Some((rank(*phase, now - connection.opened)?, connection))).collect();
@@ -126,7 +132,12 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.connections.open.lock().by_id.remove(&self.id);
+        let mut open = self.connections.open.lock();
+        let Some(Connection { address, .. }) = open.by_id.remove(&self.id) else { return };
+        match open.count_by_address.get_mut(&address) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(open.count_by_address.remove(&address)),
+        }
     }
 }
 

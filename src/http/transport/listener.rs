@@ -43,6 +43,7 @@ use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 use crate::http::transport::worker_time::WorkerTime;
+use crate::system::backlog::time_in_backlog;
 use crate::system::mutex::Mutex;
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
@@ -51,9 +52,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The listen backlog; Linux caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
-/// While an address has so many TLS handshakes waiting for the CPU, its new connections are closed. Otherwise they would fill the
-/// backlog, where all addresses wait in one queue.
-const WAITING_HANDSHAKES_MAX: usize = 512;
+/// All addresses share the backlog. A connection that has waited there for longer is closed if its address holds many others.
+const BACKLOG_TIME_MAX: Duration = Duration::from_millis(300);
 /// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
 /// sent, so a slow client would look like one that does not read.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -101,7 +101,7 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let worker_time = Arc::new(WorkerTime::new(tokio::runtime::Handle::current().metrics().num_workers()));
     loop {
         let accepted = tokio::select! {
-            accepted = accept(&listener, &connections, &handshakes) => accepted,
+            accepted = accept(&listener, &connections, &web) => accepted,
             () = stop.cancelled() => break,
         };
         match accepted {
@@ -122,17 +122,17 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     }
 }
 
-async fn accept(
-    listener: &TcpListener,
-    connections: &Arc<Connections>,
-    handshakes: &FairSemaphore<IpAddr>,
-) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
+async fn accept(listener: &TcpListener, connections: &Arc<Connections>, web: &Web) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
+    let is_proxy = |address: IpAddr| web.settings.trusted_proxies.iter().any(|network| network.contains(&address.to_canonical()));
     let (stream, peer) = loop {
-        let (stream, peer) = listener.accept().await?;
-        if handshakes.waiting(&peer.ip()) < WAITING_HANDSHAKES_MAX {
+        // Closing must outrun the flood, so it does not yield to the flood's tasks. The backlog bounds how many are that old.
+        let (stream, peer) = tokio::task::unconstrained(listener.accept()).await?;
+        if !connections.has_over_a_quarter(peer.ip()) || time_in_backlog(&stream) < BACKLOG_TIME_MAX || is_proxy(peer.ip()) {
             break (stream, peer);
         }
-        tracing::debug!(%peer, "closed a new connection: too many TLS handshakes of its address are waiting");
+        if web.evictions.is_due() {
+            tracing::warn!(%peer, "closed a new connection: its address holds many, and opens more than are served (web.connections)");
+        }
     };
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
@@ -144,10 +144,7 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     tokio::spawn(async move {
         let serving = async {
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
-            // An RSA signature takes milliseconds, during which this worker must go on accepting.
-            let mut accepting = Box::pin(tls.accept(stream));
-            let accepting = poll_fn(move |context| storage::block_in_place(|| accepting.as_mut().poll(context)));
-            let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), accepting);
+            let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), tls.accept(stream));
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
             serve_connection(stream, accepted, &slot, &web).await
         };
@@ -501,19 +498,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_whose_handshakes_wait_gets_no_further_connection() {
-        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
-        let (handshakes, connections) = (FairSemaphore::new(0, usize::MAX), Connections::new(8));
-        let [flooding, other] = [2, 3].map(|host| IpAddr::from([127, 0, 0, host]));
-        let mut waiting = Vec::from_iter((0..WAITING_HANDSHAKES_MAX).map(|_| handshakes.acquire(flooding).boxed()));
-        assert!(waiting.iter_mut().all(|handshake| handshake.now_or_never().is_none()));
-        let connect = async |from| {
+    async fn an_address_with_many_connections_loses_those_that_wait_in_the_backlog() {
+        let (listener, connections, mut web) = (listen(([127, 0, 0, 1], 0).into()).unwrap(), Connections::new(400), web(Router::new()));
+        let [flooding, proxy, other] = [2, 3, 4].map(|host| IpAddr::from([127, 0, 0, host]));
+        web.settings.trusted_proxies = [proxy.into()].into();
+        let _held = futures::future::join_all([flooding, proxy].repeat(101).into_iter().map(|address| connections.enter(address))).await;
+        let mut streams = Vec::new();
+        for from in [flooding, proxy, other] {
             let socket = TcpSocket::new_v4().unwrap();
             socket.bind(SocketAddr::new(from, 0)).unwrap();
-            socket.connect(listener.local_addr().unwrap()).await.unwrap()
-        };
-        let (mut closed, _open) = (connect(flooding).await, connect(other).await);
-        assert_eq!(accept(&listener, &connections, &handshakes).await.unwrap().1.ip(), other);
-        assert_eq!(closed.read(&mut [0]).await.unwrap(), 0);
+            streams.push(socket.connect(listener.local_addr().unwrap()).await.unwrap());
+        }
+        tokio::time::sleep(2 * BACKLOG_TIME_MAX).await;
+        for expected in [proxy, other] {
+            assert_eq!(accept(&listener, &connections, &web).await.unwrap().1.ip(), expected);
+        }
+        assert_eq!(streams[0].read(&mut [0]).await.unwrap(), 0);
     }
 }
