@@ -236,9 +236,12 @@ impl ShardState {
         list.durable_tombstones().iter().any(|it| list.rolled.has_hidden(it.start_ms, it.end_ms, it.bound))
     }
 
-    /// Rewrites records without the buckets that durable deletions touch.
+    /// Rewrites records without the buckets that durable deletions touch. Not during an export, which would have to begin again.
     pub fn clean_rolled_days(&self, should_continue: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
+        if self.series.is_exported() {
+            return Ok(());
+        }
         let list = self.tables.list();
         self.clean(list.sealed as u32, &list.durable_tombstones(), should_continue)
     }

@@ -193,6 +193,11 @@ impl ShardSeries {
         (self.image(), export)
     }
 
+    /// Whether an export is under way.
+    pub fn is_exported(&self) -> bool {
+        Arc::strong_count(&self.exports) > 1
+    }
+
     /// What is on disk.
     pub fn image(&self) -> Arc<SeriesImage> {
         self.image.lock().clone()
@@ -210,7 +215,7 @@ impl ShardSeries {
     pub fn shrink(&self) {
         let gone = self.image().removed.clone();
         // An export that begins after this finds them removed on disk.
-        if Arc::strong_count(&self.exports) > 1 {
+        if self.is_exported() {
             return;
         }
         let mut fresh = Index::default();

@@ -90,6 +90,11 @@ fn a_deletion_takes_the_buckets_that_it_touches() {
     assert_eq!(hidden(&world.shard), (47, 576 - 12, 48), "hidden at once");
     assert_eq!(world.shard.stats().tombstones, 1);
     world.seal();
+    let mut export = world.shard.export().unwrap();
+    world.maintain(FIRST_DAY + 4);
+    while export.next_frame().expect("a deletion does not restart the copy of a shard").is_some() {}
+    assert_eq!(hidden(&world.shard), (47, 576 - 12, 48), "still hidden");
+    drop(export);
     world.maintain(FIRST_DAY + 4);
     assert_eq!(hidden(&world.shard), (47, 576 - 12, 48), "gone");
     assert_eq!(world.shard.stats().tombstones, 0);
