@@ -406,7 +406,7 @@ web:
   http2_resets: 20
   # Who may use /api/v1/admin/*, /api/v1/kv/*, /debug/* and, without accounts, /alertmanager/api/v1/*: loopback (connections from this
   # host), any, none. Requests through a proxy on the same host count as loopback, so such a proxy must block these paths, and /-/quit and
-  # /-/reload, as deploy/haproxy.cfg does.
+  # /-/reload, also below route_prefix, as deploy/haproxy.cfg does.
   admin: loopback
   # Enables /api/v1/admin/tsdb/* (delete_series, clean_tombstones, snapshot) for the clients that web.admin allows.
   enable_admin_api: false

@@ -49,6 +49,7 @@ async fn a_deadly_request_reaches_one_node() -> TestResult {
     let client = balancer.client();
     for path in ["/api/v1/admin/cluster/members", "/api/v1/kv/a", "/debug/log", "/-/quit"] {
         expect_status(&client.get(path, &[]).await?, 403);
+        expect_status(&client.get(&format!("/prefix{path}"), &[]).await?, 403);
     }
     assert_eq!(requests.load(Ordering::Relaxed), 0, "administration is not passed on");
     // HAProxy answers 502, or closes a connection that has served other requests, as the node did.
