@@ -31,7 +31,8 @@ struct State {
     now: Duration,
     advanced_at: Option<Instant>,
     arrivals: u64,
-    is_oldest_next: bool,
+    /// For reserved permits, and for the others.
+    is_oldest_next: [bool; 2],
     held: usize,
     held_cheap: usize,
     waiting: BTreeMap<Tag, Waiter>,
@@ -123,9 +124,10 @@ impl VirtualTimeQueue {
         while state.held < self.permits || state.held_cheap < self.reserved {
             let is_free = state.held < self.permits;
             let mut ready = state.waiting.iter().filter(|(_, waiter)| is_free || waiter.is_cheap);
-            let next = if state.is_oldest_next { ready.min_by_key(|(_, waiter)| waiter.arrival) } else { ready.next() };
+            let next =
+                if state.is_oldest_next[usize::from(is_free)] { ready.min_by_key(|(_, waiter)| waiter.arrival) } else { ready.next() };
             let Some(Waiter { is_cheap, grant, .. }) = next.map(|(tag, _)| *tag).and_then(|tag| state.waiting.remove(&tag)) else { return };
-            state.is_oldest_next = !state.is_oldest_next;
+            state.is_oldest_next[usize::from(is_free)] ^= true;
             state.held += 1;
             state.held_cheap += usize::from(is_cheap);
             // A waiter that has just left gives the permit back when it is dropped.
