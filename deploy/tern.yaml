@@ -196,7 +196,8 @@ ingest:
   # has expired or was deleted still counts 20 bytes.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector. Series that were created today with older samples count too,
-  # so raise it for a backfill or a restore. One selector per line. Example:
+  # so raise it for a backfill or a restore. A count that takes over 5 ms is reused for 50 times as long, so such a limit is approximate.
+  # One selector per line. Example:
   # - '{team="search"} 200000'
   series_max_by_selector: ""
   # Deduplication for an HA pair of Prometheus servers that write here: set it to their shortest scrape interval. Each series' own interval

@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use raft::Node;
 use storage::labels::{SeriesHash, SeriesId, ShardId};
@@ -10,6 +11,8 @@ use storage::{Shard, UNKNOWN_SERIES};
 
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
+use crate::system::cpu_time::CpuTimer;
+use crate::system::mutex::Mutex;
 use crate::system::process_stats::memory_limit_bytes;
 
 /// The id that marks a new series beyond the limits. No shard has this many series.
@@ -17,10 +20,42 @@ pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
+/// A selector's count that takes more CPU time is not repeated for each write.
+const QUICK_COUNT: Duration = Duration::from_millis(5);
+/// It is used for this multiple of that time.
+const COUNT_REUSE_FACTOR: u32 = 50;
+
+/// The position of a selector's limit, and a shard.
+type QuotaKey = (usize, ShardId);
+
+/// For limits that are slow to count: how many more series each allows, and when to count again.
+#[derive(Default)]
+struct SlowCounts(Mutex<HashMap<QuotaKey, (usize, Instant)>>);
+
+impl SlowCounts {
+    /// `count` returns what remains, and its CPU time. While one write counts again, the others use the previous result.
+    fn remaining(&self, key: QuotaKey, now: Instant, count: impl FnOnce() -> (usize, Duration)) -> usize {
+        const COUNT_TIME_MAX: Duration = Duration::from_secs(60);
+        if let Some((remaining, until)) = self.0.lock().get_mut(&key) {
+            if now < *until {
+                return *remaining;
+            }
+            *until = now + COUNT_TIME_MAX;
+        }
+        let (remaining, took) = count();
+        let mut counts = self.0.lock();
+        _ = if took > QUICK_COUNT { counts.insert(key, (remaining, now + took * COUNT_REUSE_FACTOR)) } else { counts.remove(&key) };
+        remaining
+    }
+
+    fn take_one(&self, key: QuotaKey) {
+        self.0.lock().entry(key).and_modify(|(remaining, _)| *remaining = remaining.saturating_sub(1));
+    }
+}
 
 /// The series limits. Each shard gets an equal share of each, because series are spread evenly.
-#[derive(Debug)]
 pub struct SeriesLimits {
+    slow_counts: SlowCounts,
     settings: SeriesLimitSettings,
 }
 
@@ -29,7 +64,7 @@ impl SeriesLimits {
         if settings.series_bytes_max == 0 {
             settings.series_bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 2);
         }
-        SeriesLimits { settings }
+        SeriesLimits { slow_counts: SlowCounts::default(), settings }
     }
 
     /// Fills `ids` with the ids of a shard's series, in the order of `hashes`: [`UNKNOWN_SERIES`] for a new series, [`OVER_LIMIT`] for one
@@ -92,6 +127,7 @@ impl SeriesLimits {
         let any = move |shard| replica_of(shard).or_else(|| (0..shards).find_map(&replica_of));
         SelectorQuotas {
             limits: &self.settings.by_selector,
+            slow_counts: &self.slow_counts,
             replica_of: Box::new(any),
             shards,
             remaining: HashMap::new(),
@@ -110,8 +146,8 @@ pub struct SelectorQuotas<'a> {
     limits: &'a [BySelector<usize>],
     replica_of: Box<dyn Fn(ShardId) -> Option<Arc<Shard>> + 'a>,
     shards: u32,
-    /// By limit and shard.
-    remaining: HashMap<(usize, ShardId), usize>,
+    slow_counts: &'a SlowCounts,
+    remaining: HashMap<QuotaKey, usize>,
     entered: HashSet<SeriesHash>,
 }
 
@@ -121,20 +157,43 @@ impl SelectorQuotas<'_> {
         if self.entered.contains(&hash) {
             return Ok(());
         }
-        for (at, limit) in BySelector::covering(self.limits, canonical) {
+        let covering = Vec::from_iter(BySelector::covering(self.limits, canonical));
+        for &(at, limit) in &covering {
             let (replica_of, shards) = (&self.replica_of, self.shards);
-            let remaining = self.remaining.entry((at, shard)).or_insert_with(|| {
-                let now_ms = clock::now_ms();
+            let count = || {
+                let (now_ms, timer) = (clock::now_ms(), CpuTimer::start());
                 let living =
                     replica_of(shard).map_or(0, |replica| replica.count_with_new(&limit.matchers, now_ms - ACTIVE_WINDOW_MS, now_ms));
-                share_of(limit.value, shards).saturating_sub(living as usize)
-            });
+                (share_of(limit.value, shards).saturating_sub(living as usize), timer.elapsed())
+            };
+            let remaining =
+                self.remaining.entry((at, shard)).or_insert_with(|| self.slow_counts.remaining((at, shard), Instant::now(), count));
             match remaining.checked_sub(1) {
                 Some(left) => *remaining = left,
                 None => return Err(&limit.selector),
             }
         }
+        covering.iter().for_each(|(at, _)| self.slow_counts.take_one((*at, shard)));
         self.entered.insert(hash);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_count_is_reused_and_one_write_repeats_it() {
+        let (counts, key, start, slow) = (SlowCounts::default(), (0, 0), Instant::now(), 2 * QUICK_COUNT);
+        let counted = [(9, QUICK_COUNT), (8, slow), (0, slow)].map(|count| counts.remaining(key, start, || count));
+        assert_eq!(counted, [9, 8, 8]);
+        counts.take_one(key);
+        let later = start + slow * COUNT_REUSE_FACTOR;
+        let count = || {
+            assert_eq!(counts.remaining(key, later, || (0, slow)), 7);
+            (3, slow)
+        };
+        assert_eq!(counts.remaining(key, later, count), 3);
     }
 }
