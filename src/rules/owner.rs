@@ -239,8 +239,10 @@ impl Owner {
             && let Some(eval_ms) = self.to_backfill.pop_front()
         {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
-            let outcome =
-                self.evaluator.evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics).await;
+            let outcome = self
+                .evaluator
+                .evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics, &self.flows)
+                .await;
             if !outcome.is_complete {
                 return self.to_backfill.push_front(eval_ms);
             }
