@@ -97,9 +97,11 @@ fn proxies_are_told_to_refuse_every_path_of_administration() {
         text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).unwrap_or_else(|| panic!("{path} lacks {from:?}")).0.to_owned()
     };
     let refused = part("deploy/haproxy.cfg", "acl administration path_beg ", "\n");
+    let below_prefix = part("deploy/haproxy.cfg", "acl administration path_sub ", "\n");
     for function in ["fn lifecycle()", "fn deletion()", "fn admin_routes()"] {
         for path in part("src/http/routes.rs", function, "\n}").split('"').skip(1).step_by(2) {
-            assert!(refused.split(' ').any(|prefix| path.starts_with(prefix)), "add {path} to `acl administration` in deploy/haproxy.cfg");
+            let is_in = |list: &str| list.split(' ').any(|prefix| path.starts_with(prefix));
+            assert!(is_in(&refused) && is_in(&below_prefix), "add {path} to `acl administration` in deploy/haproxy.cfg");
         }
     }
     for (file, from, to) in [("deploy/README.md", "the proxy has to refuse", "\n"), ("deploy/tern.yaml", "# Who may use /api", "admin: ")] {
