@@ -386,7 +386,7 @@ web:
   # and Cortex' paths. Other tenants are rejected. All names share the same series; * accepts any.
   tenant: 0,anonymous,fake
   # Maximum concurrent connections. A further one evicts an idle connection, else one whose client has stalled, else the one with the newest
-  # request. An address with more than a quarter of the connections loses them first.
+  # request. The addresses with the most connections lose them first. Up to 4096 new connections wait for that, in a queue for each address.
   connections: 1024
   # Timeout for request headers: from the start of the connection for its first request, and from the first byte for later ones.
   header_timeout: 10s

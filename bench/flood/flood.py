@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Floods every operation of one node, with each role, in seven ways, while another client expects to be served: `make flood`.
+"""Floods every operation of one node, with each role, in eight ways, while another client expects to be served: `make flood`.
 
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
@@ -19,6 +19,7 @@ import multiprocessing
 import os
 import resource
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -50,10 +51,10 @@ SCRAPE_LIMITS = {"scraping-bytes-in-flight-max": "64MiB", "scraping-discovery-by
 # times storage.head_bytes (see deploy/tern.yaml). Discovery may take as much.
 SCRAPE_GROWTH_MAX_MIB = 64 + 256 + 128 + 128 + 4 * 64 + 3 * 2 * 4 * 16
 DISCOVERY_SECONDS_MAX = 10
-WAYS = ["rights", "expensive", "unread", "growing", "holding", "failing", "filling"]
+WAYS = ["rights", "expensive", "unread", "growing", "holding", "failing", "connecting", "filling"]
 SOURCES = [*sources.ANSWERS, *sources.TARGETS]
 ROLES = ["none", "read", "write", "admin"]
-ATTACKER, WORKERS, OPEN_MAX = "127.0.0.3", 24, 600
+ATTACKER, WORKERS, OPEN_MAX, CONNECTING_MAX = "127.0.0.3", 24, 600, 6000
 PROBES = ["/-/healthy", "/-/ready"]
 SECRET = b"of-another-tenant"
 
@@ -241,6 +242,21 @@ class Attack:
         target = make.target(operation, make.malformed())
         await self.send(make.http2_without_window(operation.method, target, self.headers, 99))
         await asyncio.sleep(0.3)
+
+    async def connecting(self, operation, number):
+        """Thousands of connections from one address, or from eight. None completes a request."""
+        for at in range(20):
+            connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            # Closed with a reset, which frees its port at once.
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.bind((f"127.0.3.{at % 8 + 1}" if ROLES.index(self.role) % 2 else ATTACKER, 0))
+            connection.connect_ex(("127.0.0.1", self.node.port))
+            with contextlib.suppress(OSError):
+                connection.send(make.head(operation.method, operation.path, self.headers)[:-2] * (number % 2))
+            self.statuses["-"] += 1
+            self.open.append(connection)
+            if len(self.open) > CONNECTING_MAX:
+                self.open.popleft().close()
 
     async def filling(self, operation, number):
         if operation.method not in ("POST", "PUT"):

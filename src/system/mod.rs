@@ -3,7 +3,6 @@
 pub mod process_stats;
 pub mod open_files;
 pub mod disk_space;
-pub mod backlog;
 pub mod service_manager;
 pub mod priority;
 pub mod mutex;

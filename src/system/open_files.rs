@@ -6,11 +6,12 @@
 use std::os::fd::AsRawFd;
 use std::sync::LazyLock;
 
-/// The shares of the limit, as divisors: the state's tables, the log's, user connections, peer connections. The remaining quarter is for
-/// everything else: outgoing connections, files that are being written, certificates.
+/// The shares of the limit, as divisors: the state's tables, the log's, user connections, those that wait for a slot, peer connections. The
+/// remaining quarter is for everything else: outgoing connections, files that are being written, certificates.
 const STATE_SHARE: u64 = 4;
 const LOG_SHARE: u64 = 16;
 const WEB_SHARE: u64 = 4;
+const WAITING_SHARE: u64 = 16;
 const PEERS_SHARE: u64 = 8;
 /// More open tables of a database take memory and save little.
 const TABLES_MAX: i32 = 512;
@@ -68,6 +69,11 @@ impl OpenFiles {
         share.min(wanted)
     }
 
+    /// Connections of users that wait for a slot. They also get what `connections` slots leave of their share.
+    pub fn for_waiting(self, connections: usize) -> usize {
+        self.share(WAITING_SHARE) as usize + (self.share(WEB_SHARE) as usize).saturating_sub(connections)
+    }
+
     /// Connections that other nodes may have to this one.
     pub fn for_peers(self) -> usize {
         usize::try_from(self.share(PEERS_SHARE)).unwrap_or(usize::MAX)
@@ -86,7 +92,7 @@ mod tests {
     fn at_the_usual_limit_a_quarter_is_left_for_what_nobody_counts() {
         let files = OpenFiles { limit: 1024 };
         let shares = files.for_state() as usize + files.for_log() as usize + files.for_web(1024) + files.for_peers();
-        assert_eq!((shares, files.for_web(1024), files.for_web(10)), (704, 256, 10));
+        assert_eq!((shares + files.for_waiting(256), files.for_web(1024), files.for_web(10)), (768, 256, 10));
     }
 
     #[test]

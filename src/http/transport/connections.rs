@@ -1,11 +1,10 @@
 //! The connection limit. When all slots are taken, a new connection evicts others, so that a load balancer's health check always gets
 //! through.
 //!
-//! An address that holds more than a quarter of the slots loses its connections first. Otherwise the connections that are cheapest to lose
-//! are closed.
+//! An address that holds more than a quarter of the slots loses its connections first. Otherwise the addresses with the most connections
+//! do, as many as hold three quarters together. Of their connections, those that are cheapest to lose are closed.
 
 use std::collections::HashMap;
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,29 +71,32 @@ impl Connections {
         Arc::new(Connections { slots: Arc::new(Semaphore::new(count)), count, open: Mutex::default() })
     }
 
-    /// Takes a slot for a new connection from `address`.
-    pub async fn enter(self: &Arc<Connections>, address: IpAddr) -> io::Result<ConnectionSlot> {
-        let permit = loop {
+    /// Waits for a free slot, and evicts connections to get one.
+    pub async fn vacancy(&self) -> OwnedSemaphorePermit {
+        loop {
             if self.slots.available_permits() == 0 {
                 self.evict_one();
             }
-            if let Ok(permit) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.slots).acquire_owned()).await {
-                break permit.map_err(io::Error::other)?;
+            if let Ok(Ok(permit)) = tokio::time::timeout(RETRY_INTERVAL, Arc::clone(&self.slots).acquire_owned()).await {
+                return permit;
             }
-        };
+        }
+    }
+
+    /// A slot that is free now.
+    pub fn try_vacancy(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.slots).try_acquire_owned().ok()
+    }
+
+    /// Gives a free slot to a new connection from `address`.
+    pub fn enter(self: &Arc<Connections>, address: IpAddr, permit: OwnedSemaphorePermit) -> ConnectionSlot {
         let (activity, evicted) = (Activity::begin(), CancellationToken::new());
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
         *open.count_by_address.entry(address).or_default() += 1;
         open.by_id.insert(id, Connection { address, opened: Instant::now(), activity: Arc::clone(&activity), evicted: evicted.clone() });
-        Ok(ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit })
-    }
-
-    /// Whether an address holds more than a quarter of the slots, and more than a browser or a single sender would.
-    pub fn has_over_a_quarter(&self, address: IpAddr) -> bool {
-        const ORDINARY: usize = 64;
-        self.open.lock().count_by_address.get(&address).is_some_and(|count| *count > ORDINARY.max(self.count / 4))
+        ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit }
     }
 
     fn evict_one(&self) {
@@ -102,8 +104,8 @@ impl Connections {
         if open.by_id.values().any(|connection| connection.evicted.is_cancelled()) {
             return;
         }
-        let most = open.count_by_address.iter().max_by_key(|(_, count)| **count).filter(|(_, count)| **count > quarter);
-        let candidates = open.by_id.values().filter(|connection| most.is_none_or(|(address, _)| *address == connection.address));
+        let count_min = evictable_from(open.count_by_address.values().copied().collect(), quarter);
+        let candidates = open.by_id.values().filter(|connection| open.count_by_address[&connection.address] >= count_min);
         let phases: Vec<_> = candidates.map(|connection| (connection.activity.phase(now), connection)).collect();
         let mut ranked: Vec<_> =
             phases.iter().filter_map(|(phase, connection)| Some((rank(*phase, now - connection.opened)?, connection))).collect();
@@ -116,6 +118,17 @@ impl Connections {
         let cheapest = ranked.iter().take_while(|((cost, _), _)| *cost == least);
         cheapest.take(self.count.div_ceil(FREED_AT_ONCE)).for_each(|(_, connection)| connection.evicted.cancel());
     }
+}
+
+/// The number of connections from which an address loses some, given the numbers of all addresses.
+fn evictable_from(mut counts: Vec<usize>, quarter: usize) -> usize {
+    counts.sort_unstable();
+    let mut together = 0;
+    let is_enough = |count: &usize| {
+        together += count;
+        *count > quarter || together > 3 * quarter
+    };
+    counts.into_iter().rev().find(is_enough).unwrap_or(0)
 }
 
 /// The eviction order; `None` during a connection's grace period. Among waiting connections the oldest goes first. Among busy ones the
@@ -149,7 +162,7 @@ mod tests {
     async fn full(addresses: &[u8]) -> (Arc<Connections>, Vec<ConnectionSlot>) {
         let (connections, mut slots) = (Connections::new(addresses.len()), Vec::new());
         for &number in addresses {
-            slots.push(connections.enter([127, 0, 0, number].into()).await.expect("a place"));
+            slots.push(connections.enter([127, 0, 0, number].into(), connections.vacancy().await));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         (connections, slots)
@@ -192,5 +205,12 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(evict(&connections, &mut slots) >= 5);
         assert_eq!(evict(&connections, &mut slots), 0, "now no address has more than a quarter");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_that_fill_the_slots_together_lose_them() {
+        let (connections, mut slots) = full(&[vec![1], [5, 6, 7, 8, 9].repeat(3)].concat()).await;
+        let _running: Vec<_> = slots[1..].iter().map(|slot| slot.activity.request(false)).collect();
+        assert_ne!(evict(&connections, &mut slots), 0);
     }
 }

@@ -30,6 +30,7 @@ use tower::ServiceExt;
 use crate::config::WebSettings;
 use crate::fairness::FairSemaphore;
 use crate::http::failure::plain::PlainFailure;
+use crate::http::transport::accept_queue::AcceptQueue;
 use crate::http::transport::activity::Activity;
 pub use crate::http::transport::client::PeerAddress;
 use crate::http::transport::connections::{ConnectionSlot, Connections};
@@ -43,17 +44,15 @@ use crate::http::transport::streams::{self, OWN_RESPONSES, TURNS, Turn};
 use crate::http::transport::timeouts::{TimedStream, Timeouts};
 use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 use crate::http::transport::worker_time::WorkerTime;
-use crate::system::backlog::time_in_backlog;
 use crate::system::mutex::Mutex;
+use crate::system::open_files::OpenFiles;
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// After a failed accept (too many open files), the pause before the next.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The listen backlog; Linux caps it at `net.core.somaxconn`.
+/// The listen backlog; Linux caps it at `net.core.somaxconn`. As many accepted connections may wait for a slot.
 const BACKLOG: u32 = 4096;
-/// All addresses share the backlog. A connection that has waited there for longer is closed if its address holds many others.
-const BACKLOG_TIME_MAX: Duration = Duration::from_millis(300);
 /// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
 /// sent, so a slow client would look like one that does not read.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -99,50 +98,43 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let connections = Connections::new(web.settings.connections);
     let (turns, handshakes) = (FairSemaphore::new(TURNS, usize::MAX), streams::handshake_turns());
     let worker_time = Arc::new(WorkerTime::new(tokio::runtime::Handle::current().metrics().num_workers()));
+    let mut waiting = AcceptQueue::new(listener, OpenFiles::raise().for_waiting(web.settings.connections).min(BACKLOG as usize));
+    let mut vacancy = pin!(connections.vacancy());
     loop {
-        let accepted = tokio::select! {
-            accepted = accept(&listener, &connections, &web) => accepted,
-            () = stop.cancelled() => break,
-        };
-        match accepted {
-            Ok((stream, peer, slot)) => {
-                let (turns, worker_time) = (Arc::clone(&turns), Arc::clone(&worker_time));
-                let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns, worker_time };
-                start(stream, accepted, slot, Arc::clone(&web), Arc::clone(&handshakes));
-            }
-            Err(error) => {
+        let mut freed = None;
+        tokio::select! {
+            permit = &mut vacancy, if !waiting.is_empty() => freed = Some(permit),
+            filled = waiting.fill() => if let Err(error) = filled {
                 tracing::warn!(%error, "accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
+            },
+            () = stop.cancelled() => break,
         }
+        let is_used = freed.is_some();
+        while let Some(permit) = freed.take().or_else(|| connections.try_vacancy())
+            && let Some((stream, peer)) = waiting.pop()
+        {
+            let (turns, worker_time) = (Arc::clone(&turns), Arc::clone(&worker_time));
+            let accepted = Accepted { peer, watcher: graceful.watcher(), stop: stop.clone(), turns, worker_time };
+            start(stream, accepted, connections.enter(peer.ip(), permit), Arc::clone(&web), Arc::clone(&handshakes));
+        }
+        if is_used || waiting.is_empty() {
+            vacancy.set(connections.vacancy());
+        }
+        tokio::task::yield_now().await;
     }
-    drop(listener);
+    drop(waiting);
     if tokio::time::timeout(web.settings.shutdown_timeout, graceful.shutdown()).await.is_err() {
         tracing::warn!("requests were still running after web.shutdown_timeout; they are cut off");
     }
-}
-
-async fn accept(listener: &TcpListener, connections: &Arc<Connections>, web: &Web) -> io::Result<(TcpStream, SocketAddr, ConnectionSlot)> {
-    let is_proxy = |address: IpAddr| web.settings.trusted_proxies.iter().any(|network| network.contains(&address.to_canonical()));
-    let (stream, peer) = loop {
-        // Closing must outrun the flood, so it does not yield to the flood's tasks. The backlog bounds how many are that old.
-        let (stream, peer) = tokio::task::unconstrained(listener.accept()).await?;
-        if !connections.has_over_a_quarter(peer.ip()) || time_in_backlog(&stream) < BACKLOG_TIME_MAX || is_proxy(peer.ip()) {
-            break (stream, peer);
-        }
-        if web.evictions.is_due() {
-            tracing::warn!(%peer, "closed a new connection: its address holds many, and opens more than are served (web.connections)");
-        }
-    };
-    stream.set_nodelay(true)?;
-    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-    Ok((stream, peer, connections.enter(peer.ip()).await?))
 }
 
 fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<Web>, handshakes: Arc<FairSemaphore<IpAddr>>) {
     let peer = accepted.peer;
     tokio::spawn(async move {
         let serving = async {
+            stream.set_nodelay(true)?;
+            socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
             let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), tls.accept(stream));
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;
@@ -326,6 +318,11 @@ mod tests {
     use super::*;
     use crate::config::{Layers, Manual, Settings};
 
+    fn slot_of(peer: SocketAddr) -> ConnectionSlot {
+        let connections = Connections::new(1);
+        connections.enter(peer.ip(), connections.try_vacancy().unwrap())
+    }
+
     fn web(router: Router) -> Web {
         let settings = Settings::read(&Layers::defaults(Manual::read())).unwrap().web;
         Web { router: Arc::new(ArcSwap::from_pointee(router)), settings, tls: None, evictions: RateLimitedLog::default() }
@@ -342,7 +339,7 @@ mod tests {
             worker_time: Arc::new(WorkerTime::new(1)),
         };
         let ((incoming, mut client), (_unread, outgoing)) = (tokio::io::simplex(4096), tokio::io::simplex(1));
-        let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
+        let slot = slot_of(peer);
         let web = Arc::new(web(Router::new()));
         let serving = tokio::spawn(async move { serve_connection(tokio::io::join(incoming, outgoing), accepted, &slot, &web).await });
         // The first byte alone could be that of HTTP/2's preface.
@@ -413,7 +410,7 @@ mod tests {
                 worker_time: Arc::new(WorkerTime::new(1)),
             };
             let (mut client, server) = tokio::io::duplex(4096);
-            let slot = Connections::new(1).enter(peer.ip()).await.unwrap();
+            let slot = slot_of(peer);
             let mut web = web(Router::new().route("/x", get(|| std::future::ready("answer"))));
             web.settings.write_timeout = Duration::from_secs(5);
             let web = Arc::new(web);
@@ -498,21 +495,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_with_many_connections_loses_those_that_wait_in_the_backlog() {
-        let (listener, connections, mut web) = (listen(([127, 0, 0, 1], 0).into()).unwrap(), Connections::new(400), web(Router::new()));
-        let [flooding, proxy, other] = [2, 3, 4].map(|host| IpAddr::from([127, 0, 0, host]));
-        web.settings.trusted_proxies = [proxy.into()].into();
-        let _held = futures::future::join_all([flooding, proxy].repeat(101).into_iter().map(|address| connections.enter(address))).await;
-        let mut streams = Vec::new();
-        for from in [flooding, proxy, other] {
+    async fn a_new_connection_does_not_wait_for_those_of_other_addresses() {
+        let (listener, mut clients) = (listen(([127, 0, 0, 1], 0).into()).unwrap(), Vec::new());
+        for host in [2, 3, 4, 5, 6].repeat(40).into_iter().chain([7]) {
             let socket = TcpSocket::new_v4().unwrap();
-            socket.bind(SocketAddr::new(from, 0)).unwrap();
-            streams.push(socket.connect(listener.local_addr().unwrap()).await.unwrap());
+            socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+            let mut client = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+            client.write_all(format!("GET /{host} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+            clients.push(client);
         }
-        tokio::time::sleep(2 * BACKLOG_TIME_MAX).await;
-        for expected in [proxy, other] {
-            assert_eq!(accept(&listener, &connections, &web).await.unwrap().1.ip(), expected);
+        let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
+        let mut web = web(Router::new().fallback(move |uri: Uri| std::future::ready(report.send(uri == "/7").is_ok().to_string())));
+        web.settings.connections = 8;
+        tokio::time::pause();
+        tokio::spawn(serve(listener, web, CancellationToken::new()));
+        let mut before = 0;
+        while !reports.recv().await.unwrap() {
+            before += 1;
         }
-        assert_eq!(streams[0].read(&mut [0]).await.unwrap(), 0);
+        assert!(before < 16, "{before} connections were served first");
     }
 }

@@ -16,5 +16,6 @@ pub mod long_target;
 pub mod raw_target;
 pub mod streams;
 mod worker_time;
+mod accept_queue;
 pub mod connections;
 pub mod listener;
