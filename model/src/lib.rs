@@ -2,6 +2,7 @@
 
 pub mod simd;
 pub mod heap;
+pub mod sort;
 pub mod hex;
 pub mod json;
 pub mod quote;

@@ -290,6 +290,19 @@ impl QueryDeadline {
         Ok(())
     }
 
+    /// A stable sort that ends when the read must stop.
+    pub fn sort<T>(&self, items: &mut [T], compare: impl Fn(&T, &T) -> std::cmp::Ordering) -> Result<(), SourceError> {
+        const COMPARISONS_PER_CHECK: usize = 1024;
+        let mut comparisons = 0_usize;
+        model::sort::try_sort_by(items, |left, right| {
+            comparisons += 1;
+            if comparisons.is_multiple_of(COMPARISONS_PER_CHECK) {
+                self.check("sorting series")?;
+            }
+            Ok(compare(left, right))
+        })
+    }
+
     /// Waits for `work`, and drops it as soon as the read must stop.
     pub async fn wait_for<T>(&self, doing: &str, work: impl Future<Output = T>) -> Result<T, SourceError> {
         let mut work = pin!(work);

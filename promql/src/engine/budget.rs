@@ -6,7 +6,6 @@
 
 use std::cell::Cell;
 use std::cmp;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -200,12 +199,7 @@ impl Budget {
     pub fn sort<T>(&self, items: &mut [T], mut compare: impl FnMut(&T, &T) -> Result<cmp::Ordering, QueryError>) -> Result<(), QueryError> {
         const SAMPLES_PER_COMPARISON: usize = 100;
         let mut ticker = self.ticker();
-        // Unwinding is the only way out of the standard library's sorts. `resume_unwind` does not run the panic hook.
-        let compare = |left: &T, right: &T| {
-            ticker.tick(SAMPLES_PER_COMPARISON).and_then(|()| compare(left, right)).unwrap_or_else(|error| resume_unwind(Box::new(error)))
-        };
-        let sorted = catch_unwind(AssertUnwindSafe(|| items.sort_by(compare)));
-        sorted.map_err(|cause| *cause.downcast::<QueryError>().unwrap_or_else(|panic| resume_unwind(panic)))
+        model::sort::try_sort_by(items, |left, right| ticker.tick(SAMPLES_PER_COMPARISON).and_then(|()| compare(left, right)))
     }
 
     /// Like [`Ticker::tick`], for work that adds up across operators and series.

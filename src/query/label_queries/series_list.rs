@@ -16,11 +16,11 @@ use tonic::Status;
 use super::{LabelLookup, copy_bytes, wire_limit};
 use crate::fairness::{Lease, Share};
 use crate::peers::check_label_bytes;
+use crate::query::admission::QueryDeadline;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::{cut_short, status};
 use crate::system::mutex::Mutex;
-use crate::system::throttle;
 
 /// How many series' labels are read under one index lock, which blocks ingestion.
 const SERIES_AT_ONCE: usize = 10_000;
@@ -46,8 +46,8 @@ pub struct SeriesList {
 
 impl SeriesList {
     /// The series of all tables, without repetitions.
-    fn unite(tables: &[LabelTable], memory: Lease) -> SeriesList {
-        let (labels, ranks) = rank(tables);
+    fn unite(tables: &[LabelTable], memory: Lease, deadline: &QueryDeadline) -> Result<SeriesList, SourceError> {
+        let (labels, ranks) = rank(tables, deadline)?;
         let mut places = Vec::with_capacity(tables.iter().map(|table| table.places.len()).sum());
         let mut series = Vec::with_capacity(tables.iter().map(|table| table.ends.len()).sum());
         for (table, ranks) in tables.iter().zip(&ranks) {
@@ -57,12 +57,12 @@ impl SeriesList {
             series.extend(starts.zip(&table.ends).map(|(start, end)| first + start..first + end));
         }
         let mut list = SeriesList { labels, places, series, _memory: Some(memory) };
-        list.sort_and_dedup();
-        list
+        list.sort_and_dedup(deadline)?;
+        Ok(list)
     }
 
     /// Packs as many leading label indexes as fit into one integer, which decides almost every comparison.
-    fn sort_and_dedup(&mut self) {
+    fn sort_and_dedup(&mut self, deadline: &QueryDeadline) -> Result<(), SourceError> {
         let places = &self.places;
         let bits = (usize::BITS - self.labels.len().leading_zeros()).max(1);
         let key = |series: &Range<usize>| {
@@ -72,12 +72,12 @@ impl SeriesList {
         };
         let mut keyed: Vec<(u128, Range<usize>)> = self.series.drain(..).map(|series| (key(&series), series)).collect();
         // A stable sort, because it exploits the sorted run of each shard.
-        keyed.sort_by(|(left_key, left), (right_key, right)| {
-            throttle::step();
+        deadline.sort(&mut keyed, |(left_key, left), (right_key, right)| {
             left_key.cmp(right_key).then_with(|| places[left.clone()].cmp(&places[right.clone()]))
-        });
+        })?;
         keyed.dedup_by(|(next_key, next), (key, kept)| next_key == key && places[next.clone()] == places[kept.clone()]);
         self.series.extend(keyed.into_iter().map(|(_, series)| series));
+        Ok(())
     }
 
     pub fn len(&self) -> usize {
@@ -101,13 +101,12 @@ impl SeriesList {
 }
 
 /// Returns all distinct labels in order, and for each table the indexes of its labels in that list.
-fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
+fn rank(tables: &[LabelTable], deadline: &QueryDeadline) -> Result<(Vec<Label>, Vec<Vec<u32>>), SourceError> {
     let of_table = |(number, table): (usize, &LabelTable)| (0..table.labels.len()).map(move |place| (number, place));
     let mut all: Vec<(usize, usize)> = tables.iter().enumerate().flat_map(of_table).collect();
-    all.sort_by(|(left, left_place), (right, right_place)| {
-        throttle::step();
+    deadline.sort(&mut all, |(left, left_place), (right, right_place)| {
         tables[*left].labels[*left_place].cmp(&tables[*right].labels[*right_place])
-    });
+    })?;
     let mut labels: Vec<Label> = Vec::new();
     let mut ranks: Vec<Vec<u32>> = tables.iter().map(|table| vec![0; table.labels.len()]).collect();
     for (table, place) in all {
@@ -117,7 +116,7 @@ fn rank(tables: &[LabelTable]) -> (Vec<Label>, Vec<Vec<u32>>) {
         }
         ranks[table][place] = labels.len() as u32 - 1;
     }
-    (labels, ranks)
+    Ok((labels, ranks))
 }
 
 impl LabelLookup<'_> {
@@ -167,7 +166,7 @@ impl LabelLookup<'_> {
         });
         let tables: Vec<LabelTable> = tables.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
         self.check()?;
-        Ok(SeriesList::unite(&tables, memory.into_inner()))
+        SeriesList::unite(&tables, memory.into_inner(), &self.source.deadline)
     }
 
     /// The series of a shard that has a replica here.
@@ -322,11 +321,19 @@ mod tests {
             expected.sort();
             expected.dedup();
             let tables: Vec<LabelTable> = tables.iter().map(|sets| table_of(&Vec::from_iter(sets.iter().map(canonical)), |_| Ok(())).unwrap()).collect();
-            let mut list = SeriesList::unite(&tables, lease(0));
+            let deadline = QueryDeadline::at(std::time::Instant::now() + std::time::Duration::from_secs(600));
+            let mut list = SeriesList::unite(&tables, lease(0), &deadline).unwrap();
             prop_assert_eq!(&sets(&list), &expected);
             list.truncate(3);
             expected.truncate(3);
             prop_assert_eq!(sets(&list), expected);
         }
+    }
+
+    #[test]
+    fn sorting_ends_at_the_deadline() {
+        let labels = Vec::from_iter((0..2000).map(|number| ("a".into(), number.to_string().into())));
+        let ranked = rank(&[LabelTable { labels, ..LabelTable::default() }], &QueryDeadline::at(std::time::Instant::now()));
+        assert!(matches!(ranked, Err(SourceError::Timeout(_))));
     }
 }

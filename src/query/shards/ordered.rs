@@ -23,7 +23,6 @@ use crate::query::shards::histograms;
 use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::{SERIES_BYTES_MAX, is_canceled, read_failed, read_stopped, select_any_until};
 use crate::self_metrics::SelfMetrics;
-use crate::system::throttle;
 
 /// The approximate size of the read-ahead.
 const AHEAD_BYTES: usize = 4 << 20;
@@ -107,10 +106,7 @@ impl OrderedCursor {
         hold(ids.len() * size_of::<u32>())?;
         let selected = LabelTable::join(ids.chunks(LABELS_AT_ONCE).map(|ids| shard.label_table(ids)), hold)?;
         let mut waiting: Vec<u32> = (0..selected.ids.len() as u32).collect();
-        waiting.sort_unstable_by(|left, right| {
-            throttle::step();
-            selected.compare(*left as usize, *right as usize)
-        });
+        deadline.sort(&mut waiting, |left, right| selected.compare(*left as usize, *right as usize))?;
         let mut reader = shard.reader().with_rollups(Resolution::FiveMinutes).without_neighbours();
         reader.cancel_when(&is_canceled(deadline));
         Ok(OrderedCursor {
