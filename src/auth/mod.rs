@@ -128,6 +128,12 @@ mod tests {
             assert_eq!(auth.identify(HERE, Some(unreadable)).await, Err(AuthFailure::Unreadable));
         }
 
+        let unchanged = std::fs::read_to_string(&path).expect("read");
+        std::fs::write(&path, unchanged + "# A comment.\n").expect("write");
+        assert_eq!(auth.refresh().map_err(|error| error.to_string()), Ok(true));
+        let cached = futures::FutureExt::now_or_never(auth.identify(HERE, Some(&basic("grafana", "geheim: 1"))));
+        assert!(cached.is_some_and(|identity| identity.is_ok()), "an unchanged password is not checked again");
+
         std::fs::write(&path, file("neu")).expect("write");
         assert_eq!(auth.refresh().map_err(|error| error.to_string()), Ok(true));
         assert_eq!(auth.identify(HERE, Some(&basic("grafana", "geheim: 1"))).await, Err(AuthFailure::Wrong), "not remembered");
