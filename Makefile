@@ -38,7 +38,7 @@ help:
 	@echo 'make dashboards     FOLDER=… draws every panel of a folder of Grafana dashboards, and compares it with what the libraries of Grafana compute'
 	@echo 'make bench          Tern, VictoriaMetrics and Prometheus side by side (BENCH_ARGUMENTS=…)'
 	@echo 'make bench-alerts   20 000 alerts for Tern and for Alertmanager, side by side (BENCH_ARGUMENTS=…)'
-	@echo 'make flood          floods one node on loopback for nine minutes, by its routes, targets and discovery; others must still be served (FLOOD_ARGUMENTS=…)'
+	@echo 'make flood          floods one node on loopback for ten minutes, by its routes, targets and discovery; others must still be served (FLOOD_ARGUMENTS=…)'
 	@echo 'make programs       installs real programs at pinned versions, runs them against Tern and compares what arrived (PROGRAMS=names, or --quick for those of CI)'
 	@echo 'make programs-failover   real senders write for MINUTES=10 while nodes are killed; nothing acknowledged may be missing, nothing twice (PROGRAMS=names)'
 	@echo 'make programs-discovery  Tern and Prometheus must discover the same targets in a real Kubernetes API server and a real Consul'

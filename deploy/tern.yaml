@@ -374,7 +374,7 @@ alertmanager:
 # ---- HTTP ----
 web:
   # The URL under which users reach this cluster, for links in alerts and notifications: https://tern.example. Empty: the node's own
-  # address.
+  # address. Every reader sees it, so put no password into it.
   external_url: ""
   # Additional host names, comma-separated; * allows any. Against DNS rebinding, a node without accounts and TLS serves browsers only at an
   # IP address, localhost, its host name, the names in external_url and of the members, and these. Other clients may use any name.

@@ -292,7 +292,7 @@ impl QueryDeadline {
 
     /// A stable sort that ends when the read must stop.
     pub fn sort<T>(&self, items: &mut [T], compare: impl Fn(&T, &T) -> std::cmp::Ordering) -> Result<(), SourceError> {
-        const COMPARISONS_PER_CHECK: usize = 1024;
+        const COMPARISONS_PER_CHECK: usize = 256;
         let mut comparisons = 0_usize;
         model::sort::try_sort_by(items, |left, right| {
             comparisons += 1;

@@ -162,7 +162,7 @@ impl Query for PeerService {
         let (selected, read) = self.open(request.selection.take()).await?;
         let metrics = Arc::clone(&self.metrics);
         if request.by_labels {
-            return Ok(Response::new(read.stream(move || frames_by_labels(selected, &request.selectors, metrics))));
+            return Ok(Response::new(read.stream(move || frames_by_labels(selected, &request, metrics))));
         }
         Ok(Response::new(read.stream(move || sample_frames(selected, &request, metrics))))
     }
@@ -332,15 +332,16 @@ fn sample_frames(
 /// As `sample_frames`, in the order of the labels.
 fn frames_by_labels(
     selected: Selected,
-    selectors: &[wire::MatcherSet],
+    request: &wire::SamplesRequest,
     metrics: Arc<SelfMetrics>,
 ) -> Result<Frames<wire::SamplesFrame>, Status> {
     let Selected { replica, matchers, start_ms, end_ms, deadline } = selected;
-    let selectors = match selectors {
+    let selectors = match &request.selectors[..] {
         [] => vec![compile(matchers, &deadline)?],
         sets => selectors_from_wire(sets, &deadline).map_err(status)?,
     };
     let mut cursor = OrderedCursor::open(&replica, &selectors, (start_ms, end_ms), &deadline, metrics).map_err(status)?;
+    cursor.set_only_newest(request.only_newest);
     Ok(Box::new(move || {
         let mut encoder = Encoder::new();
         let mut frame = wire::SamplesFrame::default();

@@ -36,6 +36,8 @@ const TURN_INTERVAL: Duration = Duration::from_millis(20);
 pub struct WholeSeries {
     source: ClusterSource,
     pub warnings: Vec<String>,
+    /// Whether all but the newest sample of each series may be left out.
+    pub only_newest: bool,
     /// Keeps the slot until the read ends.
     admitted: Admitted,
     /// See [`LARGE_BYTES`].
@@ -50,6 +52,7 @@ impl Runner {
         Ok(WholeSeries {
             source: self.source(replicas, consistency, &admitted, QueryDeadline::at(deadline)),
             warnings,
+            only_newest: false,
             admitted,
             turn: OnceLock::new(),
         })
@@ -90,7 +93,8 @@ impl WholeSeries {
                             self.hold(bytes, deadline)
                         };
                         let metrics = Arc::clone(&source.metrics);
-                        let cursor = OrderedCursor::open_counted(replica, selectors, (start_ms, end_ms), deadline, metrics, count)?;
+                        let mut cursor = OrderedCursor::open_counted(replica, selectors, (start_ms, end_ms), deadline, metrics, count)?;
+                        cursor.set_only_newest(self.only_newest);
                         cursors.push(Cursor::Local(Box::new(cursor)));
                     }
                     None => cursors.extend(self.remote(shard, selectors, (start_ms, end_ms), deadline)?),
@@ -119,7 +123,7 @@ impl WholeSeries {
         let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
         let several = if others.is_empty() { &[] } else { selectors };
         let sets = several.iter().map(|selector| MatcherSet { matchers: matchers_to_wire(selector) }).collect();
-        let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets);
+        let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets, self.only_newest);
         Ok(Some(Cursor::Remote(cursor, several.to_vec(), deadline.clone())))
     }
 }

@@ -34,7 +34,8 @@ pub async fn federate(State(app): State<Arc<App>>, read: Read, headers: HeaderMa
     let format = Format::negotiate(&accept.join(","));
     let content_type = HeaderValue::from_str(&format.content_type());
     let content_type = content_type.map_err(|error| PlainFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    let series = app.queries.whole_series(consistency, read.admitted).await?;
+    let mut series = app.queries.whole_series(consistency, read.admitted).await?;
+    series.only_newest = true;
     let (settings, bytes_max) = (app.bulk_read_settings(), app.settings.query.memory_bytes);
     let now_ms = clock::now_ms();
     // A sample exactly as old as the lookback delta is excluded.

@@ -94,8 +94,8 @@ impl LocalCursor {
     ) -> LocalCursor {
         let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
         // The counter reset hint of a histogram depends on the sample before it.
-        let newest = options.only_newest.then_some(2);
-        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).only_newest(newest).at_most(bytes_max);
+        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
+        reader.set_only_newest(options.only_newest.then_some(2));
         let mut summaries =
             (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
         let is_canceled = is_canceled(&options.deadline);

@@ -58,6 +58,7 @@ pub struct OrderedCursor {
     ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
+    only_newest: bool,
     samples_read: u64,
     metrics: Arc<SelfMetrics>,
 }
@@ -119,9 +120,16 @@ impl OrderedCursor {
             _memory: memory,
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
+            only_newest: false,
             samples_read: 0,
             metrics,
         })
+    }
+
+    /// With `true`, each series or piece has only its newest sample, and older histograms are not decoded.
+    pub fn set_only_newest(&mut self, only_newest: bool) {
+        self.only_newest = only_newest;
+        self.reader.set_only_newest(only_newest.then_some(1));
     }
 
     /// The next series that has samples in the range, or the next piece of the last one. Fails at the deadline that it was opened with.
@@ -189,7 +197,7 @@ impl OrderedCursor {
         let buckets = self.reader.buckets();
         let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
         put_last_samples_before(&buckets[..ended], &mut series);
-        Ok(series)
+        Ok(if self.only_newest { with_newest_sample(series) } else { series })
     }
 }
 
@@ -197,6 +205,14 @@ impl Drop for OrderedCursor {
     /// Updates the metric once, to avoid contention on the counter.
     fn drop(&mut self) {
         self.metrics.query.samples_read.add(self.samples_read);
+    }
+}
+
+fn with_newest_sample(StoredSeries { labels, mut timestamps, mut values, mut histograms }: StoredSeries) -> StoredSeries {
+    let empty = StoredSeries { labels, ..StoredSeries::default() };
+    match histograms.pop_if(|(time_ms, _)| timestamps.last() < Some(time_ms)) {
+        Some(newest) => StoredSeries { histograms: vec![newest], ..empty },
+        None => StoredSeries { timestamps: Vec::from_iter(timestamps.pop()), values: Vec::from_iter(values.pop()), ..empty },
     }
 }
 
@@ -276,10 +292,11 @@ mod tests {
             samples.push_defined_histogram(series, time_ms, &histogram.encoded());
         }
         shard.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
-        let read_times = || {
+        let read_times = |only_newest| {
             let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
             let selectors = [vec![Matcher::equal("__name__", "wide")]];
             let mut cursor = OrderedCursor::open(&shard, &selectors, range, &deadline, Arc::default()).unwrap();
+            cursor.set_only_newest(only_newest);
             let mut found = Vec::new();
             while let Some(piece) = cursor.next().unwrap() {
                 assert!(piece.bytes() <= AHEAD_BYTES, "a piece of {} bytes", piece.bytes());
@@ -287,17 +304,20 @@ mod tests {
             }
             found
         };
-        assert_eq!(read_times(), times);
+        assert_eq!(read_times(false), times);
+        assert_eq!(read_times(true), times[399..]);
 
         let frozen = shard.freeze().unwrap();
         frozen.persist().unwrap();
         shard.release(frozen);
+        assert_eq!(read_times(true), times[399..]);
         let mut command = BatchBuilder::new(ConflictPolicy::Reject);
         command.set_command(&Command::RollUp { now_ms: range.1, days: vec![day], finest: Some(Resolution::FiveMinutes) });
         shard.apply(2, &batch::join(&[command.encode().into()])).unwrap();
         engine.roll_up(0, &|| true).unwrap();
         assert!(shard.has_rollups_since(range.0));
-        assert_eq!(read_times(), times);
+        assert_eq!(read_times(false), times);
+        assert_eq!(read_times(true).last(), times.last());
     }
 
     #[test]

@@ -66,8 +66,10 @@ impl RemoteCursor {
         deadline: &QueryDeadline,
         selection: wire::Selection,
         selectors: Vec<wire::MatcherSet>,
+        only_newest: bool,
     ) -> RemoteCursor {
-        RemoteCursor::ask(peers, runtime, deadline, selection, wire::SamplesRequest { by_labels: true, selectors, ..Default::default() })
+        let request = wire::SamplesRequest { by_labels: true, selectors, only_newest, ..Default::default() };
+        RemoteCursor::ask(peers, runtime, deadline, selection, request)
     }
 
     fn ask(

@@ -50,7 +50,7 @@ pub struct Reader {
     rolled: Option<RolledSamples>,
     /// See [`Self::read_at`].
     only_at: Option<Vec<i64>>,
-    /// See [`Self::only_newest`].
+    /// See [`Self::set_only_newest`].
     only_newest: Option<usize>,
 }
 
@@ -130,9 +130,8 @@ impl Reader {
     }
 
     /// With a count, only so many of the newest samples that `read` returns are valid. Older histograms are not decoded.
-    pub fn only_newest(mut self, count: Option<usize>) -> Self {
+    pub fn set_only_newest(&mut self, count: Option<usize>) {
         self.only_newest = count;
-        self
     }
 
     /// Caches the chunks that are read from disk. For queries, which dashboards repeat; not for checks or exports.

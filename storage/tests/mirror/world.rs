@@ -381,7 +381,7 @@ impl World {
         let samples = self.model.get(&series).cloned().unwrap_or_default();
         let expected: Vec<(i64, u64)> = samples.range(start..=end).map(|(time, bits)| (*time, *bits)).collect();
         assert_eq!(all, expected, "series {series} as {id}");
-        let mut reader = reader.only_newest(Some(2));
+        reader.set_only_newest(Some(2));
         reader.read(id, start, end, &mut timestamps, &mut values).unwrap();
         let newest = |samples: Vec<(i64, u64)>| Vec::from_iter(samples.into_iter().rev().take(2));
         assert_eq!(newest(found(&mut reader, timestamps, values)), newest(expected), "the newest of series {series}");

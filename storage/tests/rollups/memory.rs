@@ -468,8 +468,11 @@ fn the_newest_samples_of_a_series_that_is_too_large_can_be_read() {
     for (place, last_ms) in [("in the head", first_ms + 90), ("sealed", first_ms + 80)] {
         world.delete(last_ms + 1, i64::MAX);
         let mut times = Vec::new();
-        let mut read =
-            |count| world.shard.reader().at_most(4 << 20).only_newest(count).read(1, first_ms, i64::MAX, &mut times, &mut Vec::new());
+        let mut read = |count| {
+            let mut reader = world.shard.reader().at_most(4 << 20);
+            reader.set_only_newest(count);
+            reader.read(1, first_ms, i64::MAX, &mut times, &mut Vec::new())
+        };
         assert!(read(None).is_err() && read(Some(2)).is_ok(), "{place}");
         assert!(times.ends_with(&[last_ms - 1, last_ms]), "{place}: {times:?}");
         world.seal();
