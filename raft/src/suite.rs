@@ -34,6 +34,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             watch::Sender::default(),
             log.clone(),
             ImageLock::default(),
+            Arc::default(),
         )
         .unwrap();
         Ok((directory, log, machine))

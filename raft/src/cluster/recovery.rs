@@ -360,7 +360,7 @@ async fn replay(writer: &LogWriter, group: GroupId, machine: Machine, marker: Ma
     let mut log = open_log(writer, group)?;
     let range = unsealed(&marker, &log);
     let durable = Arc::new(DurableImage::new(marker));
-    let mut machine = StateMachine::new(group, machine, durable, watch::Sender::default(), log.clone(), Default::default())?;
+    let mut machine = StateMachine::new(group, machine, durable, watch::Sender::default(), log.clone(), Arc::default(), Arc::default())?;
     let entries = log.entries_stream(range).await.map(|entry| entry.map(|entry| (entry, None)));
     machine.apply(Box::pin(entries)).await?;
     Ok(machine)

@@ -110,8 +110,16 @@ impl Group {
         let durable = Arc::new(durable);
         let (applied_sender, applied) = watch::channel(None);
         let image_lock = ImageLock::default();
-        let machine = StateMachine::new(id, machine, Arc::clone(&durable), applied_sender, log.clone(), Arc::clone(&image_lock))
-            .map_err(|e| NodeError::storage("decode marker", e))?;
+        let machine = StateMachine::new(
+            id,
+            machine,
+            Arc::clone(&durable),
+            applied_sender,
+            log.clone(),
+            Arc::clone(&image_lock),
+            Arc::clone(&common.settings),
+        )
+        .map_err(|e| NodeError::storage("decode marker", e))?;
         let snapshots = Arc::<SnapshotsUnderWay>::default();
         let (peers, settings) = (Arc::clone(&common.peers), Arc::clone(&common.settings));
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };

@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use storage::Shard;
+use storage::{Frozen, Shard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::log::log_store::LogStore;
 use crate::meta::MetaState;
 use crate::runtime;
+use crate::settings::Settings;
 use crate::state_machine::applied_batches::AppliedBatches;
 use crate::state_machine::machine::{DurableImage, ImageLock, ImageState, Machine, MetaMachine};
 use crate::state_machine::snapshot::{Image, Snapshot, SnapshotBuilder, SnapshotData, Source, blocking, write_marker};
@@ -39,6 +40,8 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 const INLINE_META_BYTES_MAX: usize = 8 << 10;
 /// After a run that read the disk, this many runs go to a blocking thread too, because a backfill's runs are mixed with others.
 const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
+/// `apply` itself seals a head that is this many steps over its limit: one more than a follower takes entries for.
+const HEAD_STEPS_MAX: u64 = 4;
 
 /// The state machine of one group.
 pub struct StateMachine {
@@ -50,6 +53,7 @@ pub struct StateMachine {
     applied_index: watch::Sender<Option<EntryAt>>,
     log: LogStore,
     image_lock: ImageLock,
+    settings: Arc<Settings>,
     applied_batches: AppliedBatches,
     /// What is left of [`BLOCKING_RUNS_AFTER_LOOKUP`].
     blocking_runs: u32,
@@ -71,12 +75,25 @@ impl StateMachine {
         applied_index: watch::Sender<Option<EntryAt>>,
         log: LogStore,
         image_lock: ImageLock,
+        settings: Arc<Settings>,
     ) -> io::Result<Self> {
         let Marker { meta, applied_batches, .. } = durable.marker();
         let applied_batches = AppliedBatches::decode(applied_batches)?;
         let (applied, membership) = (meta.last_log_id, meta.last_membership);
         applied_index.send_replace(applied.as_ref().map(EntryAt::from));
-        Ok(Self { group, machine, applied, membership, durable, applied_index, log, image_lock, applied_batches, blocking_runs: 0 })
+        Ok(Self {
+            group,
+            machine,
+            applied,
+            membership,
+            durable,
+            applied_index,
+            log,
+            image_lock,
+            settings,
+            applied_batches,
+            blocking_runs: 0,
+        })
     }
 
     /// Reads the payload that `LogStore::entries_stream` has left out. `read` keeps the following entries for the next calls.
@@ -114,11 +131,11 @@ impl StateMachine {
                 (*meta, self.applied_batches) = runtime::blocking(apply).await??;
             }
             Machine::Shard(shard) => {
-                let shard = Arc::clone(shard);
+                let (shard, settings) = (Arc::clone(shard), Arc::clone(&self.settings));
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
                 self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
                 let is_quick = run.bytes <= INLINE_BYTES_MAX && self.blocking_runs == 0;
-                let apply = move || apply_to_shard(&shard, &mut applied_batches, run).map(|()| applied_batches);
+                let apply = move || apply_to_shard(&shard, &settings, &mut applied_batches, run).map(|()| applied_batches);
                 // After an error the table is lost, and Raft stops the group.
                 self.applied_batches = match is_quick {
                     true => apply().map_err(io::Error::other)?,
@@ -208,9 +225,19 @@ fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, r
 }
 
 /// Applies a run in order and answers each entry's proposer.
-fn apply_to_shard(shard: &Shard, applied_batches: &mut AppliedBatches, run: JointEntries) -> Result<(), storage::StorageError> {
+fn apply_to_shard(
+    shard: &Shard,
+    settings: &Settings,
+    applied_batches: &mut AppliedBatches,
+    run: JointEntries,
+) -> Result<(), storage::StorageError> {
     for (entry, responder) in run.entries {
         let index = entry.log_id.index();
+        // A replay or a follower's backlog can take a hundred times its size in the head, and a scheduled seal would wait for all of it.
+        if settings.is_seal_behind(shard, HEAD_STEPS_MAX) {
+            tracing::info!(shard = shard.id(), index, "the head is full; sealing it before the next entry is applied");
+            storage::block_in_place(|| shard.freeze().map_or(Ok(()), Frozen::seal))?;
+        }
         shard.record_term(index, EntryAt::from(&entry.log_id).term);
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
@@ -311,7 +338,6 @@ mod tests {
     use super::*;
     use crate::batch_id::{self, BatchId};
     use crate::log::log_writer::LogWriter;
-    use crate::settings::Settings;
     use crate::state_machine::snapshot::read_marker;
     use crate::types::{LeaderId, Payload, group_of};
 
@@ -319,7 +345,7 @@ mod tests {
 
     /// A replica of shard 0 on a disk.
     struct Replica {
-        _directory: TempDir,
+        directory: TempDir,
         engine: Arc<Engine>,
         writer: LogWriter,
     }
@@ -331,7 +357,7 @@ mod tests {
             engine.set_hash_key(HashKey([7; 16])).unwrap();
             let db = Arc::new(LogDb::open(&directory.path().join("log"), LogOptions::default()).unwrap());
             let writer = LogWriter::start(db, 1 << 20, Arc::new(|reason: &str| panic!("{reason}"))).unwrap();
-            Self { _directory: directory, engine, writer }
+            Self { directory, engine, writer }
         }
 
         /// The state machine as a start finds it: from the marker on.
@@ -339,7 +365,7 @@ mod tests {
             let machine = Machine::Shard(self.engine.open_shard(0).unwrap());
             let durable = Arc::new(DurableImage::new(read_marker(&self.writer, group_of(0)).unwrap()));
             let log = LogStore::open(group_of(0), self.writer.clone(), &Settings::default()).unwrap();
-            StateMachine::new(group_of(0), machine, durable, watch::Sender::default(), log, ImageLock::default()).unwrap()
+            StateMachine::new(group_of(0), machine, durable, watch::Sender::default(), log, ImageLock::default(), Arc::default()).unwrap()
         }
 
         fn value(&self) -> Option<f64> {
@@ -412,5 +438,28 @@ mod tests {
         assert_eq!(machine.applied_state().await.unwrap().0.map(|id| id.index()), Some(6));
         apply(&mut machine, vec![entry(7, 3, delete()), entry(8, 1, write(1.0))]).await;
         assert_eq!(replica.value(), Some(5.0), "what was applied is known from the marker");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_backlog_is_sealed_while_it_is_applied_and_a_restart_keeps_each_sample_once() {
+        let (entries, samples) = (100, 5000);
+        let late_samples = |number: i64| {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            let series = builder.define(&canonical());
+            (0..samples).for_each(|at| builder.push_defined(series, TIME - number * samples - at, 0.0));
+            entry(number as u64 + 1, number as u64 + 1, builder.encode().into())
+        };
+        let mut replica = Replica::new();
+        for _ in 0..2 {
+            let mut machine = replica.open();
+            machine.settings = Arc::new(Settings { seal_bytes: 256 << 10, head_step_bytes_min: 0, ..Settings::default() });
+            apply(&mut machine, (0..entries).map(late_samples).collect()).await;
+            let (shard, mut times) = (replica.engine.shard(0).unwrap(), Vec::new());
+            assert!(shard.head_samples() < (entries * samples / 4) as u64, "{} bytes in the head", shard.head_bytes());
+            shard.reader().read(0, 0, TIME, &mut times, &mut Vec::new()).unwrap();
+            assert!(times.into_iter().eq(TIME - entries * samples + 1..=TIME));
+            drop((machine, shard, replica.engine));
+            replica.engine = Engine::open(&replica.directory.path().join("state"), EngineOptions::default()).unwrap();
+        }
     }
 }

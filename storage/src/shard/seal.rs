@@ -110,7 +110,7 @@ impl Frozen {
     }
 
     /// Persists and releases without a marker: entries that the image has are skipped when the log is replayed.
-    pub(crate) fn seal(self) -> Result<()> {
+    pub fn seal(self) -> Result<()> {
         self.persist().map(|()| self.release())
     }
 
