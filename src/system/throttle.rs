@@ -7,7 +7,7 @@
 //! first in the queue asks the kernel, and ends the overdue turns of threads that sleep. A thread that only waits for a core keeps its turn:
 //! if turns ended by the clock, more threads would become runnable just when the cores are scarce.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::thread::{self, Thread};
@@ -28,15 +28,12 @@ const COMPUTED_MIN: Duration = Duration::from_micros(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// More than one, so that no core idles when a thread blocks in its turn.
 const THREADS_PER_CORE: usize = 2;
-/// One in this many calls of [`step`] is a checkpoint, which reads the clock.
-const STEPS_PER_CHECKPOINT: u32 = 256;
 
 static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(THREADS_PER_CORE * thread::available_parallelism().map_or(2, usize::from)));
 
 thread_local! {
     /// `None` on threads of normal priority, which must never sleep.
     static CURRENT: RefCell<Option<Slice>> = RefCell::new(priority::is_lowered().then(Slice::first));
-    static STEPS: Cell<u32> = const { Cell::new(0) };
 }
 
 /// The turns of all threads: a semaphore that shares out CPU time by self-clocked fair queueing (Golestani, 1994). A thread that overran
@@ -181,15 +178,6 @@ pub fn checkpoint(now: Instant) {
     });
 }
 
-/// A [`checkpoint`] for steps of about a microsecond, such as the comparisons of a sort. A thread that passes no checkpoint keeps running
-/// after its turn has expired.
-#[inline]
-pub fn step() {
-    if STEPS.replace(STEPS.get().wrapping_add(1)).is_multiple_of(STEPS_PER_CHECKPOINT) {
-        checkpoint(Instant::now());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -271,7 +259,7 @@ mod tests {
             assert!(priority::is_lowered());
             run(|| {
                 while !holds_turn() {
-                    step();
+                    checkpoint(Instant::now());
                 }
             });
             holds_turn()
