@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
 
 use crate::chain_limits::Limited;
 
@@ -45,6 +45,12 @@ pub fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVe
 /// The same for the nodes that this one dials.
 pub fn node_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ServerCertVerifier>, String> {
     Ok(Arc::new(Limited(WebPkiServerVerifier::builder_with_provider(roots, provider()).build().map_err(|error| error.to_string())?)))
+}
+
+/// Makes every handshake a full one, so that every connection has its certificates verified.
+pub fn disable_resumption(server: &mut ServerConfig) {
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
 }
 
 /// The DNS names for which a certificate is valid.

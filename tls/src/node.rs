@@ -135,6 +135,7 @@ fn ends(contents: &[Vec<u8>]) -> Result<Ends, String> {
     let server = builder.with_single_cert(chain, key);
     let mut server = server.map_err(|error| format!("certificate and key do not work: {error}"))?;
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
+    material::disable_resumption(&mut server);
     Ok(Ends { server: Arc::new(server), client: Arc::new(client), nodes, expiry })
 }
 

@@ -58,5 +58,41 @@ fn server(contents: &[Vec<u8>]) -> Result<(Arc<ServerConfig>, Expiry), String> {
     let server = builder.with_single_cert(chain, material::key(key)?);
     let mut server = server.map_err(|error| format!("certificate and key do not work: {error}"))?;
     server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    if !rest.is_empty() {
+        material::disable_resumption(&mut server);
+    }
     Ok((Arc::new(server), expiry))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConfig, HandshakeKind};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_rustls::TlsConnector;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn sessions_are_resumed_only_without_client_certificates() {
+        let made = rcgen::generate_simple_self_signed(["tern.test".to_owned()]).unwrap();
+        let files = [made.cert.pem(), made.signing_key.serialize_pem(), made.cert.pem()].map(String::into_bytes);
+        for (count, second) in [(2, HandshakeKind::Resumed), (3, HandshakeKind::Full)] {
+            for version in rustls::ALL_VERSIONS {
+                let acceptor = TlsAcceptor::from(server(&files[..count]).unwrap().0);
+                let client = ClientConfig::builder_with_provider(material::provider()).with_protocol_versions(&[version]).unwrap();
+                let client = client.with_root_certificates(material::roots(&files[0]).unwrap());
+                let client = client.with_client_auth_cert(material::chain(&files[0]).unwrap(), material::key(&files[1]).unwrap());
+                let connector = TlsConnector::from(Arc::new(client.unwrap()));
+                for expected in [HandshakeKind::Full, second] {
+                    let (near, far) = tokio::io::duplex(1 << 16);
+                    let connecting = connector.connect("tern.test".try_into().unwrap(), near);
+                    let (mut client, mut server) = tokio::try_join!(connecting, acceptor.accept(far)).unwrap();
+                    // Tickets arrive with the first data.
+                    server.write_u8(0).await.unwrap();
+                    client.read_u8().await.unwrap();
+                    assert_eq!(server.get_ref().1.handshake_kind(), Some(expected), "{version:?}");
+                }
+            }
+        }
+    }
 }
