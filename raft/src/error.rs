@@ -40,7 +40,8 @@ pub enum WriteError {
     /// Only from [`crate::Node::write_without_lookups`]: applying the batch may read stored samples. Nothing was written.
     #[error("the write must be compared with stored samples")]
     NeedsLookups,
-    /// Only from [`crate::Node::write_without_lookups`]: the leader's [`crate::Node::delayed_write_rate`]. Nothing was written.
+    /// Only from [`crate::Node::write_without_lookups`]: the leader's [`crate::Node::delayed_write_rate`], divided by the batch's
+    /// [`storage::Reader::head_growth_factor`]. Nothing was written.
     #[error("seals are behind, and each client may write {rate} bytes per second")]
     Delayed { rate: u64 },
     /// This node is stopping; retry on another one.

@@ -21,6 +21,7 @@ use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
+use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
@@ -153,8 +154,9 @@ impl Committer {
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all targets are one client, so their small writes are exempt.
         let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
+        let factor = if is_limited { self.head_growth_factor(shard, &payload).await } else { 1 };
         let delay = |of_leader: Option<u64>| {
-            let rate = move || of_leader.or_else(|| self.node.delayed_write_rate(shard)).filter(|_| is_limited);
+            let rate = move || of_leader.or_else(|| Some(self.node.delayed_write_rate(shard)? / factor)).filter(|_| is_limited);
             queue.delay(commit.client, is_large, bytes, rate)
         };
         let seals_behind = || WriteFailure::Unavailable(SEALS_BEHIND.to_owned());
@@ -210,6 +212,13 @@ impl Committer {
             part = Box::pin(first_part_elsewhere(self.router.peers(), shard, payload, client)) => part,
             error = Box::pin(self.node.quorum_lost(shard)) => Err(unavailable(error)),
         }
+    }
+
+    /// What a client's rate is divided by for this batch. 1 while the local replica limits no rates.
+    async fn head_growth_factor(&self, shard: ShardId, payload: &Bytes) -> u64 {
+        let Some(replica) = self.node.delayed_write_rate(shard).and_then(|_| self.node.replica_for_estimates(shard)) else { return 1 };
+        let payload = payload.clone();
+        spawn_blocking(move || replica.reader().head_growth_factor(&payload).unwrap_or(1)).await.unwrap_or(1)
     }
 
     /// Waits until a batch may be committed.

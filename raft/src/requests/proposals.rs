@@ -59,7 +59,8 @@ impl Proposals {
         // First, because the sender does not ask again in a retry.
         if without_lookups && let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) {
             if let Some(rate) = self.common.settings.delayed_write_rate(&replica) {
-                return Err(Rejected::Delayed { rate });
+                let factor = runtime::blocking(move || replica.reader().head_growth_factor(&proposal.payload).unwrap_or(1)).await;
+                return Err(Rejected::Delayed { rate: rate / factor.unwrap_or(1) });
             }
             let (payload, is_small) = (proposal.payload.clone(), proposal.payload.len() <= SMALL_BATCH_BYTES);
             let check = move || replica.reader().needs_lookups(&payload);

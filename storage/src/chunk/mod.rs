@@ -41,6 +41,8 @@ use times::{Kind, Times};
 
 /// The most samples in one chunk.
 pub const SAMPLES_MAX: usize = 8192;
+/// Milliseconds of the bucket that chunks are filed under.
+pub const BUCKET_MS: i64 = 2 * 3_600_000;
 
 const FORMAT: &str = "chunk";
 const VERSION: u8 = 0;

@@ -58,6 +58,8 @@ pub(super) struct Generation {
     pub arena: Arena,
     pub out_of_order: OutOfOrder,
     pub samples: u64,
+    /// The chunks that a seal makes of in-order samples, beyond the two for each series that live samples can need.
+    pub backfill_chunks: usize,
     /// Encoded histograms by series and time. One is valid only while the sample's value is the NaN with its hash (decision 12).
     pub histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
     pub histogram_bytes: usize,

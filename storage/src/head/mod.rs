@@ -216,7 +216,7 @@ impl Head {
         tally: &mut Tally,
     ) {
         let stripes = self.stripes.read();
-        let mut today: Range<i64> = 0..0;
+        let mut bucket: Range<i64> = 0..0;
         let mut stripe_active_days = Vec::new();
         let taken = if columns.histograms.is_empty() { 0 } else { placeholders(&columns.values[..*next]) };
         let mut histograms = columns.histograms[taken..].iter();
@@ -241,7 +241,8 @@ impl Head {
             };
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             let mut context = AppendContext { position: *next, sealed: &ask, hidden: &hidden, active_days: &mut stripe_active_days };
-            should_continue = append_run(&mut stripe, columns, next, first..here, policy, &mut today, &mut histograms, &mut context, tally);
+            should_continue =
+                append_run(&mut stripe, columns, next, first..here, policy, &mut bucket, &mut histograms, &mut context, tally);
             active_days.extend(stripe_active_days.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
             self.open_longest.fetch_max(stripe.open_longest(), Ordering::Relaxed);
@@ -373,7 +374,7 @@ impl Head {
         self.open_longest.load(Ordering::Relaxed)
     }
 
-    /// Bytes of memory in the open generation.
+    /// The sum of [`Stripe::open_bytes`].
     pub fn open_bytes(&self) -> u64 {
         self.open_bytes.load(Ordering::Relaxed)
     }
@@ -398,20 +399,20 @@ fn append_run(
     next: &mut usize,
     series: Range<SeriesId>,
     policy: ConflictPolicy,
-    today: &mut Range<i64>,
+    bucket: &mut Range<i64>,
     histograms: &mut std::slice::Iter<'_, Arc<[u8]>>,
     context: &mut AppendContext<'_>,
     tally: &mut Tally,
 ) -> bool {
     stripe.prefetch(&columns.targets[*next..], series.start);
     loop {
-        let appended = model::vectorized!(stripe.append_in_order(columns, *next, &series, today.clone()));
+        let appended = model::vectorized!(stripe.append_in_order(columns, *next, &series, bucket.clone()));
         tally.accepted += appended as u64;
         *next += appended;
         let Some(&target) = columns.targets.get(*next).filter(|target| series.contains(target)) else { return true };
         let (timestamp_ms, bits) = (columns.timestamps[*next], columns.values[*next].to_bits());
         context.position = *next;
-        let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, today, context);
+        let outcome = stripe.append(target - series.start, timestamp_ms, bits, policy, bucket, context);
         if outcome == AppendOutcome::NeedsLookup {
             return false;
         }

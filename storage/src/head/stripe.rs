@@ -15,8 +15,9 @@ use super::HeadExtent;
 use super::arena::Chain;
 use super::generation::{Generation, HeadSamples};
 use crate::batch::{Columns, ConflictPolicy};
+use crate::chunk::BUCKET_MS;
 use crate::histogram;
-use crate::index::{DAY_MS, day_of};
+use crate::index::day_of;
 
 /// Series in a stripe.
 pub(crate) const STRIPE_SERIES: u32 = 4096;
@@ -26,6 +27,8 @@ const PREFETCHED: usize = 16;
 
 /// What a histogram takes beside its encoded form, roughly.
 const HISTOGRAM_ENTRY_BYTES: usize = 96;
+/// What a chunk takes while it is sealed, roughly. A sparse backfill has one for each sample, which takes only a byte in the head.
+const SEALED_CHUNK_BYTES: usize = 64;
 
 /// The outcome of appending one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,9 +149,9 @@ impl Stripe {
     }
 
     /// The fast path: appends samples starting at `from`, as long as they are in-order floats of a series in `series` that already has a
-    /// sample in `today`. Returns their number.
+    /// sample in `bucket`. Returns their number.
     #[inline(always)]
-    pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, today: Range<i64>) -> usize {
+    pub fn append_in_order(&mut self, columns: &Columns, from: usize, series: &Range<u32>, bucket: Range<i64>) -> usize {
         let (entries, arena) = (&mut self.entries[..series.len()], &mut self.open.arena);
         let (targets, first) = (&columns.targets[from..], series.start);
         let has_maybe_inactive = !self.maybe_inactive.is_empty();
@@ -158,7 +161,7 @@ impl Stripe {
             coming(3 * PREFETCHED).inspect(|entry| model::simd::prefetch(*entry));
             coming(PREFETCHED).inspect(|entry| arena.prefetch(&entry.chain));
             let Some(entry) = entries.get_mut(target.wrapping_sub(first) as usize) else { break };
-            let is_in_order = (today.start..timestamp_ms).contains(&entry.time_max) && timestamp_ms < today.end;
+            let is_in_order = (bucket.start..timestamp_ms).contains(&entry.time_max) && timestamp_ms < bucket.end;
             if !is_in_order || has_maybe_inactive || histogram::is_placeholder(value.to_bits()) {
                 break;
             }
@@ -170,7 +173,7 @@ impl Stripe {
         count
     }
 
-    /// Applies one sample. `today` caches the last day seen. A day in which the series was not yet known to be active is added to the
+    /// Applies one sample. `bucket` caches the times of the last bucket seen. A day in which the series was not yet known to be active is added to the
     /// context's `active_days`.
     #[inline]
     pub fn append(
@@ -179,7 +182,7 @@ impl Stripe {
         timestamp_ms: i64,
         bits: u64,
         policy: ConflictPolicy,
-        today: &mut Range<i64>,
+        bucket: &mut Range<i64>,
         context: &mut AppendContext<'_>,
     ) -> AppendOutcome {
         let entry = &mut self.entries[place as usize];
@@ -189,13 +192,16 @@ impl Stripe {
             }
             return self.append_late(place, timestamp_ms, bits, policy, context);
         }
-        if !today.contains(&timestamp_ms) {
-            let start = day_of(timestamp_ms).saturating_mul(DAY_MS);
-            *today = start..start.saturating_add(DAY_MS);
+        if !bucket.contains(&timestamp_ms) {
+            let start = timestamp_ms.div_euclid(BUCKET_MS).saturating_mul(BUCKET_MS);
+            *bucket = start..timestamp_ms.saturating_add(BUCKET_MS - timestamp_ms.rem_euclid(BUCKET_MS));
         }
         let is_maybe_inactive = !self.maybe_inactive.is_empty() && self.maybe_inactive.remove(&place);
-        if entry.time_max < today.start || is_maybe_inactive {
+        if day_of(entry.time_max) < day_of(timestamp_ms) || is_maybe_inactive {
             context.active_days.push((day_of(timestamp_ms), place));
+        }
+        if entry.time_max < bucket.start && entry.chain.count > 0 {
+            self.open.backfill_chunks += usize::from(self.open.arena.first_time(&entry.chain) < bucket.start.saturating_sub(BUCKET_MS));
         }
         entry.time_max = timestamp_ms;
         self.open.samples += 1;
@@ -384,9 +390,9 @@ impl Stripe {
         self.open.arena.longest.into()
     }
 
-    /// Bytes of memory of the open generation.
+    /// Bytes of memory of the open generation, with what a backfill's chunks will take when it is sealed.
     pub fn open_bytes(&self) -> usize {
-        self.open.memory_bytes()
+        self.open.memory_bytes() + self.open.backfill_chunks * SEALED_CHUNK_BYTES
     }
 
     /// Widens `extent` by what is here.
@@ -398,7 +404,7 @@ impl Stripe {
     /// Total bytes of memory.
     pub fn memory_bytes(&self) -> usize {
         let frozen = self.frozen.iter().map(|frozen| frozen.memory_bytes()).sum::<usize>();
-        self.entries.capacity() * size_of::<Entry>() + self.open_bytes() + frozen
+        self.entries.capacity() * size_of::<Entry>() + self.open.memory_bytes() + frozen
     }
 }
 

@@ -314,7 +314,7 @@ impl Shard {
         self.state().series.bytes()
     }
 
-    /// Memory of the samples applied since the last freeze, in bytes.
+    /// Memory of the samples applied since the last freeze, in bytes, with what a backfill's chunks will take when they are sealed.
     pub fn head_bytes(&self) -> u64 {
         self.state().head.open_bytes()
     }

@@ -19,12 +19,11 @@
 
 use std::ops::RangeInclusive;
 
+pub use crate::chunk::BUCKET_MS;
 use crate::fault::{Result, StorageError};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::{SeriesId, ShardId};
 
-/// Milliseconds of the bucket that chunks are filed under.
-pub const BUCKET_MS: i64 = 2 * 3_600_000;
 /// Name prefix of the families of raw chunks.
 pub(crate) const FAMILY_RAW_PREFIX: &str = "raw_";
 /// The family of series definitions.

@@ -127,3 +127,21 @@ fn only_a_deletion_that_cuts_a_pending_day_waits_for_its_rollup() {
     world.engine.roll_up(0, &|| true).unwrap();
     assert!(!waits(&world, 7));
 }
+
+#[test]
+fn late_and_sparse_samples_count_for_more_than_live_ones() {
+    let (start_ms, count) = (FIRST_DAY * DAY_MS, 20_000);
+    for (first_ms, step_ms, factor) in [(1, 15_000, 1), (1, DAY_MS / 12, 8), (-count, 1, 8), (count, -1, 8)] {
+        let mut world = World::new();
+        world.write([(0, start_ms, 0.0)].into_iter());
+        let batch = || {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            (0..count).for_each(|at| builder.push(0, start_ms + first_ms + at * step_ms, 0.0));
+            builder
+        };
+        let (before, estimate) = (world.shard.head_bytes(), world.shard.reader().head_growth_factor(&batch().encode()).unwrap());
+        world.apply(batch());
+        let bytes = (world.shard.head_bytes() - before) / count as u64;
+        assert_eq!((estimate, bytes > 32), (factor, factor > 1), "{bytes} bytes a sample from {first_ms} in steps of {step_ms}");
+    }
+}

@@ -2,14 +2,17 @@
 //!
 //! It runs beside `apply`, on a replica that may be behind. So it is an estimate, and decides nothing about what is stored.
 
+use hashbrown::HashMap;
+
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy, HaReplicas};
 use crate::fault::{Result, StorageError};
 use crate::head::SealedValues;
 use crate::histogram;
-use crate::labels;
+use crate::labels::{self, SeriesId};
 use crate::series_map::UNKNOWN_SERIES;
 use crate::shard::lookups::filters::Filter;
 use crate::shard::reader::Reader;
+use crate::state_db::keys::bucket_of;
 
 /// Steps double from one sample up to this many. Each step seeks in the tables again.
 const STEP_SAMPLES_MAX: usize = 256;
@@ -60,8 +63,7 @@ impl Reader {
     /// Errors: a malformed batch, or those of [`Self::read`].
     pub fn dry_run(&self, batch: &[u8], mut is_over: impl FnMut() -> bool) -> Result<Option<usize>> {
         let batch = BatchReader::parse(batch)?;
-        let (key, mut ids) = (self.state.db.hash_key()?, Vec::new());
-        self.state.series.look_up(&Vec::from_iter(batch.definitions().iter().map(|canonical| labels::hash(&key, canonical))), &mut ids);
+        let ids = self.defined_ids(&batch)?;
         if batch.len() == batch.new_samples() && ids.iter().all(|id| *id == UNKNOWN_SERIES) {
             return Ok(None);
         }
@@ -106,6 +108,32 @@ impl Reader {
             start = end;
         }
         Ok(None)
+    }
+
+    /// How many times more an encoded batch would add to [`crate::Shard::head_bytes`] than as many live samples: 1 to 8. Late samples take
+    /// the most, and those that begin a chunk. It reads no table, but may take milliseconds.
+    ///
+    /// Errors: a malformed batch.
+    pub fn head_growth_factor(&self, batch: &[u8]) -> Result<u64> {
+        const FACTOR_MAX: usize = 8;
+        let (batch, mut samples) = (BatchReader::parse(batch)?, Columns::default());
+        batch.decode_into(&mut samples)?;
+        let (ids, mut newest, mut costly) = (self.defined_ids(&batch)?, HashMap::new(), 0);
+        for (at, (&target, &time_ms)) in samples.targets.iter().zip(&samples.timestamps).enumerate() {
+            let is_defined = at < batch.new_samples();
+            let id = if is_defined { ids[target as usize] } else { target };
+            let newest_ms = newest.entry((is_defined, target)).or_insert_with(|| self.state.head.time_max(id));
+            costly += usize::from(time_ms <= *newest_ms || *newest_ms > i64::MIN && bucket_of(time_ms) > bucket_of(*newest_ms));
+            *newest_ms = time_ms.max(*newest_ms);
+        }
+        Ok((FACTOR_MAX * costly).div_ceil(samples.len().max(1)).max(1) as u64)
+    }
+
+    /// The ids of the series that are sent with labels; [`UNKNOWN_SERIES`] for new ones.
+    fn defined_ids(&self, batch: &BatchReader<'_>) -> Result<Vec<SeriesId>> {
+        let (key, mut ids) = (self.state.db.hash_key()?, Vec::new());
+        self.state.series.look_up(&Vec::from_iter(batch.definitions().iter().map(|canonical| labels::hash(&key, canonical))), &mut ids);
+        Ok(ids)
     }
 
     fn look_up_late(&self, columns: &Columns, policy: ConflictPolicy) -> Result<()> {
