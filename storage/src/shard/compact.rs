@@ -31,7 +31,7 @@ use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
 use crate::state_db::sorted_table::{SortedTable, TableList};
-use crate::state_db::table_writer::TableWriter;
+use crate::state_db::table_writer::{SharedTimesBudget, TableWriter};
 use crate::state_db::window::TableChunks;
 use crate::time_order::merge;
 use crate::tombstones::Tombstones;
@@ -172,7 +172,8 @@ impl ShardState {
     ) -> Result<Option<u64>> {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
         let mut hints = self.sealing.lock().hints.clone();
-        let (mut writer, mut encoder) = (TableWriter::new(key, db.options.spill_bytes), Encoder::new());
+        let spill_bytes = db.options.spill_bytes;
+        let (mut writer, mut encoder) = (TableWriter::new(key, spill_bytes, SharedTimesBudget::new(spill_bytes)), Encoder::new());
         let mut merged = MergedTables::open(self, tables, &tombstones, samples_max)?;
         loop {
             let (metric, series) = match merged.read_next()? {

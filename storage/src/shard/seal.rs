@@ -29,7 +29,7 @@ use crate::shard::state::{Sealing, ShardState};
 use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_block};
 use crate::state_db::keys::{LEVEL_DAY, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
-use crate::state_db::table_writer::TableWriter;
+use crate::state_db::table_writer::{SharedTimesBudget, TableWriter};
 use crate::time_order::merge;
 
 /// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
@@ -152,6 +152,8 @@ impl Frozen {
         sealing.hints.resize(self.series.count as usize, Hint::default());
         let mut writers: BTreeMap<TableKey, TableWriter> = BTreeMap::new();
         let (mut samples, spill_bytes) = (HeadSamples::default(), self.state.db.options.spill_bytes);
+        let shared_times = SharedTimesBudget::new(spill_bytes);
+        let new_writer = |key: &TableKey| TableWriter::new(*key, spill_bytes, shared_times.clone());
         let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
         let mut read = |number: usize, series, writers: &mut BTreeMap<TableKey, TableWriter>, samples: &mut HeadSamples| {
             while number.is_multiple_of(64) && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
@@ -172,7 +174,7 @@ impl Frozen {
             let HeadSamples { timestamps, values, .. } = &samples;
             for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
                 let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
-                let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
+                let writer = writers.entry(key).or_insert_with_key(new_writer);
                 writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
             }
         }
@@ -183,7 +185,7 @@ impl Frozen {
             let histograms = take_histograms(&mut samples).into_iter();
             histogram::in_batches(histograms.map(|(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?))), |batch| {
                 for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
-                    let writer = writers.entry(key).or_insert_with(|| TableWriter::new(key, spill_bytes));
+                    let writer = writers.entry(key).or_insert_with_key(new_writer);
                     writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
                 }
                 self.spill_largest(&mut writers)

@@ -49,7 +49,8 @@ pub struct EngineOptions {
     /// Default 512 MiB.
     pub recent_bytes_max: u64,
     /// Encoded chunks that a compaction, an import or a seal of histograms holds before it writes a file, in bytes. The histograms of one
-    /// series are held up to an eighth of it, and stored in parts of 1/1024 of it. Default 256 MiB.
+    /// series are held up to an eighth of it, and stored in parts of 1/1024 of it. Shared timestamps take up to half as much again.
+    /// Default 256 MiB.
     pub spill_bytes: usize,
     /// Exemplars that each shard keeps; 0 for none. Default 16 384.
     pub exemplars_max: usize,

@@ -4,8 +4,10 @@
 //! with its samples in the order of time; on disk they are sorted by metric. Irregular timestamps that
 //! several series share (a scrape's) are written once for the table.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,8 +27,21 @@ use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableMemory};
 
 /// A table stops sharing timestamps if, after this many blocks, they are used less than twice on average.
 const TIMES_TRIED: usize = 256;
-/// Timestamps in the shared blocks of a table, which are in memory while it is written: 128 MiB.
-const SHARED_TIMES_MAX: usize = 16 << 20;
+
+/// How many more timestamps the tables of one seal or compaction may put into shared blocks, which are decoded while they are written.
+#[derive(Clone)]
+pub(crate) struct SharedTimesBudget(Rc<Cell<usize>>);
+
+impl SharedTimesBudget {
+    /// Half of [`EngineOptions::spill_bytes`](crate::EngineOptions), and at least one chunk.
+    pub fn new(spill_bytes: usize) -> Self {
+        Self(Rc::new(Cell::new((spill_bytes / 2 / size_of::<i64>()).max(chunk::SAMPLES_MAX))))
+    }
+
+    fn take(&self, count: usize) -> bool {
+        self.0.get().checked_sub(count).map(|left| self.0.set(left)).is_some()
+    }
+}
 
 /// A table being collected.
 pub(crate) struct TableWriter {
@@ -43,8 +58,7 @@ pub(crate) struct TableWriter {
     /// By hash: position in `blocks`.
     times: HashMap<u64, u32>,
     blocks: Vec<Vec<i64>>,
-    /// Timestamps in `blocks`.
-    shared_times: usize,
+    shared_times: SharedTimesBudget,
     shared_uses: usize,
     samples: u64,
     /// Files with the chunks that were spilled, and their bytes.
@@ -53,7 +67,7 @@ pub(crate) struct TableWriter {
 }
 
 impl TableWriter {
-    pub fn new(key: TableKey, spill_bytes: usize) -> Self {
+    pub fn new(key: TableKey, spill_bytes: usize, shared_times: SharedTimesBudget) -> Self {
         let (bytes, chunks, histograms, last_histograms, times, blocks, spilled) = Default::default();
         Self {
             key,
@@ -64,7 +78,7 @@ impl TableWriter {
             spill_bytes,
             times,
             blocks,
-            shared_times: 0,
+            shared_times,
             shared_uses: 0,
             samples: 0,
             spilled,
@@ -138,10 +152,9 @@ impl TableWriter {
             self.shared_uses += 1;
             return (self.blocks[id as usize] == timestamps).then_some(id);
         }
-        if self.blocks.len() >= TIMES_TRIED && self.shared_uses < self.blocks.len() || self.shared_times >= SHARED_TIMES_MAX {
+        if self.blocks.len() >= TIMES_TRIED && self.shared_uses < self.blocks.len() || !self.shared_times.take(timestamps.len()) {
             return None;
         }
-        self.shared_times += timestamps.len();
         self.times.insert(hash, next);
         self.blocks.push(timestamps.to_vec());
         Some(next)
