@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
@@ -356,7 +355,7 @@ impl Engine {
             raw_bytes: self.db.rocks.table_bytes(FAMILY_RAW_PREFIX)?,
             rollup_bytes: self.db.rocks.table_bytes(FAMILY_ROLLUPS)?,
             series_bytes: self.db.rocks.table_bytes(FAMILY_SERIES)?,
-            recent_bytes: self.db.table_memory.load(Ordering::Relaxed),
+            recent_bytes: self.db.table_memory.bytes(),
         })
     }
 

@@ -6,7 +6,7 @@
 //! Sources are merged from old to new: tables by bucket and seal, frozen generations, the open one. At equal times the newest wins. Deleted
 //! samples are dropped from each table or frozen generation before the merge.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use model::histogram::Histogram;
 use model::needs::Needs;
@@ -56,7 +56,8 @@ pub struct Reader {
 
 /// Where a table's chunks come from.
 enum Source {
-    Memory(Arc<RecentChunks>),
+    /// A reader may live for an hour, so it must not keep chunks that their table has freed.
+    Memory(Weak<RecentChunks>),
     /// Floats, and histograms if the table has some.
     Disk(Window, Option<Window>),
 }
@@ -346,39 +347,36 @@ impl Reader {
             let histograms = &mut self.sealed_histograms;
             histograms.clear();
             histograms.bytes_max = self.found.bytes_max;
-            match source {
-                Source::Memory(chunks) => {
-                    chunks.read(series, wanted, disk.cancellation, timestamps, values)?;
-                    chunks.read_histograms(series, wanted, disk.cancellation, histograms)?;
+            if let Some(chunks) = source.in_memory(table, &state.db.rocks)? {
+                chunks.read(series, wanted, disk.cancellation, timestamps, values)?;
+                chunks.read_histograms(series, wanted, disk.cancellation, histograms)?;
+            } else if let Source::Disk(floats, more) = source {
+                let metric = *metric.get_or_insert_with(|| state.series.metric(series));
+                let rocks = &state.db.rocks;
+                let first = ChunkPosition { metric, series, part: 0 };
+                let chunks = TableChunks { table, kind: ChunkKind::Floats };
+                let mut outcome = floats.each_wanted(disk, &chunks, first, wanted, |_, chunk| {
+                    table.decode(rocks, chunk, wanted, timestamps, values)?;
+                    self.found.check_fits(timestamps.len())
+                });
+                if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
+                    outcome = state.read_histograms((table, more, disk), first, wanted, histograms);
                 }
-                Source::Disk(floats, more) => {
-                    let metric = *metric.get_or_insert_with(|| state.series.metric(series));
-                    let rocks = &state.db.rocks;
-                    let first = ChunkPosition { metric, series, part: 0 };
-                    let chunks = TableChunks { table, kind: ChunkKind::Floats };
-                    let mut outcome = floats.each_wanted(disk, &chunks, first, wanted, |_, chunk| {
-                        table.decode(rocks, chunk, wanted, timestamps, values)?;
-                        self.found.check_fits(timestamps.len())
-                    });
-                    if let (Ok(()), Some(more)) = (&outcome, &mut *more) {
-                        outcome = state.read_histograms((table, more, disk), first, wanted, histograms);
+                if let Err(error) = outcome {
+                    timestamps.truncate(from);
+                    values.truncate(from);
+                    histograms.clear();
+                    if !rocks.has_family(&table.key.family()) {
+                        // The day expired while it was read.
+                        continue;
                     }
-                    if let Err(error) = outcome {
-                        timestamps.truncate(from);
-                        values.truncate(from);
-                        histograms.clear();
-                        if !rocks.has_family(&table.key.family()) {
-                            // The day expired while it was read.
-                            continue;
-                        }
-                        if !self.skips_damage || !error.is_damage() {
-                            return Err(error);
-                        }
-                        let _ = state.record_damage::<()>(Err(error));
-                        // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
-                        skip_damage(table.read_one(rocks, metric, series, start_ms..=end_ms, timestamps, values))?;
-                        skip_damage(table.read_one_histograms(rocks, metric, series, start_ms..=end_ms, histograms))?;
+                    if !self.skips_damage || !error.is_damage() {
+                        return Err(error);
                     }
+                    let _ = state.record_damage::<()>(Err(error));
+                    // Read the series on its own, so that a damaged block affects only the series that have chunks in it.
+                    skip_damage(table.read_one(rocks, metric, series, start_ms..=end_ms, timestamps, values))?;
+                    skip_damage(table.read_one_histograms(rocks, metric, series, start_ms..=end_ms, histograms))?;
                 }
             }
             if let Some(wanted) = &self.only_at {
@@ -407,12 +405,22 @@ impl Reader {
 impl Source {
     fn of(table: &SortedTable, rocks: &Rocks) -> Result<Self> {
         Ok(match table.chunks() {
-            Some(chunks) => Self::Memory(chunks),
+            Some(chunks) => Self::Memory(Arc::downgrade(&chunks)),
             None => {
                 let histograms = table.has_histograms(rocks)?.then(Window::default);
                 Self::Disk(Window::default(), histograms)
             }
         })
+    }
+
+    /// The chunks, while they are in memory. Once they are freed, this becomes [`Self::Disk`].
+    fn in_memory(&mut self, table: &SortedTable, rocks: &Rocks) -> Result<Option<Arc<RecentChunks>>> {
+        let Self::Memory(chunks) = self else { return Ok(None) };
+        let chunks = chunks.upgrade();
+        if chunks.is_none() {
+            *self = Self::of(table, rocks)?;
+        }
+        Ok(chunks)
     }
 }
 

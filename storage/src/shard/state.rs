@@ -315,11 +315,12 @@ impl ShardState {
 
     /// Keeps what tables hold in memory within its budget: the oldest buckets of this shard go first.
     pub fn limit_table_memory(&self) {
-        if !self.db.is_over_table_memory() {
+        if !self.db.table_memory.is_over_limit() {
             return;
         }
-        let tables = self.tables.list();
-        model::heap::uncounted(|| tables.all().take_while(|_| self.db.is_over_table_memory()).for_each(|table| table.forget()));
+        let (retired, list) = (self.tables.retired(), self.tables.list());
+        let tables = retired.iter().chain(list.all());
+        model::heap::uncounted(|| tables.take_while(|_| self.db.table_memory.is_over_limit()).for_each(|table| table.forget()));
     }
 }
 
@@ -406,7 +407,7 @@ fn load_tables(db: &StateDb, owner: Owner, rolled: RolledDays) -> Result<TableLi
         if is_merged || rolled.0.get(&day).is_some_and(|day| table.seal <= day.sealed) {
             db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
         } else {
-            list.add(Arc::new(SortedTable::on_disk(table, bytes, Arc::clone(&db.table_memory))));
+            list.add(Arc::new(SortedTable::on_disk(table, bytes, db.table_memory.clone())));
         }
     }
     list.rolled = Arc::new(rolled);

@@ -47,6 +47,11 @@ impl ShardTables {
         self.list.read().clone()
     }
 
+    /// Replaced tables that readers may still use.
+    pub fn retired(&self) -> Vec<Arc<SortedTable>> {
+        self.retired.lock().clone()
+    }
+
     /// Held while tables are merged or rolled up.
     pub fn compacting(&self) -> Held<MutexGuard<'_, BTreeSet<i64>>> {
         self.compacting.lock()

@@ -8,6 +8,7 @@ pub mod rollups;
 mod chunk_table;
 mod empty_ranges;
 pub mod dense_series;
+mod table_memory;
 pub mod sorted_table;
 pub mod window;
 pub mod table_writer;
@@ -26,7 +27,7 @@ use crate::rocks::{Rocks, StateTuning};
 use crate::state_db::cache::SummaryCache;
 use crate::state_db::keys::{FAMILY_META, FAMILY_ROLLUPS, FAMILY_SERIES, TimeBucket};
 use crate::state_db::rollups::RollupRetention;
-use crate::state_db::sorted_table::TableMemory;
+use crate::state_db::table_memory::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
 use crate::state_db::window::ReadAheadCache;
 
@@ -133,9 +134,9 @@ impl StateDb {
             rocks,
             chunk_cache: ReadAheadCache::new(options.block_cache_bytes / 8 * 5, 16 << 10),
             summary_cache: SummaryCache::new(options.block_cache_bytes / 8, 512),
+            table_memory: TableMemory::new(options.recent_bytes_max),
             options,
             files: SortedFiles::new(ingest),
-            table_memory: TableMemory::default(),
             damages: Damages::default(),
             directory: None,
             first_bucket: AtomicI64::new(i64::MIN),
@@ -173,11 +174,6 @@ impl StateDb {
         catalog::write_fact(&self.rocks, FACT_GENERATION, Some(&(*generation + 1).to_le_bytes()))?;
         *generation += 1;
         Ok(*generation)
-    }
-
-    /// Whether tables hold more in memory than they should.
-    pub fn is_over_table_memory(&self) -> bool {
-        self.table_memory.load(Ordering::Relaxed) > self.options.recent_bytes_max
     }
 
     /// Whether the bucket lies before the retention, as of the last [`Self::expire_before`].

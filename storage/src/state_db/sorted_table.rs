@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, RangeInclusive};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
@@ -26,10 +25,8 @@ use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
 use crate::state_db::rollups::RolledDays;
+use crate::state_db::table_memory::TableMemory;
 use crate::tombstones::{Tombstone, Tombstones};
-
-/// Counts the bytes that all tables of a node keep in memory: chunks of recent ones, decoded timestamps of others.
-pub(crate) type TableMemory = Arc<AtomicU64>;
 
 /// A table that is on disk.
 pub(crate) struct SortedTable {
@@ -88,7 +85,7 @@ impl SortedTable {
 
     /// A table just written, with its chunks still in memory.
     pub fn recent(key: TableKey, bytes: u64, chunks: RecentChunks, memory: TableMemory) -> Self {
-        memory.fetch_add(chunks.memory_bytes(), Ordering::Relaxed);
+        memory.add(chunks.memory_bytes());
         let has_histograms = OnceLock::from(!chunks.histograms.is_empty());
         Self::new(key, bytes, memory, Some(Arc::new(chunks)), has_histograms)
     }
@@ -142,7 +139,7 @@ impl SortedTable {
     pub fn forget(&self) {
         let times: u64 = std::mem::take(&mut *self.times.lock()).values().map(times_bytes).sum();
         let chunks = self.recent.write().take().map_or(0, |chunks| chunks.memory_bytes());
-        self.memory.fetch_sub(times + chunks, Ordering::Relaxed);
+        self.memory.subtract(times + chunks);
     }
 
     /// Shared timestamps by number.
@@ -156,9 +153,13 @@ impl SortedTable {
         let mut decoded = Vec::new();
         heap::uncounted(|| TimesView::parse(&bytes, bucket_start(self.key.bucket))?.decode_into(&mut decoded))?;
         let decoded = Arc::new(decoded);
-        self.memory.fetch_add(times_bytes(&decoded), Ordering::Relaxed);
+        // Memory is freed only between series, and one series can have gigabytes of timestamps.
+        if self.memory.is_over_limit() {
+            return Ok(decoded);
+        }
+        self.memory.add(times_bytes(&decoded));
         if let Some(same) = self.times.lock().insert(id, decoded.clone()) {
-            self.memory.fetch_sub(times_bytes(&same), Ordering::Relaxed);
+            self.memory.subtract(times_bytes(&same));
         }
         Ok(decoded)
     }

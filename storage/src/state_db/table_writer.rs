@@ -8,7 +8,6 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::HashMap;
@@ -23,7 +22,8 @@ use crate::labels::SeriesId;
 use crate::rocks::Rocks;
 use crate::state_db::chunk_table::ChunkTable;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, TableKey, bucket_of, bucket_start};
-use crate::state_db::sorted_table::{RecentChunks, SortedTable, TableMemory};
+use crate::state_db::sorted_table::{RecentChunks, SortedTable};
+use crate::state_db::table_memory::TableMemory;
 
 /// A table stops sharing timestamps if, after this many blocks, they are used less than twice on average.
 const TIMES_TRIED: usize = 256;
@@ -218,11 +218,11 @@ impl TableWriter {
         rocks.ingest(&family, paths)?;
         let bytes = self.spilled_bytes + self.bytes.len() as u64;
         if !is_whole {
-            return Ok(SortedTable::on_disk(self.key, bytes, Arc::clone(memory)));
+            return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
         }
         let (floats, histograms) = (table(&self.bytes, self.chunks), table(&self.bytes, self.histograms));
         let chunks = RecentChunks::new(self.key.bucket, floats, histograms, self.blocks);
-        Ok(SortedTable::recent(self.key, bytes, chunks, Arc::clone(memory)))
+        Ok(SortedTable::recent(self.key, bytes, chunks, memory.clone()))
     }
 
     /// Writes shared timestamps and the chunks in memory, which are sorted.

@@ -145,27 +145,3 @@ fn late_and_sparse_samples_count_for_more_than_live_ones() {
         assert_eq!((estimate, bytes > 32), (factor, factor > 1), "{bytes} bytes a sample from {first_ms} in steps of {step_ms}");
     }
 }
-
-/// Decoded, these timestamps take 37 MiB, and no two chunks have the same.
-#[test]
-fn the_tables_of_a_backfill_share_one_limit_on_decoded_timestamps() {
-    let mut world = World::new();
-    (world.engine, world.shard) = open_with(&world.disk, EngineOptions { spill_bytes: 4 << 20, ..options() });
-    let times = |series: i64| {
-        (0..24).flat_map(move |bucket| (0..2000).map(move |at| FIRST_DAY * DAY_MS + bucket * DAY_MS / 12 + at + i64::from(at > series)))
-    };
-    for series in 0..100 {
-        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
-        tern_storage::labels::canonicalize(&mut vec![("__name__", "x"), ("n", &series.to_string())], &mut canonical).unwrap();
-        let defined = builder.define(&canonical);
-        times(series).for_each(|time_ms| builder.push_defined(defined, time_ms, 0.0));
-        world.apply(builder);
-    }
-    let peak = crate::allocator::peak_of(|| world.seal());
-    assert!(peak < 16 << 20, "{peak} bytes");
-    for series in [0, 99] {
-        let mut found = Vec::new();
-        world.shard.reader().read(series, 0, i64::MAX, &mut found, &mut Vec::new()).unwrap();
-        assert!(found.into_iter().eq(times(series.into())));
-    }
-}

@@ -7,3 +7,4 @@ mod life_cycle;
 mod interruptions;
 mod late_samples;
 mod memory;
+mod table_memory;
