@@ -42,6 +42,8 @@ const INLINE_META_BYTES_MAX: usize = 8 << 10;
 const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 /// `apply` itself seals a head that is this many steps over its limit: one more than a follower takes entries for.
 const HEAD_STEPS_MAX: u64 = 4;
+/// Held during such a seal. All shards catch up together, and a seal takes memory too.
+static SEALING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
 /// The state machine of one group.
 pub struct StateMachine {
@@ -236,7 +238,10 @@ fn apply_to_shard(
         // A replay or a follower's backlog can take a hundred times its size in the head, and a scheduled seal would wait for all of it.
         if settings.is_seal_behind(shard, HEAD_STEPS_MAX) {
             tracing::info!(shard = shard.id(), index, "the head is full; sealing it before the next entry is applied");
-            storage::block_in_place(|| shard.freeze().map_or(Ok(()), Frozen::seal))?;
+            storage::block_in_place(|| {
+                let _one_at_a_time = SEALING.lock();
+                shard.freeze().map_or(Ok(()), Frozen::seal)
+            })?;
         }
         shard.record_term(index, EntryAt::from(&entry.log_id).term);
         let answer = match &entry.payload {
