@@ -339,7 +339,9 @@ impl Reader {
     ) -> Result<bool> {
         let state = &self.state;
         let wanted = self.only_at.as_deref().map_or(WantedTimes::Range(start_ms, end_ms), WantedTimes::At);
-        let disk = Fetching { cancellation: &self.cancellation, ..state.fetching(self.is_cached, self.next.after(series)) };
+        // For floats and for histograms.
+        let windows = 2 * self.sources.len();
+        let disk = Fetching { cancellation: &self.cancellation, windows, ..state.fetching(self.is_cached, self.next.after(series)) };
         let sealed_end_ms = self.sources.last().map_or(i64::MIN, |(table, _)| bucket_start(table.key.last_bucket().saturating_add(1)));
         let (mut rise, mut metric) = (timestamps.is_empty(), None);
         for (table, source) in &mut self.sources {

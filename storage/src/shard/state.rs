@@ -281,6 +281,7 @@ impl ShardState {
     /// How a reader fetches from disk. `next` are the series that it will read after the current one, if known.
     pub fn fetching<'a>(&'a self, is_cached: bool, next: Option<&'a [SeriesId]>) -> Fetching<'a> {
         Fetching {
+            windows: 1,
             rocks: &self.db.rocks,
             cache: is_cached.then_some(&self.db.chunk_cache),
             next,

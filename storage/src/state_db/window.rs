@@ -39,6 +39,12 @@ const STEPS_BEFORE_SEEK: usize = 4;
 const SEEK_BYTES: usize = 64 << 10;
 /// Reading ahead ends at this many bytes.
 const WINDOW_BYTES_MAX: usize = 512 << 10;
+/// And at a window's share of this many: a reader has one for each table, and a range can have thousands.
+const READER_BYTES_MAX: usize = 16 << 20;
+/// The same for queries, which are short and share their buffers.
+const CACHED_READER_BYTES_MAX: usize = 64 << 20;
+/// What an entry takes in a buffer beside its value.
+const ENTRY_BYTES: usize = size_of::<(ChunkPosition, usize)>();
 /// The entries of a series beyond this many bytes are not buffered.
 const SERIES_BYTES_MAX: usize = 8 << 20;
 
@@ -169,6 +175,16 @@ pub(crate) struct Fetching<'a> {
     pub next: Option<&'a [SeriesId]>,
     pub metrics: &'a dyn Metrics,
     pub cancellation: &'a Cancellation,
+    /// How many windows share the reader's memory.
+    pub windows: usize,
+}
+
+impl Fetching<'_> {
+    /// A power of two, so that cached buffers still fit after a seal.
+    fn window_bytes_max(&self) -> usize {
+        let total = if self.cache.is_some() { CACHED_READER_BYTES_MAX } else { READER_BYTES_MAX };
+        WINDOW_BYTES_MAX.min(total >> self.windows.next_power_of_two().ilog2())
+    }
 }
 
 /// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of some next series.
@@ -190,11 +206,15 @@ pub(crate) struct ReadAheadBuffer {
 impl Cached for ReadAheadBuffer {
     fn memory_bytes(&self) -> usize {
         let only = self.only.as_ref().map_or(0, |only| only.capacity() * size_of::<ChunkPosition>());
-        self.bytes.capacity() + self.entries.capacity() * size_of::<(ChunkPosition, usize)>() + only
+        self.bytes.capacity() + self.entries.capacity() * ENTRY_BYTES + only
     }
 }
 
 impl ReadAheadBuffer {
+    fn filled_bytes(&self) -> usize {
+        self.bytes.len() + self.entries.len() * ENTRY_BYTES
+    }
+
     /// The position of the first entry at or after `first`. It is probably `guess`.
     fn position(&self, first: ChunkPosition, guess: usize) -> usize {
         match self.entries.get(guess.wrapping_sub(1)..guess + 1) {
@@ -216,12 +236,13 @@ impl ReadAheadBuffer {
     /// Reads the entries of `first..=last`. Then it reads those of the series in `only`, or without that list up to `ahead_max` further
     /// ones. Keeps only those whose `part` is in `first.part..=last.part`.
     fn fetch(
-        Fetching { rocks, cancellation, .. }: Fetching,
+        from: Fetching,
         entries: &impl Entries,
         (first, last): (ChunkPosition, ChunkPosition),
         only: Option<Vec<ChunkPosition>>,
         ahead_max: usize,
     ) -> Result<Self> {
+        let (Fetching { rocks, cancellation, .. }, window_bytes) = (from, from.window_bytes_max());
         let mut buffer = ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None, only: None };
         let (family, mut empty_ranges) = (entries.family(), entries.empty_ranges());
         buffer.until = empty_ranges.and_then(|ranges| ranges.next_chunk(first, last));
@@ -248,8 +269,8 @@ impl ReadAheadBuffer {
                 left = Some(later);
             }
             ahead += usize::from(place > last);
-            let bytes_max = if place > last { WINDOW_BYTES_MAX.saturating_sub(value.len()) } else { SERIES_BYTES_MAX };
-            if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.bytes.len() + skipped_bytes >= bytes_max {
+            let bytes_max = if place > last { window_bytes.saturating_sub(value.len() + ENTRY_BYTES) } else { SERIES_BYTES_MAX };
+            if left.map_or(ahead > ahead_max, <[_]>::is_empty) || buffer.filled_bytes() + skipped_bytes >= bytes_max {
                 buffer.until = Some(place);
                 break;
             }
@@ -258,7 +279,7 @@ impl ReadAheadBuffer {
                 if buffer.entries.is_empty() {
                     // Neighbours are of about the same size.
                     let expected = left.map_or(ahead_max, <[_]>::len).saturating_add(2);
-                    buffer.bytes.reserve(value.len().saturating_mul(expected).min(WINDOW_BYTES_MAX));
+                    buffer.bytes.reserve(value.len().saturating_mul(expected).min(window_bytes));
                 }
                 buffer.bytes.extend_from_slice(value);
                 buffer.entries.push((place, buffer.bytes.len()));
@@ -273,6 +294,7 @@ impl ReadAheadBuffer {
             }
         }
         buffer.bytes.shrink_to_fit();
+        buffer.entries.shrink_to_fit();
         let is_covered = |place: &ChunkPosition| buffer.until.is_none_or(|until| *place < until);
         buffer.only = only.map(|only| only[..only.partition_point(is_covered)].to_vec());
         Ok(buffer)
@@ -338,8 +360,8 @@ impl Window {
             (start, self.next, self.used) = (*end, self.next + 1, self.used + 1);
         }
         let rest = until.filter(|until| *until <= last);
-        // A reader has a window for each table. A buffer this large has only the series that was just read.
-        self.buffer.take_if(|buffer| buffer.bytes.len() > WINDOW_BYTES_MAX);
+        // A buffer this large has only the series that was just read, or was cached by a reader with fewer windows.
+        self.buffer.take_if(|buffer| buffer.filled_bytes() > from.window_bytes_max());
         let Some(rest) = rest else { return Ok(()) };
         let mut scan = from.rocks.scan(&entries.family(), &entries.key(rest), Some(&entries.end()), Caching::Bypass)?;
         while let Some((key, value)) = scan.item()?
@@ -433,6 +455,10 @@ mod tests {
         ChunkPosition { metric: series % 3, series, part }
     }
 
+    fn uncached<'a>(rocks: &'a Rocks, metrics: &'a Plain) -> Fetching<'a> {
+        Fetching { rocks, cache: None, next: None, metrics, cancellation: &NEVER, windows: 1 }
+    }
+
     fn stored(places: impl IntoIterator<Item = ChunkPosition>, repeats: usize) -> (Rocks, Plain) {
         let (rocks, plain, mut batch) =
             (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default(), EmptyRanges::default()), Batch::default());
@@ -445,7 +471,7 @@ mod tests {
     fn only_the_next_series_are_fetched() {
         let (rocks, plain) = stored((0..SERIES).map(|series| place(series, 0)), 1);
         let (cache, mut window) = (ReadAheadCache::new(1 << 20, 1 << 10), Window::default());
-        let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&[6, 57, 31]), metrics: &plain, cancellation: &NEVER };
+        let from = Fetching { cache: Some(&cache), next: Some(&[6, 57, 31]), ..uncached(&rocks, &plain) };
         window.each(from, &plain, (place(3, 0), place(3, 9)), |_, _| Ok(())).unwrap();
         assert_eq!(Vec::from_iter(window.buffer.unwrap().entries.iter().map(|(place, _)| place.series)), [3, 6, 57, 31]);
     }
@@ -453,7 +479,7 @@ mod tests {
     #[test]
     fn a_window_keeps_no_large_entry_of_its_own_series_or_the_next() {
         let (rocks, plain) = stored([place(3, 0)], 1 << 20);
-        let from = Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation: &NEVER };
+        let from = uncached(&rocks, &plain);
         let mut window = Window::default();
         for (series, entries) in [(0, 0), (3, 1)] {
             window.each(from, &plain, (place(series, 0), place(series, 9)), |_, _| Ok(())).unwrap();
@@ -462,11 +488,21 @@ mod tests {
     }
 
     #[test]
+    fn the_windows_of_a_reader_share_its_memory() {
+        let ((rocks, plain), mut window) = (stored((0..250).map(|series| place(series, 0)), 1000), Window::default());
+        let from = Fetching { windows: 1000, ..uncached(&rocks, &plain) };
+        for first in BTreeSet::from_iter((0..250).map(|series| place(series, 0))) {
+            window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
+            assert!(window.buffer.as_ref().unwrap().memory_bytes() * from.windows <= READER_BYTES_MAX);
+        }
+    }
+
+    #[test]
     fn series_without_entries_read_the_next_one_only_once() {
         let ((rocks, plain), mut after_a_megabyte) = (stored([place(9, 0)], 1 << 20), Cancellation::default());
         after_a_megabyte.is_canceled = Some(Arc::new(|| true));
         let read = |series, cancellation| {
-            let from = Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation };
+            let from = Fetching { cancellation, ..uncached(&rocks, &plain) };
             Window::default().each(from, &plain, (place(series, 0), place(series, 9)), |_, _| Ok(())).is_ok()
         };
         assert!(read(3, &NEVER));
@@ -477,8 +513,7 @@ mod tests {
     fn the_read_ahead_grows_only_while_it_is_used() {
         let (rocks, plain) = stored((0..250).map(|series| place(series, 0)), 1);
         let largest_buffer = |step: usize| {
-            let (from, mut window) =
-                (Fetching { rocks: &rocks, cache: None, next: None, metrics: &plain, cancellation: &NEVER }, Window::default());
+            let (from, mut window) = (uncached(&rocks, &plain), Window::default());
             let sorted = BTreeSet::from_iter((0..250).map(|series| place(series, 0)));
             let sizes = sorted.into_iter().step_by(step).map(|first| {
                 window.each(from, &plain, (first, first), |_, _| Ok(())).unwrap();
@@ -494,7 +529,7 @@ mod tests {
         let ((rocks, plain), cache) = (stored((0..SERIES).map(|series| place(series, 0)), 1), ReadAheadCache::new(1 << 20, 1 << 10));
         let [before, after] = [15, 16].map(|count| {
             let (next, mut window) = (Vec::from_iter((1..count).map(|number| 3 * number)), Window::default());
-            let from = Fetching { rocks: &rocks, cache: Some(&cache), next: Some(&next), metrics: &plain, cancellation: &NEVER };
+            let from = Fetching { cache: Some(&cache), next: Some(&next), ..uncached(&rocks, &plain) };
             window.each(from, &plain, (place(0, 0), place(0, 9)), |_, _| Ok(())).unwrap();
             window.buffer.unwrap()
         });
@@ -507,6 +542,7 @@ mod tests {
             places in prop::collection::btree_set((0..SERIES, 0u16..4).prop_map(|(series, part)| place(series, part)), 0..200),
             // Large values end a buffer early.
             repeats in prop::sample::select(vec![1, 20_000]),
+            windows in prop::sample::select(vec![1_usize, 500, 100_000]),
             readers in prop::collection::vec((prop::collection::vec(0..SERIES, 0..40), any::<[bool; 2]>(), 0u16..2), 1..5),
             others in prop::collection::vec(prop::option::weighted(0.1, 0..SERIES), 40),
         ) {
@@ -517,7 +553,7 @@ mod tests {
                 }
                 let (mut next, mut window) = (NextSeries::of(&selected.clone().into(), 0..selected.len()), Window::default());
                 for series in selected.iter().zip(&others).map(|(series, other)| other.unwrap_or(*series)) {
-                    let from = Fetching { rocks: &rocks, cache: is_cached.then_some(&cache), next: next.after(series), metrics: &plain, cancellation: &NEVER };
+                    let from = Fetching { cache: is_cached.then_some(&cache), next: next.after(series), windows, ..uncached(&rocks, &plain) };
                     let (first, last, mut found) = (place(series, first_part), place(series, 2), Vec::new());
                     let collect = |place, value: &[u8]| {
                         found.push((place, value == plain.key(place).repeat(repeats)));
