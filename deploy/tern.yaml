@@ -148,7 +148,7 @@ storage:
   # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, a node with
   # a replica limits the rate of each client from 1.5 times this size. Large writes wait from twice this size, and
   # all writes from three times. From four times a follower stops following until it has sealed.
-  # From five times, as when it replays a long log, a node seals before it applies more.
+  # From five times, or twice while it replays a long log, a node seals before it applies more.
   head_bytes: 256MiB
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.

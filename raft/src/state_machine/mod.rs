@@ -42,6 +42,8 @@ const INLINE_META_BYTES_MAX: usize = 8 << 10;
 const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 /// `apply` itself seals a head that is this many steps over its limit: one more than a follower takes entries for.
 const HEAD_STEPS_MAX: u64 = 4;
+/// It does so after one step if this many entries wait in the log: the replica is behind anyway.
+const BACKLOG_ENTRIES: u64 = 64;
 /// Held during such a seal. All shards catch up together, and a seal takes memory too.
 static SEALING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
@@ -133,11 +135,15 @@ impl StateMachine {
                 (*meta, self.applied_batches) = runtime::blocking(apply).await??;
             }
             Machine::Shard(shard) => {
-                let (shard, settings) = (Arc::clone(shard), Arc::clone(&self.settings));
+                let (shard, settings, log) = (Arc::clone(shard), Arc::clone(&self.settings), self.log.clone());
+                let must_seal = move |shard: &Shard, index: u64| {
+                    settings.is_seal_behind(shard, 1)
+                        && (log.last_index() >= Some(index + BACKLOG_ENTRIES) || settings.is_seal_behind(shard, HEAD_STEPS_MAX))
+                };
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
                 self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
                 let is_quick = run.bytes <= INLINE_BYTES_MAX && self.blocking_runs == 0;
-                let apply = move || apply_to_shard(&shard, &settings, &mut applied_batches, run).map(|()| applied_batches);
+                let apply = move || apply_to_shard(&shard, must_seal, &mut applied_batches, run).map(|()| applied_batches);
                 // After an error the table is lost, and Raft stops the group.
                 self.applied_batches = match is_quick {
                     true => apply().map_err(io::Error::other)?,
@@ -226,17 +232,17 @@ fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, r
     Ok(())
 }
 
-/// Applies a run in order and answers each entry's proposer.
+/// Applies a run in order and answers each entry's proposer. `must_seal` is asked before each entry, with its index.
 fn apply_to_shard(
     shard: &Shard,
-    settings: &Settings,
+    must_seal: impl Fn(&Shard, u64) -> bool,
     applied_batches: &mut AppliedBatches,
     run: JointEntries,
 ) -> Result<(), storage::StorageError> {
     for (entry, responder) in run.entries {
         let index = entry.log_id.index();
         // A replay or a follower's backlog can take a hundred times its size in the head, and a scheduled seal would wait for all of it.
-        if settings.is_seal_behind(shard, HEAD_STEPS_MAX) {
+        if must_seal(shard, index) {
             tracing::info!(shard = shard.id(), index, "the head is full; sealing it before the next entry is applied");
             storage::block_in_place(|| {
                 let _one_at_a_time = SEALING.lock();
