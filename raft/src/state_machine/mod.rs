@@ -42,8 +42,8 @@ const INLINE_META_BYTES_MAX: usize = 8 << 10;
 const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 /// `apply` itself seals a head that is this many steps over its limit: one more than a follower takes entries for.
 const HEAD_STEPS_MAX: u64 = 4;
-/// It does so after one step if this many entries wait in the log: the replica is behind anyway.
-const BACKLOG_ENTRIES: u64 = 64;
+/// It does so after one step if so many entries wait beyond those that a leader has in flight: the replica is behind anyway.
+const BACKLOG_ENTRIES: u64 = 48;
 /// Held during such a seal. All shards catch up together, and a seal takes memory too.
 static SEALING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
@@ -137,8 +137,8 @@ impl StateMachine {
             Machine::Shard(shard) => {
                 let (shard, settings, log) = (Arc::clone(shard), Arc::clone(&self.settings), self.log.clone());
                 let must_seal = move |shard: &Shard, index: u64| {
-                    settings.is_seal_behind(shard, 1)
-                        && (log.last_index() >= Some(index + BACKLOG_ENTRIES) || settings.is_seal_behind(shard, HEAD_STEPS_MAX))
+                    let has_backlog = || log.last_index() >= Some(index + settings.entries_in_flight_max as u64 + BACKLOG_ENTRIES);
+                    settings.is_seal_behind(shard, 1) && (has_backlog() || settings.is_seal_behind(shard, HEAD_STEPS_MAX))
                 };
                 let mut applied_batches = std::mem::take(&mut self.applied_batches);
                 self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
