@@ -93,14 +93,14 @@ impl RolledSamples {
         if self.day_ranges.is_empty() {
             return Ok(());
         }
-        let metric = state.series.metric(series);
+        let (metric, disk) = (state.series.metric(series), Fetching { windows: 2 * self.windows.len(), ..disk });
         let cleaned = |day: i64| tables.rolled.0.get(&day).map(|rolled| u64::from(rolled.cleaned));
         // A day's first millisecond has a bucket of its own.
         let buckets_of = |(resolution, first, last): &(Resolution, i64, i64)| (last - first + 1) * (DAY_MS / resolution.width_ms() + 1);
         let buckets_max = self.day_ranges.iter().map(buckets_of).sum::<i64>() as usize;
         for (&(resolution, first, last), [of_floats, of_histograms]) in self.day_ranges.iter().zip(&mut self.windows) {
             let month = RollupMonth { owner: state.owner, resolution, kind: RollupKind::Buckets, month: month_of(first) };
-            let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, id: tables.rolled_id };
+            let records = |kind| MonthRecords { month: RollupMonth { kind, ..month }, tables };
             let place = |day: i64| ChunkPosition { metric, series, part: (day - month.first_day()) as u16 };
             of_floats.each(disk, &records(RollupKind::Buckets), (place(first), place(last)), |place, record| {
                 let day = month.first_day() + i64::from(place.part);

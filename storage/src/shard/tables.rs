@@ -13,7 +13,6 @@ use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
 use crate::series_set::SeriesSet;
 use crate::shard::locks::{Held, Rank, Ranked};
-use crate::state_db::cache::CacheId;
 use crate::state_db::keys::{TableKey, TimeBucket};
 use crate::state_db::rollups::RolledDays;
 use crate::state_db::sorted_table::{SortedTable, TableList};
@@ -101,7 +100,8 @@ impl ShardTables {
     pub fn set_rolled(&self, rolled: RolledDays, replaced: &[TableKey]) {
         self.change(|list| {
             self.retired.lock().extend(list.remove(replaced));
-            (list.rolled, list.rolled_id) = (Arc::new(rolled), CacheId::default());
+            list.rolled = Arc::new(rolled);
+            (list.rolled_id, list.without_rolled_histograms) = Default::default();
         });
     }
 

@@ -20,7 +20,7 @@ use crate::rocks::{Caching, Rocks};
 use crate::state_db::cache::CacheId;
 use crate::state_db::chunk_table::ChunkTable;
 use crate::state_db::dense_series::WantedTimes;
-use crate::state_db::empty_ranges::EmptyRanges;
+use crate::state_db::empty_ranges::{EmptyMonthRanges, EmptyRanges};
 use crate::state_db::keys::{
     ChunkKind, ChunkPosition, LEVEL_DAY, TableEntry, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket,
 };
@@ -42,7 +42,7 @@ pub(crate) struct SortedTable {
     times: Mutex<HashMap<u32, Arc<Vec<i64>>>>,
     /// Whether there are histograms in it, once that is known.
     has_histograms: OnceLock<bool>,
-    pub without_histograms: EmptyRanges,
+    pub without_histograms: Arc<EmptyRanges>,
     /// The samples that tombstones up to this number hide were removed from it.
     cleaned: u64,
 }
@@ -99,7 +99,7 @@ impl SortedTable {
             recent: RwLock::new(recent),
             times: Mutex::default(),
             has_histograms,
-            without_histograms: EmptyRanges::default(),
+            without_histograms: Arc::default(),
             cleaned: 0,
         }
     }
@@ -396,6 +396,8 @@ pub(crate) struct TableList {
     pub rolled: Arc<RolledDays>,
     /// Changes with `rolled`, which is set after every change of the rollups on disk.
     pub rolled_id: CacheId,
+    /// Valid for one `rolled_id`.
+    pub without_rolled_histograms: EmptyMonthRanges,
 }
 
 impl TableList {

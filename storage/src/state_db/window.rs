@@ -18,8 +18,8 @@ use crate::state_db::cache::{Cache, CacheId, Cached};
 use crate::state_db::dense_series::{self, WantedTimes};
 use crate::state_db::empty_ranges::EmptyRanges;
 use crate::state_db::keys::{ChunkKind, ChunkPosition, FAMILY_ROLLUPS, TableEntry};
-use crate::state_db::rollups::{RollupMonth, RollupPosition, place_of};
-use crate::state_db::sorted_table::SortedTable;
+use crate::state_db::rollups::{RollupKind, RollupMonth, RollupPosition, place_of};
+use crate::state_db::sorted_table::{SortedTable, TableList};
 
 /// Entries that the first fetch reads ahead. Most queries want few series, and each entry costs a step of RocksDB's iterator.
 const AHEAD_MIN: usize = 4;
@@ -60,8 +60,8 @@ pub(crate) trait Entries {
     fn name(&self) -> (CacheId, i64);
     /// Whether a block has the entries of so many series that several fetches will need it. Other blocks would only be cached twice.
     fn caching(&self) -> Caching;
-    /// Only for entries that never change.
-    fn empty_ranges(&self) -> Option<&EmptyRanges> {
+    /// Valid for as long as [`Self::name`] is.
+    fn empty_ranges(&self) -> Option<Arc<EmptyRanges>> {
         None
     }
 }
@@ -100,19 +100,18 @@ impl Entries for TableChunks<'_> {
         if self.table.key.is_day() { Caching::Bypass } else { Caching::Fill }
     }
 
-    fn empty_ranges(&self) -> Option<&EmptyRanges> {
-        (self.kind == ChunkKind::Histograms).then_some(&self.table.without_histograms)
+    fn empty_ranges(&self) -> Option<Arc<EmptyRanges>> {
+        (self.kind == ChunkKind::Histograms).then(|| Arc::clone(&self.table.without_histograms))
     }
 }
 
 /// The rollups of a month. A record's `part` is its day in the month, counted from 0.
-pub(crate) struct MonthRecords {
+pub(crate) struct MonthRecords<'a> {
     pub month: RollupMonth,
-    /// See `TableList::rolled_id`.
-    pub id: CacheId,
+    pub tables: &'a TableList,
 }
 
-impl Entries for MonthRecords {
+impl Entries for MonthRecords<'_> {
     fn family(&self) -> String {
         FAMILY_ROLLUPS.to_owned()
     }
@@ -131,11 +130,15 @@ impl Entries for MonthRecords {
     }
 
     fn name(&self) -> (CacheId, i64) {
-        (self.id, self.month.month * 4 + self.month.resolution as i64 * 2 + self.month.kind as i64)
+        (self.tables.rolled_id, self.month.month * 4 + self.month.resolution as i64 * 2 + self.month.kind as i64)
     }
 
     fn caching(&self) -> Caching {
         Caching::Bypass
+    }
+
+    fn empty_ranges(&self) -> Option<Arc<EmptyRanges>> {
+        (self.month.kind == RollupKind::Histograms).then(|| self.tables.without_rolled_histograms.of(self.month))
     }
 }
 
@@ -245,7 +248,7 @@ impl ReadAheadBuffer {
         let (Fetching { rocks, cancellation, .. }, window_bytes) = (from, from.window_bytes_max());
         let mut buffer = ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None, only: None };
         let (family, mut empty_ranges) = (entries.family(), entries.empty_ranges());
-        buffer.until = empty_ranges.and_then(|ranges| ranges.next_chunk(first, last));
+        buffer.until = empty_ranges.as_ref().and_then(|ranges| ranges.next_chunk(first, last));
         if buffer.until.is_some() || !rocks.has_family(&family) {
             return Ok(buffer);
         }
@@ -413,7 +416,7 @@ mod tests {
     const SERIES: SeriesId = 60;
 
     /// Keys of three bytes. Every third series has the same metric, and a value repeats its key.
-    struct Plain(CacheId, EmptyRanges);
+    struct Plain(CacheId, Arc<EmptyRanges>);
 
     impl Entries for Plain {
         fn family(&self) -> String {
@@ -440,8 +443,8 @@ mod tests {
             Caching::Bypass
         }
 
-        fn empty_ranges(&self) -> Option<&EmptyRanges> {
-            Some(&self.1)
+        fn empty_ranges(&self) -> Option<Arc<EmptyRanges>> {
+            Some(Arc::clone(&self.1))
         }
     }
 
@@ -461,7 +464,7 @@ mod tests {
 
     fn stored(places: impl IntoIterator<Item = ChunkPosition>, repeats: usize) -> (Rocks, Plain) {
         let (rocks, plain, mut batch) =
-            (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default(), EmptyRanges::default()), Batch::default());
+            (Rocks::open_in_memory(&MemoryDisk::new()).unwrap(), Plain(CacheId::default(), Arc::default()), Batch::default());
         places.into_iter().for_each(|place| batch.put_default(&plain.key(place), &plain.key(place).repeat(repeats)));
         rocks.write(batch, Durability::Logged).unwrap();
         (rocks, plain)

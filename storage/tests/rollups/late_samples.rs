@@ -1,6 +1,8 @@
 //! Samples that arrive after their day was rolled up, and deletions that arrive meanwhile.
 
+use model::histogram::{Counts, Histogram, Span};
 use tern_storage::batch::{BatchBuilder, ConflictPolicy, Deletion};
+use tern_storage::histogram::Encoded;
 use tern_storage::index::DAY_MS;
 use tern_storage::rollup::Resolution;
 use tern_storage::{EngineOptions, RollupRetention};
@@ -144,4 +146,34 @@ fn late_and_sparse_samples_count_for_more_than_live_ones() {
         let bytes = (world.shard.head_bytes() - before) / count as u64;
         assert_eq!((estimate, bytes > 32), (factor, factor > 1), "{bytes} bytes a sample from {first_ms} in steps of {step_ms}");
     }
+}
+
+#[test]
+fn a_series_without_histograms_does_not_read_its_neighbours_again_and_may_get_some_later() {
+    const BUCKETS: u32 = 50_000;
+    let wide = |seed: i64| {
+        let positive = Vec::from_iter((0..BUCKETS).map(|at| (f64::from(at) / seed as f64).sin().abs()));
+        let counts = Counts::Float { count: 1e9, zero_count: 0.0, positive, negative: Vec::new() };
+        Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: BUCKETS }], ..Histogram::stale() }
+    };
+    let roll_up_histograms = |world: &mut World, series, day: i64| {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        for hour in 1..=10 {
+            builder.push_histogram(series, day * DAY_MS + hour * 3_600_000, &wide(hour).encoded());
+        }
+        world.apply(builder);
+        world.seal();
+        assert_eq!(world.maintain(day + 3), 1);
+    };
+    let mut world = World::new();
+    world.write_days(FIRST_DAY..FIRST_DAY + 1);
+    roll_up_histograms(&mut world, 1, FIRST_DAY);
+    let read_first = |world: &World, ends_after_a_megabyte: bool| {
+        let mut reader = world.shard.reader().with_rollups(Resolution::Hour);
+        reader.cancel_when(&(std::sync::Arc::new(move || ends_after_a_megabyte) as _));
+        reader.read(0, 0, i64::MAX, &mut Vec::new(), &mut Vec::new()).ok().map(|()| reader.histograms().len())
+    };
+    assert_eq!([true, false, true].map(|ends| read_first(&world, ends)), [None, Some(0), Some(0)]);
+    roll_up_histograms(&mut world, 0, FIRST_DAY + 1);
+    assert_eq!(read_first(&world, false), Some(10));
 }
