@@ -114,3 +114,28 @@ fn without_the_log_a_flush_makes_durable() {
     let keys: Vec<_> = content(&Rocks::open_in_memory(&disk).unwrap(), "series").into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"a", b"c"]);
 }
+
+#[test]
+fn a_scan_reads_no_large_value_beyond_its_range() {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+    let directory = tempfile::tempdir().unwrap();
+    let rocks = Rocks::open_state(directory.path(), &StateTuning { block_cache_bytes: 1 << 20, open_files_max: 64 }).unwrap();
+    rocks.create_family("rollups").unwrap();
+    let large = Vec::from_iter((0..1u64 << 18).flat_map(|at| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()).to_le_bytes()));
+    // One large value follows the wanted one in its file, and one begins another file.
+    for file in [&[(1, &large[..1000]), (2, &large[..])][..], &[(3, &large[..])]] {
+        let mut batch = Batch::default();
+        file.iter().for_each(|(key, value)| batch.put("rollups", &[*key], value));
+        rocks.write(batch, Durability::Unlogged).unwrap();
+        rocks.flush("rollups").unwrap();
+    }
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut context = PerfContext::default();
+    context.reset();
+    let mut scan = rocks.scan("rollups", &[0], Some(&[2]), Caching::Bypass).unwrap();
+    assert_eq!(scan.item().unwrap(), Some((&[1][..], &large[..1000])));
+    scan.advance();
+    assert_eq!(scan.item().unwrap(), None);
+    let bytes = context.metric(PerfMetric::BlockReadByte);
+    assert!((1000..10_000).contains(&bytes), "{bytes} bytes");
+}

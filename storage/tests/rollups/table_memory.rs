@@ -1,10 +1,13 @@
 //! What tables keep in memory: the chunks of recent seals, and decoded timestamps.
 
+use model::heap;
+use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span};
 use tern_storage::batch::{BatchBuilder, ConflictPolicy};
+use tern_storage::histogram::Encoded;
 use tern_storage::index::DAY_MS;
-use tern_storage::{EngineOptions, Reader};
+use tern_storage::{EngineOptions, Reader, StorageError};
 
-use crate::allocator::peak_of;
+use crate::allocator::{peak_of, used};
 use crate::world::{FIRST_DAY, World, open_with, options};
 
 /// Two milliseconds apart, with a gap in each chunk. Decoded they take 800 kB, encoded almost nothing.
@@ -73,4 +76,59 @@ fn the_tables_of_a_backfill_share_one_limit_on_decoded_timestamps() {
         world.shard.reader().read(series, 0, i64::MAX, &mut found, &mut Vec::new()).unwrap();
         assert!(found.into_iter().eq(times(series.into())));
     }
+}
+
+/// Returns the peak of a read that exceeds its limit, and what the reader holds afterwards, in bytes.
+fn refused_read(world: &World) -> (usize, isize) {
+    let (mut reader, before) = (world.shard.reader().at_most(1 << 20), used());
+    let mut read = || reader.read(0, 0, i64::MAX, &mut Vec::new(), &mut Vec::new());
+    (peak_of(|| assert!(matches!(read(), Err(StorageError::SeriesTooLarge(_))))), used() - before)
+}
+
+#[test]
+fn a_readers_limit_holds_for_floats_that_were_just_sealed() {
+    let mut world = World::new();
+    (0..30).for_each(|batch| world.write((0..100_000).map(|at| (0, FIRST_DAY * DAY_MS + batch * 100_000 + at, 0.0))));
+    world.seal();
+    let (peak, _) = refused_read(&world);
+    assert!(peak < 8 << 20, "{peak} bytes");
+}
+
+/// Encoded, these take 150 MiB: each has other bounds than the one before.
+#[test]
+fn histograms_that_were_just_sealed_are_not_copied_at_once_and_not_kept_by_an_idle_reader() {
+    let mut world = World::new();
+    world.write([(0, FIRST_DAY * DAY_MS, 0.0)].into_iter());
+    for at in 1..=2400 {
+        let (custom_values, mut builder) =
+            ((0..8192).map(|bound| (bound + at % 2) as f64).collect(), BatchBuilder::new(ConflictPolicy::Reject));
+        let counts = Counts::Integer { count: 1, zero_count: 0, positive: vec![1], negative: Vec::new() };
+        let (schema, positive_spans) = (CUSTOM_BUCKETS_SCHEMA, vec![Span { offset: 0, length: 1 }]);
+        let histogram = Histogram { sum: 1.0, schema, counts, positive_spans, custom_values, ..Histogram::stale() };
+        builder.push_histogram(0, FIRST_DAY * DAY_MS + at, &histogram.encoded());
+        world.apply(builder);
+    }
+    let mut of_head = world.shard.reader().at_most(4 << 20);
+    assert!(of_head.read(0, 0, i64::MAX, &mut Vec::new(), &mut Vec::new()).is_err());
+    world.seal();
+    let before = used();
+    drop(of_head);
+    assert!(before - used() < 8 << 20, "a reader kept {} bytes of the head", before - used());
+    let (peak, held) = refused_read(&world);
+    assert!(peak < 64 << 20 && held < 4 << 20, "{peak} and {held} bytes");
+}
+
+#[test]
+fn freeing_what_no_cache_has_kept_does_not_raise_a_querys_limit() {
+    heap::measure_with(used);
+    let mut world = World::new();
+    (world.engine, world.shard) = open_with(&world.disk, EngineOptions { recent_bytes_max: 0, block_cache_bytes: 256 << 10, ..options() });
+    for bucket in 0..10 {
+        world.write(irregular_times(bucket).map(|time_ms| (0, time_ms, (time_ms as f64).sin())));
+    }
+    world.seal();
+    let before = heap::held_by_thread();
+    world.shard.reader().cached().read(0, 0, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
+    let counted = heap::held_by_thread() - before;
+    assert!(counted.abs() < 256 << 10, "{counted} bytes");
 }
