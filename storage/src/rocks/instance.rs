@@ -29,6 +29,9 @@ type RocksDb = DBWithThreadMode<MultiThreaded>;
 const MIB: usize = 1 << 20;
 /// RocksDB compacts the log at this many level-0 files. Three shards fill fewer between two seals. Every lookup checks all of them.
 const LOG_FILES_UNMERGED: i32 = 32;
+/// A rollup of histograms can have tens of megabytes. With these options a large value begins a new block, and a seek reads a block only
+/// if it needs one of its entries. By default it reads the next block of every level.
+const LARGE_VALUES_APART: &str = "block_based_table_factory={index_type=kBinarySearchWithFirstKey;block_size_deviation=99}";
 
 /// An open RocksDB instance.
 pub(crate) struct Instance {
@@ -93,6 +96,7 @@ impl Instance {
         small.set_compression_type(DBCompressionType::Zstd);
         small.set_compression_options(-14, 1, 0, 0);
         small.set_block_based_table_factory(&table_options(16 << 10, &cache));
+        let small = small.get_options_from_string(LARGE_VALUES_APART).map_err(|e| failed("set options", e))?;
         let mut options = instance_options();
         options.set_max_open_files(tuning.open_files_max);
         let opened = Self::open(path, options.clone(), bulk.clone(), small.clone());
