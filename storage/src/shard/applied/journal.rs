@@ -12,6 +12,8 @@ use crate::error::Result;
 const MINUTE_MS: i64 = 60_000;
 /// The limit of `Journal::oldest`. In-order samples add one element a minute, so it covers three weeks.
 const OLDEST_MAX: usize = 1 << 15;
+/// Beyond this, the oldest records of skipped samples are purged before their log entries are. Every seal writes all of them.
+const SKIPPED_BYTES_MAX: usize = 64 << 20;
 
 /// The samples of one batch that `apply` did not store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,10 @@ impl Skipped {
         is_stored.contains(&false).then(|| if is_stored.contains(&true) { some() } else { Self::all() })
     }
 
+    fn record_bytes(&self) -> usize {
+        size_of::<(u64, usize, Self)>() + self.bits.len()
+    }
+
     /// Whether nothing of the batch was stored. This is also the case for a malformed batch.
     pub fn is_all(&self) -> bool {
         self.bits.is_empty()
@@ -50,6 +56,7 @@ pub(crate) struct Journal {
     purged: u64,
     /// (entry, position of the batch in it, samples), in log order.
     skipped: VecDeque<(u64, usize, Skipped)>,
+    skipped_bytes: usize,
     /// (entry, minute), both increasing. No sample that was stored after the previous element's entry is older than this minute. `purge`
     /// does not affect it.
     oldest: VecDeque<(u64, i64)>,
@@ -57,7 +64,11 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub fn record_skipped(&mut self, index: u64, batch: usize, skipped: Skipped) {
+        self.skipped_bytes += skipped.record_bytes();
         self.skipped.push_back((index, batch, skipped));
+        while self.skipped_bytes > SKIPPED_BYTES_MAX {
+            self.purge(self.skipped[0].0);
+        }
     }
 
     /// Records the time of the oldest sample that an entry stored.
@@ -74,7 +85,9 @@ impl Journal {
     /// Drops the records of skipped samples up to this entry.
     pub fn purge(&mut self, upto: u64) {
         self.purged = self.purged.max(upto);
-        while self.skipped.pop_front_if(|(index, ..)| *index <= upto).is_some() {}
+        while let Some((.., skipped)) = self.skipped.pop_front_if(|(index, ..)| *index <= upto) {
+            self.skipped_bytes -= skipped.record_bytes();
+        }
     }
 
     pub fn purged(&self) -> u64 {
@@ -136,5 +149,14 @@ mod tests {
         assert_eq!(minutes, [Some(40), Some(40), Some(102), None]);
         (5..2 * OLDEST_MAX as u64).for_each(|index| journal.record_stored(index, (index as i64 + 100) * MINUTE_MS));
         assert_eq!((journal.oldest_after(2), journal.oldest.len()), (Some(40 * MINUTE_MS), OLDEST_MAX));
+    }
+
+    #[test]
+    fn a_full_journal_purges_its_oldest_entries_as_a_whole() {
+        let (mut journal, skipped) = (Journal::default(), Skipped { bits: vec![1; SKIPPED_BYTES_MAX / 10].into() });
+        (0..40).for_each(|at| journal.record_skipped(1 + at as u64 / 2, at % 2, skipped.clone()));
+        assert_eq!([16, 17, 20].map(|index| journal.skipped(index).map(|batches| batches.len())), [None, Some(2), Some(2)]);
+        journal.purge(20);
+        assert_eq!(journal.skipped_bytes, 0);
     }
 }
