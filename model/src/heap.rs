@@ -3,6 +3,7 @@
 //! Until the program calls [`measure_with`], every thread reports 0 bytes.
 
 use std::cell::Cell;
+use std::ops::Deref;
 use std::sync::OnceLock;
 
 static READ: OnceLock<fn() -> isize> = OnceLock::new();
@@ -32,4 +33,28 @@ pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     let result = work();
     give_away(held_by_thread().wrapping_sub(before));
     result
+}
+
+/// A value that counts for no thread. For what a cache lends out: the thread that frees it must not get a higher limit by that.
+pub struct Uncounted<T: Default>(T);
+
+impl<T: Default> Uncounted<T> {
+    /// Fails if `make` does.
+    pub fn try_new<E>(make: impl FnOnce() -> Result<T, E>) -> Result<Self, E> {
+        uncounted(make).map(Self)
+    }
+}
+
+impl<T: Default> Deref for Uncounted<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T: Default> Drop for Uncounted<T> {
+    fn drop(&mut self) {
+        uncounted(|| self.0 = T::default());
+    }
 }

@@ -173,8 +173,8 @@ impl Stripe {
         count
     }
 
-    /// Applies one sample. `bucket` caches the times of the last bucket seen. A day in which the series was not yet known to be active is added to the
-    /// context's `active_days`.
+    /// Applies one sample. `bucket` caches the times of the last bucket seen. A day in which the series was not yet known to be active
+    /// is added to the context's `active_days`.
     #[inline]
     pub fn append(
         &mut self,

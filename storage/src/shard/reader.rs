@@ -203,8 +203,13 @@ impl Reader {
     /// Errors: `Corrupt`, `Format` or `Database` when this replica's disk cannot be trusted or read. `SeriesTooLarge`: see
     /// [`Self::at_most`].
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
-        self.read_head(series, (start_ms, end_ms))?;
-        self.merge_with_tables(series, (start_ms, end_ms), timestamps, values)
+        let range = (start_ms, end_ms);
+        let read = self.read_head(series, range).and_then(|_| self.merge_with_tables(series, range, timestamps, values));
+        // Free the encoded histograms: an export can be idle for an hour after this.
+        self.head.clear();
+        self.sealed_histograms.clear();
+        self.rolled.iter_mut().for_each(|rolled| rolled.histograms.clear());
+        read
     }
 
     /// The first half of [`Self::read`]. Returns the number of samples in the head; the others are in [`Self::tables`].

@@ -319,9 +319,9 @@ impl ShardState {
                         writer.replace_histograms(key, place.day, &samples)?;
                     }
                 }
+                writer.write_if_large()?;
                 scan.advance();
             }
-            writer.write_if_large()?;
         }
         writer.finish()
     }

@@ -212,7 +212,7 @@ impl ChunkKind {
 }
 
 /// A chunk's position among those of its kind in its table; it sorts like the keys on disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ChunkPosition {
     pub metric: MetricId,
     pub series: SeriesId,

@@ -151,12 +151,14 @@ impl SortedTable {
         let bytes = rocks.get(&family, &self.key.times(id))?;
         let bytes = bytes.ok_or_else(|| StorageError::corrupt("table", format!("{:?} lacks timestamps {id}", self.key)))?;
         let mut decoded = Vec::new();
-        heap::uncounted(|| TimesView::parse(&bytes, bucket_start(self.key.bucket))?.decode_into(&mut decoded))?;
-        let decoded = Arc::new(decoded);
+        let mut decode = || TimesView::parse(&bytes, bucket_start(self.key.bucket))?.decode_into(&mut decoded);
         // Memory is freed only between series, and one series can have gigabytes of timestamps.
         if self.memory.is_over_limit() {
-            return Ok(decoded);
+            decode()?;
+            return Ok(Arc::new(decoded));
         }
+        heap::uncounted(decode)?;
+        let decoded = Arc::new(decoded);
         self.memory.add(times_bytes(&decoded));
         if let Some(same) = self.times.lock().insert(id, decoded.clone()) {
             self.memory.subtract(times_bytes(&same));

@@ -27,6 +27,9 @@ use crate::state_db::table_memory::TableMemory;
 
 /// A table stops sharing timestamps if, after this many blocks, they are used less than twice on average.
 const TIMES_TRIED: usize = 256;
+/// A table stays in memory only if no series has more bytes of decoded floats, or of encoded histograms. A reader copies a series from
+/// memory at once, but checks its limits after each chunk from disk.
+const RECENT_SERIES_BYTES_MAX: usize = 16 << 20;
 
 /// How many more timestamps the tables of one seal or compaction may put into shared blocks, which are decoded while they are written.
 #[derive(Clone)]
@@ -200,7 +203,7 @@ impl TableWriter {
     }
 
     /// Writes the table into one sorted file, ingests it durably together with those spilled before, and returns the table. Its chunks stay
-    /// in memory unless some were spilled.
+    /// in memory unless some were spilled, or a series is very large.
     pub fn finish(mut self, rocks: &Rocks, encoder: &mut Encoder, files: &SortedFiles, memory: &TableMemory) -> Result<SortedTable> {
         let mut paths = std::mem::take(&mut self.spilled);
         let is_whole = paths.is_empty() && u32::try_from(self.bytes.len()).is_ok();
@@ -217,12 +220,20 @@ impl TableWriter {
         rocks.create_family(&family)?;
         rocks.ingest(&family, paths)?;
         let bytes = self.spilled_bytes + self.bytes.len() as u64;
-        if !is_whole {
+        if !is_whole || self.has_large_series() {
             return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
         }
         let (floats, histograms) = (table(&self.bytes, self.chunks), table(&self.bytes, self.histograms));
         let chunks = RecentChunks::new(self.key.bucket, floats, histograms, self.blocks);
         Ok(SortedTable::recent(self.key, bytes, chunks, memory.clone()))
+    }
+
+    /// See [`RECENT_SERIES_BYTES_MAX`]. The chunks must be sorted.
+    fn has_large_series(&self) -> bool {
+        let floats = self.chunks.iter().map(|(place, _)| usize::from(place.part) * chunk::SAMPLES_MAX * size_of::<(i64, f64)>());
+        let by_series = self.histograms.chunk_by(|left, right| left.0.series == right.0.series);
+        let histograms = by_series.map(|parts| parts.iter().map(|(_, bytes)| bytes.len()).sum());
+        floats.chain(histograms).any(|bytes| bytes > RECENT_SERIES_BYTES_MAX)
     }
 
     /// Writes shared timestamps and the chunks in memory, which are sorted.

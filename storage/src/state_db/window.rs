@@ -9,6 +9,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::heap::Uncounted;
+
 use crate::cancellation::Cancellation;
 use crate::fault::Result;
 use crate::index::MetricId;
@@ -191,9 +193,11 @@ impl Fetching<'_> {
 }
 
 /// Read-ahead buffers by [`Entries::name`], the first and last position that were requested, and a hash of some next series.
-pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition, u64), ReadAheadBuffer>;
+pub(crate) type ReadAheadCache = Cache<((CacheId, i64), ChunkPosition, ChunkPosition, u64), Uncounted<ReadAheadBuffer>>;
+type SharedBuffer = Arc<Uncounted<ReadAheadBuffer>>;
 
 /// The entries that one fetch read.
+#[derive(Default)]
 pub(crate) struct ReadAheadBuffer {
     bytes: Vec<u8>,
     /// Entries in the order of their places, with their ends in `bytes`.
@@ -206,7 +210,7 @@ pub(crate) struct ReadAheadBuffer {
     only: Option<Vec<ChunkPosition>>,
 }
 
-impl Cached for ReadAheadBuffer {
+impl Cached for Uncounted<ReadAheadBuffer> {
     fn memory_bytes(&self) -> usize {
         let only = self.only.as_ref().map_or(0, |only| only.capacity() * size_of::<ChunkPosition>());
         self.bytes.capacity() + self.entries.capacity() * ENTRY_BYTES + only
@@ -246,7 +250,7 @@ impl ReadAheadBuffer {
         ahead_max: usize,
     ) -> Result<Self> {
         let (Fetching { rocks, cancellation, .. }, window_bytes) = (from, from.window_bytes_max());
-        let mut buffer = ReadAheadBuffer { bytes: Vec::new(), entries: Vec::new(), from: first, until: None, only: None };
+        let mut buffer = ReadAheadBuffer { from: first, ..Self::default() };
         let (family, mut empty_ranges) = (entries.family(), entries.empty_ranges());
         buffer.until = empty_ranges.as_ref().and_then(|ranges| ranges.next_chunk(first, last));
         if buffer.until.is_some() || !rocks.has_family(&family) {
@@ -307,7 +311,7 @@ impl ReadAheadBuffer {
 /// One reader's current buffer.
 #[derive(Default)]
 pub(crate) struct Window {
-    buffer: Option<Arc<ReadAheadBuffer>>,
+    buffer: Option<SharedBuffer>,
     /// The read-ahead of the last fetch, in entries or in next series.
     ahead: usize,
     /// Where the next series probably begins in the buffer.
@@ -319,7 +323,7 @@ pub(crate) struct Window {
 
 impl Window {
     /// A buffer that begins with `first..=last`.
-    fn fetch(&mut self, from: Fetching, entries: &impl Entries, places: (ChunkPosition, ChunkPosition)) -> Result<Arc<ReadAheadBuffer>> {
+    fn fetch(&mut self, from: Fetching, entries: &impl Entries, places: (ChunkPosition, ChunkPosition)) -> Result<SharedBuffer> {
         let (first, last) = places;
         let was_wasted = from.next.is_none() && std::mem::take(&mut self.used) * FETCHED_PER_USED_MAX < self.fetched;
         self.ahead = if was_wasted { AHEAD_MIN } else { self.ahead.saturating_mul(AHEAD_GROWTH).clamp(AHEAD_MIN, AHEAD_MAX) };
@@ -332,7 +336,7 @@ impl Window {
             places.sort_unstable();
             places
         };
-        let fetch = || ReadAheadBuffer::fetch(from, entries, places, next.map(sorted_places), self.ahead);
+        let fetch = || Uncounted::try_new(|| ReadAheadBuffer::fetch(from, entries, places, next.map(sorted_places), self.ahead));
         let Some(cache) = from.cache else { return fetch().map(Arc::new) };
         // The buffer may be of another selection that begins alike. It knows what it covers.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(next.map(|next| &next[..next.len().min(NEXT_SERIES_IN_KEY)]));
@@ -354,7 +358,7 @@ impl Window {
             None => (0, self.fetch(from, entries, (first, last))?),
         };
         self.fetched = buffer.entries.len();
-        let ReadAheadBuffer { bytes, entries: buffered, until, .. } = &**self.buffer.insert(buffer);
+        let ReadAheadBuffer { bytes, entries: buffered, until, .. } = &***self.buffer.insert(buffer);
         self.next = position;
         let mut start = if position == 0 { 0 } else { buffered[position - 1].1 };
         for (place, end) in buffered[position..].iter().take_while(|(place, _)| *place <= last) {
