@@ -197,6 +197,9 @@ impl OrderedCursor {
         let buckets = self.reader.buckets();
         let ended = buckets.partition_point(|bucket| bucket.last_ms <= last_ms || last_ms == self.end_ms);
         put_last_samples_before(&buckets[..ended], &mut series);
+        // The columns have had room for deleted, replaced and expected samples, and a batch counts only their lengths.
+        series.timestamps.shrink_to_fit();
+        series.values.shrink_to_fit();
         Ok(if self.only_newest { with_newest_sample(series) } else { series })
     }
 }
@@ -300,6 +303,7 @@ mod tests {
             let mut found = Vec::new();
             while let Some(piece) = cursor.next().unwrap() {
                 assert!(piece.bytes() <= AHEAD_BYTES, "a piece of {} bytes", piece.bytes());
+                assert_eq!(piece.timestamps.capacity() + piece.values.capacity(), 0, "memory that the batch does not count");
                 found.extend(piece.histograms.iter().map(|(time_ms, _)| *time_ms));
             }
             found
