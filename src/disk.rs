@@ -62,7 +62,7 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
     let folder = folder.to_path_buf();
     let job = spawn_blocking(move || {
         let (usual, part) = (LogOptions::default(), disk_space::log_part_bytes(&folder));
-        let free = disk_space::measure(&folder).map_or(u64::MAX, |disk| disk.free);
+        let free = storage::DiskSpace::of(&folder).map_or(u64::MAX, |disk| disk.free);
         let options = LogOptions {
             // A shorter retention needs a restart, which must work on a full disk.
             keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use crate::clock;
 use crate::config::ScrubSettings;
 use crate::system::blocking::spawn_blocking;
-use crate::system::disk_space;
 
 /// Each seal, every few minutes, can add tables to a past hour.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -60,7 +59,7 @@ fn compact(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX).into_iter().take_while(|_| yield_to_urgent()) {
             // Measured for each day, because queries may still hold the files that earlier merges have replaced.
-            if shard.raw_bytes(day) <= disk_space::measure(folder).map_or(0, |disk| disk.free) / FREE_SHARE_OF_A_DAY {
+            if shard.raw_bytes(day) <= storage::DiskSpace::of(folder).map_or(0, |disk| disk.free) / FREE_SHARE_OF_A_DAY {
                 log_merge(&shard, "day", day, || shard.compact_day(day, should_continue));
             }
         }

@@ -49,6 +49,6 @@ pub use node::Node;
 pub use node_config::{Bootstrap, NodeConfig};
 pub use rate_limited_log::RateLimitedLog;
 pub use settings::Settings;
-pub use space::{DiskSpace, Space};
+pub use space::Space;
 pub use transport::peers::PeerChannel;
 pub use types::{EntryAt, GroupId, LogLine, META_GROUP, NodeId, ShardId, Written, group_of, shard_of};

@@ -41,7 +41,7 @@ use crate::node_config::{NodeConfig, establish_identity};
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::settings::HAND_OVER_TIMEOUT;
-use crate::space::{DiskSpace, Space};
+use crate::space::Space;
 use crate::transport::gate::GateLayer;
 use crate::transport::incoming;
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers, StampCheck};
@@ -375,7 +375,7 @@ impl Node {
     }
 
     /// Sets the free disk space. Until the first call it counts as ample.
-    pub fn set_space(&self, space: Space, disk: DiskSpace) {
+    pub fn set_space(&self, space: Space, disk: storage::DiskSpace) {
         self.context.common.space.set(space, disk);
     }
 

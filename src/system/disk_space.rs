@@ -4,16 +4,15 @@
 //! large appends from leaders are refused as well. A reserve file is deleted to free space if other programs fill the disk anyway. The node
 //! recovers by itself when space is free again.
 
-use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::{DiskSpace, Node, Space};
+use raft::{Node, Space};
+use storage::DiskSpace;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SpaceSettings;
@@ -29,28 +28,14 @@ const FREE_PART_OF_SMALL: u64 = 4;
 /// See [`log_part_bytes`].
 const LOG_PART: u64 = 64;
 
-/// The free and total bytes of the file system that `path` is on.
-pub fn measure(path: &Path) -> io::Result<DiskSpace> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let mut answer = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // Safety: the path ends with a zero, and the structure is written whole when the call succeeds.
-    let answer = unsafe {
-        if libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        answer.assume_init()
-    };
-    Ok(DiskSpace { free: answer.f_bavail * answer.f_frsize, total: answer.f_blocks * answer.f_frsize })
-}
-
 /// The size limit for a memtable of the Raft log, and for the log that one shard retains. The usual sizes alone would fill a small disk.
 pub fn log_part_bytes(folder: &Path) -> u64 {
-    measure(folder).ok().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| disk.total / LOG_PART)
+    DiskSpace::of(folder).ok().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| disk.total / LOG_PART)
 }
 
 /// Before the databases are opened: the disk may have run full while the node was stopped.
 pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
-    if let Ok(disk) = measure(folder) {
+    if let Ok(disk) = DiskSpace::of(folder) {
         keep_reserve(folder, settings, Space::Critical, disk);
     }
 }
@@ -58,7 +43,7 @@ pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
 /// Reports the free space to the node until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
     loop {
-        match measure(&folder) {
+        match DiskSpace::of(&folder) {
             Ok(disk) => {
                 let space = next_level(settings, node.space(), disk);
                 keep_reserve(&folder, settings, space, disk);
@@ -166,7 +151,7 @@ mod tests {
     #[test]
     fn a_real_file_system_has_room() {
         let folder = tempfile::tempdir().expect("folder");
-        let before = measure(folder.path()).expect("known");
+        let before = DiskSpace::of(folder.path()).expect("known");
         assert!(before.free > 0 && before.free <= before.total);
         let file = folder.path().join("reserve");
         allocate(&file, 1 << 20).expect("allocated");

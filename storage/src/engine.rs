@@ -256,27 +256,23 @@ impl Engine {
     }
 
     /// Rewrites all files that hold deleted samples, and returns the number of samples written. Deletions that are not sealed yet are
-    /// sealed first. Stops early once `should_continue` returns false.
+    /// sealed first. Stops early once `should_continue` returns false. If one compaction fails, the others are still done.
     pub fn clean_tombstones(&self, should_continue: &dyn Fn() -> bool) -> Result<u64> {
-        let mut samples = 0;
+        let mut results = Vec::new();
         for shard in self.shards() {
             shard.state().forget_digest_view();
             if shard.stats().tombstones > 0 {
                 shard.freeze().map_or(Ok(()), Frozen::seal)?;
             }
-            for day in shard.state().unclean_days() {
-                samples += shard.compact_day(day, should_continue)?;
-            }
-            for bucket in shard.state().unclean() {
-                if !should_continue() {
-                    return Ok(samples);
-                }
-                samples += shard.compact(bucket)?;
+            results.extend(shard.state().unclean_days().into_iter().map(|day| shard.compact_day(day, should_continue)));
+            results.extend(shard.state().unclean().into_iter().take_while(|_| should_continue()).map(|bucket| shard.compact(bucket)));
+            if !should_continue() {
+                break;
             }
             shard.state().remove_retired()?;
             shard.state().forget_tombstones();
         }
-        Ok(samples)
+        results.into_iter().sum()
     }
 
     /// Writes a checkpoint of everything sealed so far into `directory`, which must not exist. An engine can be opened from it. On return,

@@ -37,6 +37,7 @@ pub use batch::Deletion;
 pub use cancellation::IsCanceled;
 pub use disk::durable_file::{sync_directory_of, write_durably};
 pub use disk::format_version;
+pub use disk::space::DiskSpace;
 pub use encoding::{bits, decimal, varint};
 pub use engine::{Engine, EngineStats, SnapshotImport};
 pub use error::Error;

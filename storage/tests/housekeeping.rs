@@ -1,11 +1,13 @@
 //! What one engine does over time: what it keeps in memory, when it merges, and what it leaves behind.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use model::matcher::Matcher;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
 use tern_storage::keys::BUCKET_MS;
-use tern_storage::{Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, Syncs, labels};
+use tern_storage::{Deletion, DiskSpace, Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, StorageError, Syncs, labels};
 
 const BASE_MS: i64 = 1_767_308_400_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -306,4 +308,55 @@ fn slow_patterns_select_what_they_match() {
             assert_eq!(shard.select(std::slice::from_ref(&matcher), i64::MIN, i64::MAX).unwrap().len(), expected, "{op:?} {pattern}");
         }
     }
+}
+
+/// A file system of 64 MiB, until it is dropped.
+struct SmallDisk(tempfile::TempDir);
+
+impl SmallDisk {
+    /// `None` without the right to mount.
+    fn mount() -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let status = Command::new("mount").args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(folder.path()).status();
+        status.is_ok_and(|status| status.success()).then(|| Self(folder))
+    }
+
+    fn free(&self) -> u64 {
+        DiskSpace::of(self.0.path()).unwrap().free
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(self.0.path()).status();
+    }
+}
+
+#[test]
+fn a_compaction_never_fills_the_disk_and_a_large_deletion_still_frees_it() {
+    let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
+    let engine = Engine::open(disk.0.path(), EngineOptions { spill_bytes: 1 << 20, ..options() }).unwrap();
+    engine.set_hash_key(HashKey([7; 16])).unwrap();
+    let (shard, start_ms) = (engine.open_shard(0).unwrap(), BUCKET * BUCKET_MS);
+    write(&shard, std::iter::once(start_ms));
+    // About 14 MB that do not compress.
+    for series in 0..SERIES {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        (1..100_000).for_each(|at| builder.push(series, start_ms + at, (at as f64 + f64::from(series) / 100.0).sin()));
+        apply(&shard, &mut builder);
+        seal(&shard);
+    }
+    std::fs::write(disk.0.path().join("filler"), vec![0; disk.free() as usize - (8 << 20)]).unwrap();
+    let delete_until = |end_ms| {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.push_deletion(&Deletion { matchers: vec![Matcher::equal("__name__", "m")], start_ms, end_ms });
+        apply(&shard, &mut builder);
+        engine.clean_tombstones(&|| true)
+    };
+    for result in [shard.compact(BUCKET), delete_until(start_ms)] {
+        assert!(matches!(result, Err(StorageError::NoSpaceToCompact(..))), "{result:?}");
+    }
+    assert!(disk.free() > 7 << 20, "the unfinished files are removed");
+    assert_eq!(delete_until(start_ms + 98_999).unwrap(), u64::from(SERIES) * 1000);
+    assert!(disk.free() > 16 << 20);
 }

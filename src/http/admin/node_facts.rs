@@ -81,7 +81,7 @@ fn disk_use(app: &App) -> Option<DiskUse> {
     copies.sort();
     copies.truncate(COPIES_MAX);
     Some(DiskUse {
-        free_bytes_min: disk_space::free_bytes_min(app.settings.storage.space.free_bytes_min, disk_space::measure(folder).ok()?.total),
+        free_bytes_min: disk_space::free_bytes_min(app.settings.storage.space.free_bytes_min, storage::DiskSpace::of(folder).ok()?.total),
         old_sample_bytes: app.engine.shards().iter().map(old_bytes).sum(),
         aggregate_bytes: app.engine.stats().ok()?.rollup_bytes,
         copies,

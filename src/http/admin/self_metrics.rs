@@ -18,7 +18,6 @@ use crate::http::params::Params;
 use crate::http::prometheus::envelope::{ResponseAnnotations, respond, success};
 use crate::self_metrics::Page;
 use crate::system::blocking::spawn_blocking;
-use crate::system::disk_space;
 use crate::system::process_stats::ProcessStats;
 use crate::version;
 
@@ -61,7 +60,7 @@ async fn collect(app: &App) -> Page {
         "Bytes of requests and of unsent answers that are held for clients now.",
         app.read_budget.used() as f64,
     );
-    if let Ok(disk) = disk_space::measure(&app.settings.data_dir) {
+    if let Ok(disk) = storage::DiskSpace::of(&app.settings.data_dir) {
         page.gauge("tern_disk_free_bytes", "Free space on the disk that holds this node's data.", disk.free as f64);
         page.gauge("tern_disk_bytes", "Size of that disk.", disk.total as f64);
     }

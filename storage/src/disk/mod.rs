@@ -4,3 +4,4 @@ pub mod durable_file;
 pub mod temporary_file;
 pub mod format_version;
 pub mod damage;
+pub mod space;

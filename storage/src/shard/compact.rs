@@ -20,6 +20,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
+use crate::disk::space::DiskSpace;
 use crate::fault::{Result, StorageError};
 use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
@@ -171,6 +172,10 @@ impl ShardState {
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Option<u64>> {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
+        // After a deletion the new table may be tiny, and compacting it is how a full disk is freed.
+        if !list.is_unclean(tables) {
+            self.check_space(0, tables.iter().map(|table| table.bytes).sum())?;
+        }
         let mut hints = self.sealing.lock().hints.clone();
         let spill_bytes = db.options.spill_bytes;
         let (mut writer, mut encoder) = (TableWriter::new(key, spill_bytes, SharedTimesBudget::new(spill_bytes)), Encoder::new());
@@ -186,12 +191,13 @@ impl ShardState {
             writer.push(&mut encoder, metric, series, &merged.samples.timestamps, &merged.samples.values, hint);
             merged.samples.histograms.in_batches(|batch| {
                 writer.push_histograms(&mut encoder, metric, series, batch);
-                writer.spill_if_large(&db.rocks, &db.files)
+                self.spill_if_large(&mut writer)
             })?;
-            writer.spill_if_large(&db.rocks, &db.files)?;
+            self.spill_if_large(&mut writer)?;
         }
         // Open scans would keep the old files on disk.
         drop(merged);
+        self.check_space(writer.spilled_bytes(), writer.held_bytes() as u64)?;
         let samples = writer.samples();
         let table = match samples {
             0 => None,
@@ -199,6 +205,23 @@ impl ShardState {
         };
         self.tables.replace(&tables.iter().map(|table| table.key).collect::<Vec<_>>(), table);
         Ok(Some(samples))
+    }
+
+    /// Moves the collected chunks to a file when they are large, so that a bucket of any size can be compacted.
+    fn spill_if_large(&self, writer: &mut TableWriter) -> Result<()> {
+        if writer.held_bytes() < self.db.options.spill_bytes {
+            return Ok(());
+        }
+        self.check_space(writer.spilled_bytes(), writer.held_bytes() as u64)?;
+        writer.spill(&self.db.rocks, &self.db.files)
+    }
+
+    /// Fails unless a compaction leaves as much space free as it takes. All replicas compact the same bucket at about the same time.
+    fn check_space(&self, written_bytes: u64, more_bytes: u64) -> Result<()> {
+        // Some file systems report no size.
+        let disk = self.db.directory.as_deref().and_then(|directory| DiskSpace::of(directory).ok()).filter(|disk| disk.total > 0);
+        let (needed, free) = (2 * (written_bytes + more_bytes), disk.map_or(u64::MAX, |disk| disk.free + written_bytes));
+        if needed > free { Err(StorageError::NoSpaceToCompact(needed, free)) } else { Ok(()) }
     }
 
     /// Frees the files, memory and tombstones that only replaced tables needed. The caller holds no list of tables.

@@ -173,10 +173,9 @@ impl TableWriter {
         self.chunks.len() + self.histograms.len()
     }
 
-    /// Spills the collected chunks to a file when they are large, so that a bucket of any size can be compacted. The caller's series must
-    /// come in the order of (metric, series).
-    pub fn spill_if_large(&mut self, rocks: &Rocks, files: &SortedFiles) -> Result<()> {
-        if self.bytes.len() < self.spill_bytes { Ok(()) } else { self.spill(rocks, files) }
+    /// The bytes of the chunks that were spilled.
+    pub fn spilled_bytes(&self) -> u64 {
+        self.spilled_bytes
     }
 
     /// The bytes of the chunks that are not spilled.
