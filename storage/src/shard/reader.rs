@@ -31,6 +31,9 @@ use crate::state_db::window::{Fetching, NextSeries, TableChunks, Window};
 use crate::time_order::{merge, rises};
 use crate::tombstones::DeletedIntervals;
 
+/// Between reads, a reader's buffers keep room for this many samples.
+const IDLE_SAMPLES_MAX: usize = 1 << 16;
+
 /// Reads the samples of one shard. Not shared between threads; make one for each.
 pub struct Reader {
     pub(super) state: Arc<ShardState>,
@@ -205,11 +208,19 @@ impl Reader {
     pub fn read(&mut self, series: SeriesId, start_ms: i64, end_ms: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<()> {
         let range = (start_ms, end_ms);
         let read = self.read_head(series, range).and_then(|_| self.merge_with_tables(series, range, timestamps, values));
-        // Free the encoded histograms: an export can be idle for an hour after this.
+        self.free_buffers();
+        read
+    }
+
+    /// Frees what the last series has left beside the result: a reader can be idle for an hour, and nobody counts it then.
+    fn free_buffers(&mut self) {
         self.head.clear();
+        self.head.timestamps.shrink_to(IDLE_SAMPLES_MAX);
+        self.head.values.shrink_to(IDLE_SAMPLES_MAX);
+        self.found.histograms.clear();
+        self.found.histograms.shrink_to(IDLE_SAMPLES_MAX);
         self.sealed_histograms.clear();
         self.rolled.iter_mut().for_each(|rolled| rolled.histograms.clear());
-        read
     }
 
     /// The first half of [`Self::read`]. Returns the number of samples in the head; the others are in [`Self::tables`].

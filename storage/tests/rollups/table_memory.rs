@@ -89,6 +89,9 @@ fn refused_read(world: &World) -> (usize, isize) {
 fn a_readers_limit_holds_for_floats_that_were_just_sealed() {
     let mut world = World::new();
     (0..30).for_each(|batch| world.write((0..100_000).map(|at| (0, FIRST_DAY * DAY_MS + batch * 100_000 + at, 0.0))));
+    let (mut idle, before) = (world.shard.reader(), used());
+    idle.read(0, 0, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
+    assert!(used() - before < 2 << 20, "an idle reader keeps {} bytes", used() - before);
     world.seal();
     let (peak, _) = refused_read(&world);
     assert!(peak < 8 << 20, "{peak} bytes");
