@@ -163,6 +163,7 @@ storage:
   # With less free disk space than this the node answers writes 503 with Retry-After and hands its leaderships over; with less
   # than half of it, it also follows its leaders only in small things. Queries, deletions, expiry and elections go on, and all
   # the rest when there is space again. 0: a twentieth of the disk, from 1GiB to 10GiB, and at most a quarter of a small one.
+  # What unsealed samples may take on disk counts as used, beyond a quarter of this. With little free space they are sealed earlier.
   free_bytes_min: 0
   # Size of a file that reserves disk space. It is deleted when free space drops below a quarter of free_bytes_min. 0: none.
   reserve_bytes: 64MiB

@@ -189,7 +189,13 @@ async fn serve(layers: Layers, settings: Settings, files: OpenFiles, runtimes: &
 fn start_tasks(app: &Arc<App>, stop: &CancellationToken, runtimes: &Runtimes) -> Vec<JoinHandle<()>> {
     vec![
         tokio::spawn(supervised("disk space", app, stop, |app, stop| {
-            disk_space::watch(Arc::clone(&app.node), app.settings.data_dir.clone(), app.settings.storage.space, stop)
+            disk_space::watch(
+                Arc::clone(&app.node),
+                Arc::clone(&app.engine),
+                app.settings.data_dir.clone(),
+                app.settings.storage.space,
+                stop,
+            )
         })),
         tokio::spawn(supervised("maintenance", app, stop, |app, stop| {
             maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), app.settings.data_dir.clone(), stop)

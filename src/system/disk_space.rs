@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{Node, Space};
-use storage::DiskSpace;
+use storage::{DiskSpace, Engine};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SpaceSettings;
@@ -41,11 +41,12 @@ pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
 }
 
 /// Reports the free space to the node until `stop` is cancelled.
-pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
+pub async fn watch(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
     loop {
         match DiskSpace::of(&folder) {
             Ok(disk) => {
-                let space = next_level(settings, node.space(), disk);
+                let for_seals = engine.shards().iter().map(|shard| shard.seal_disk_bytes()).sum();
+                let space = next_level(settings, node.space(), disk, for_seals);
                 keep_reserve(&folder, settings, space, disk);
                 node.set_space(space, disk);
             }
@@ -57,16 +58,18 @@ pub async fn watch(node: Arc<Node>, folder: PathBuf, settings: SpaceSettings, st
     }
 }
 
-/// The level for this much free space. Logs a change of level.
-fn next_level(settings: SpaceSettings, before: Space, disk: DiskSpace) -> Space {
+/// The level for this much free space. The bytes that seals will need count as used, beyond a quarter of the minimum. Logs a change of level.
+fn next_level(settings: SpaceSettings, before: Space, disk: DiskSpace, for_seals: u64) -> Space {
     let least = free_bytes_min(settings.free_bytes_min, disk.total);
-    let now = level(before, disk.free, least);
+    let now = level(before, disk.free.saturating_sub(for_seals.saturating_sub(least / 4)), least);
     let free = disk.free;
     match (before, now) {
         (Space::Ample, Space::Ample) | (Space::Low, Space::Low) | (Space::Critical, Space::Critical) => {}
         (_, Space::Ample) => tracing::info!(free, "the disk has enough free space again; writes are taken"),
-        (Space::Ample, _) => tracing::error!(free, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)"),
-        (_, now) => tracing::error!(free, least, ?now, "free disk space changed"),
+        (Space::Ample, _) => {
+            tracing::error!(free, for_seals, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)")
+        }
+        (_, now) => tracing::error!(free, for_seals, least, ?now, "free disk space changed"),
     }
     now
 }
@@ -156,5 +159,12 @@ mod tests {
         let file = folder.path().join("reserve");
         allocate(&file, 1 << 20).expect("allocated");
         assert_eq!(file.metadata().expect("there").len(), 1 << 20);
+    }
+
+    #[test]
+    fn what_large_seals_will_write_counts_as_used() {
+        let (settings, disk) = (SpaceSettings { free_bytes_min: 1000, reserve_bytes: 0 }, DiskSpace { free: 2000, total: 9000 });
+        let levels = [0, 1250, 1251, 1751, 9000].map(|for_seals| next_level(settings, Space::Ample, disk, for_seals));
+        assert_eq!(levels, [Space::Ample, Space::Ample, Space::Low, Space::Critical, Space::Critical]);
     }
 }

@@ -180,7 +180,12 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
             let has_long_series = shard.head_longest_series() >= settings.seal_samples;
-            is_full || has_long_series || shard.head_bytes() >= settings.seal_bytes_of(&shard) || is_backfill && has_paused
+            let takes_much_disk = shard.seal_disk_bytes() > seal_disk_bytes_max(context);
+            is_full
+                || has_long_series
+                || takes_much_disk
+                || shard.head_bytes() >= settings.seal_bytes_of(&shard)
+                || is_backfill && has_paused
         }
         // The meta group's image is its whole store, so a few small writes must not cause a large image to be rewritten.
         None => {
@@ -188,6 +193,14 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             group.id == META_GROUP && entries_after_image(group, group.applied()) >= settings.meta_seal_entries && is_worth_it()
         }
     }
+}
+
+/// The estimated size on disk from which a head is sealed: its share of a quarter of the free space. Larger heads could make the disk count
+/// as full.
+fn seal_disk_bytes_max(context: &NodeContext) -> u64 {
+    const BYTES_MIN: u64 = 16 << 20;
+    let shards = context.common.engine.shards().len().max(1) as u64;
+    context.common.space.disk().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| (disk.free / 4 / shards).max(BYTES_MIN))
 }
 
 /// The number of samples at which the head of a shard with this many series is sealed.

@@ -161,6 +161,7 @@ impl ShardState {
         let of_exemplars = reader.exemplars().iter().map(|(target, _)| series_of(*target, &scratch.numbers));
         applied.removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
         let tally = self.append(&reader, applied, scratch)?;
+        self.head.seal_size.add(&scratch.columns.histograms, if new_series > 0 { reader.definitions() } else { &[] });
         let mut outcome = outcome(&tally, new_series);
         outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
         outcome.first_replacing = tally.first_replacing.map(|first| format!("{} at timestamp {}", self.describe(first), first.1).into());

@@ -319,6 +319,11 @@ impl Shard {
         self.state().head.open_bytes()
     }
 
+    /// The disk space that a running seal and the next one may take, in bytes: a high estimate.
+    pub fn seal_disk_bytes(&self) -> u64 {
+        self.state().head.seal_size.bytes(self.head_bytes())
+    }
+
     /// The head's size in bytes with one sample per series. After a seal, the next scrape brings it back to this size.
     pub fn head_bytes_min(&self) -> u64 {
         self.series_count() * BLOCK_BYTES as u64

@@ -135,3 +135,24 @@ fn freeing_what_no_cache_has_kept_does_not_raise_a_querys_limit() {
     let counted = heap::held_by_thread() - before;
     assert!(counted.abs() < 256 << 10, "{counted} bytes");
 }
+
+/// Neighbouring buckets differ by little, and each bucket changes by much.
+#[test]
+fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk_until_they_are_written() {
+    let mut world = World::new();
+    world.write([(0, FIRST_DAY * DAY_MS, 0.0)].into_iter());
+    for at in 1..=500 {
+        let positive = vec![(at as f64).sin().to_bits() & ((1 << 50) - 1); 2000];
+        let counts = Counts::Integer { count: positive.iter().sum(), zero_count: 0, positive, negative: Vec::new() };
+        let histogram = Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: 2000 }], ..Histogram::stale() };
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.push_histogram(0, FIRST_DAY * DAY_MS + at, &histogram.encoded());
+        world.apply(builder);
+    }
+    let (memory, estimate, frozen) = (world.shard.head_bytes(), world.shard.seal_disk_bytes(), world.shard.freeze().unwrap());
+    assert_eq!(world.shard.seal_disk_bytes(), estimate);
+    frozen.seal().unwrap();
+    let written = world.shard.raw_bytes(FIRST_DAY);
+    assert!((3 * memory..=estimate).contains(&written), "{memory} bytes became {written}, {estimate} were expected");
+    assert_eq!(world.shard.seal_disk_bytes(), 0);
+}
