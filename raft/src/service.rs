@@ -201,7 +201,8 @@ impl RaftPeer for RaftService {
             return Err(Status::resource_exhausted("the disk of this node is nearly full"));
         }
         let begun = Instant::now();
-        let data = transfer::receive(&head, &self.context.common.engine, frames).await.map_err(stopped)?;
+        let received = transfer::receive(&head, &self.context.common.engine, frames).await;
+        let data = received.inspect_err(|error| tracing::warn!(group = head.group, %error, "receive a snapshot")).map_err(stopped)?;
         let snapshot = Snapshot { meta: head.marker.meta, snapshot: data };
         let answer = group.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
         group.set_behind(false);

@@ -47,9 +47,9 @@ pub enum StorageError {
     /// shard, a hash key that contradicts the stored one, or a directory of another format version.
     #[error("{0}")]
     Refused(String),
-    /// A compaction would take more than half of the free disk space, and has changed nothing. Bytes: at least needed, and free.
-    #[error("a compaction needs at least {} MiB of free disk space and has {} MiB; free some or enlarge the disk", .0 >> 20, .1 >> 20)]
-    NoSpaceToCompact(u64, u64),
+    /// A compaction or a received snapshot would leave too little disk space, and has changed nothing.
+    #[error("too little free disk space: at least {} MiB more are needed; free some or enlarge the disk", missing_bytes.div_ceil(1 << 20))]
+    NoSpace { missing_bytes: u64 },
     /// One series takes more memory in the range than the reader may use, in bytes.
     #[error("one series takes more than {} MiB in this range; ask for a shorter one", .0 >> 20)]
     SeriesTooLarge(usize),

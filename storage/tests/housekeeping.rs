@@ -354,9 +354,23 @@ fn a_compaction_never_fills_the_disk_and_a_large_deletion_still_frees_it() {
         engine.clean_tombstones(&|| true)
     };
     for result in [shard.compact(BUCKET), delete_until(start_ms)] {
-        assert!(matches!(result, Err(StorageError::NoSpaceToCompact(..))), "{result:?}");
+        assert!(matches!(result, Err(StorageError::NoSpace { .. })), "{result:?}");
     }
     assert!(disk.free() > 7 << 20, "the unfinished files are removed");
     assert_eq!(delete_until(start_ms + 98_999).unwrap(), u64::from(SERIES) * 1000);
     assert!(disk.free() > 16 << 20);
+}
+
+#[test]
+fn a_snapshot_is_refused_before_it_takes_half_of_the_minimum_of_free_space() {
+    let (_sending, sender) = open(&MemoryDisk::new(), options());
+    write(&sender, (0..60).map(|at| BASE_MS + at * HOUR_MS));
+    seal(&sender);
+    let folder = tempfile::tempdir().unwrap();
+    let free_bytes_min = 2 * DiskSpace::of(folder.path()).unwrap().total;
+    let engine = Engine::open(folder.path(), EngineOptions { free_bytes_min, ..options() }).unwrap();
+    engine.set_hash_key(HashKey([7; 16])).unwrap();
+    let (mut frames, mut import) = (sender.export().unwrap(), engine.import(0).unwrap());
+    let received = std::iter::from_fn(|| frames.next_frame().unwrap()).try_for_each(|frame| import.push(&frame));
+    assert!(matches!(received, Err(StorageError::NoSpace { .. })), "{received:?}");
 }

@@ -20,7 +20,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
-use crate::disk::space::DiskSpace;
 use crate::fault::{Result, StorageError};
 use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
@@ -162,7 +161,7 @@ impl ShardState {
     }
 
     /// Replaces `tables` with one table and returns its number of samples. Returns `None` and changes nothing when a series has more than
-    /// `samples_max` samples or `should_continue` returns false.
+    /// `samples_max` samples or `should_continue` returns false. Fails unless the table leaves as much disk space free as it takes.
     fn merge_tables(
         &self,
         list: &TableList,
@@ -174,7 +173,8 @@ impl ShardState {
         let (db, tombstones) = (&self.db, list.durable_tombstones());
         // After a deletion the new table may be tiny, and compacting it is how a full disk is freed.
         if !list.is_unclean(tables) {
-            self.check_space(0, tables.iter().map(|table| table.bytes).sum())?;
+            let bytes: u64 = tables.iter().map(|table| table.bytes).sum();
+            db.write_if_space(0, bytes + bytes.max(db.options.free_bytes_min), || Ok(()))?;
         }
         let mut hints = self.sealing.lock().hints.clone();
         let spill_bytes = db.options.spill_bytes;
@@ -197,11 +197,11 @@ impl ShardState {
         }
         // Open scans would keep the old files on disk.
         drop(merged);
-        self.check_space(writer.spilled_bytes(), writer.held_bytes() as u64)?;
-        let samples = writer.samples();
+        let (samples, held, total) = (writer.samples(), writer.held_bytes() as u64, writer.total_bytes());
+        let finish = || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory);
         let table = match samples {
             0 => None,
-            _ => Some(writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory)?.without_hidden(tombstones.last)),
+            _ => Some(db.write_if_space(held, total, finish)?.without_hidden(tombstones.last)),
         };
         self.tables.replace(&tables.iter().map(|table| table.key).collect::<Vec<_>>(), table);
         Ok(Some(samples))
@@ -212,16 +212,7 @@ impl ShardState {
         if writer.held_bytes() < self.db.options.spill_bytes {
             return Ok(());
         }
-        self.check_space(writer.spilled_bytes(), writer.held_bytes() as u64)?;
-        writer.spill(&self.db.rocks, &self.db.files)
-    }
-
-    /// Fails unless a compaction leaves as much space free as it takes. All replicas compact the same bucket at about the same time.
-    fn check_space(&self, written_bytes: u64, more_bytes: u64) -> Result<()> {
-        // Some file systems report no size.
-        let disk = self.db.directory.as_deref().and_then(|directory| DiskSpace::of(directory).ok()).filter(|disk| disk.total > 0);
-        let (needed, free) = (2 * (written_bytes + more_bytes), disk.map_or(u64::MAX, |disk| disk.free + written_bytes));
-        if needed > free { Err(StorageError::NoSpaceToCompact(needed, free)) } else { Ok(()) }
+        self.db.write_if_space(writer.held_bytes() as u64, writer.total_bytes(), || writer.spill(&self.db.rocks, &self.db.files))
     }
 
     /// Frees the files, memory and tombstones that only replaced tables needed. The caller holds no list of tables.

@@ -372,7 +372,7 @@ impl Shard {
         self.state().with_too_many_tables()
     }
 
-    /// Merges the tables of one bucket into long chunks, on any thread. Returns the samples written, or `NoSpaceToCompact`.
+    /// Merges the tables of one bucket into long chunks, on any thread. Returns the samples written, or `NoSpace`.
     pub fn compact(&self, bucket: TimeBucket) -> Result<u64> {
         let state = self.state();
         state.record_damage(state.compact(bucket))

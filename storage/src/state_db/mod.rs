@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 
 use crate::disk::damage::{self, Damages};
+use crate::disk::space::PendingWrites;
 use crate::fault::{Result, StorageError};
 use crate::index::DAY_MS;
 use crate::labels::HashKey;
@@ -57,6 +58,8 @@ pub struct EngineOptions {
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
+    /// Bytes of disk that a compaction leaves free, unless it removes deleted samples. A snapshot leaves half of them. Default 0.
+    pub free_bytes_min: u64,
 }
 
 impl EngineOptions {
@@ -81,6 +84,7 @@ impl Default for EngineOptions {
             spill_bytes: 256 << 20,
             exemplars_max: 16 << 10,
             open_files_max: 512,
+            free_bytes_min: 0,
         }
     }
 }
@@ -96,6 +100,7 @@ pub(crate) struct StateDb {
     pub damages: Damages,
     /// None in memory.
     pub directory: Option<PathBuf>,
+    pending_writes: PendingWrites,
     /// Buckets before this one are expired; nothing is sealed into them.
     first_bucket: AtomicI64,
     latest_expiry_ms: AtomicI64,
@@ -139,6 +144,7 @@ impl StateDb {
             files: SortedFiles::new(ingest),
             damages: Damages::default(),
             directory: None,
+            pending_writes: PendingWrites::default(),
             first_bucket: AtomicI64::new(i64::MIN),
             latest_expiry_ms: AtomicI64::new(i64::MIN),
             expired_ms: Mutex::new(expired_ms),
@@ -146,6 +152,11 @@ impl StateDb {
             hash_key: Mutex::new(hash_key),
             generation: Mutex::new(generation),
         })
+    }
+
+    /// See [`PendingWrites::run`].
+    pub fn write_if_space<T>(&self, bytes: u64, left_min: u64, write: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.pending_writes.run(self.directory.as_deref(), bytes, left_min, write)
     }
 
     /// The cluster's hash key, once it is known.

@@ -173,9 +173,9 @@ impl TableWriter {
         self.chunks.len() + self.histograms.len()
     }
 
-    /// The bytes of the chunks that were spilled.
-    pub fn spilled_bytes(&self) -> u64 {
-        self.spilled_bytes
+    /// The bytes of all chunks, spilled or not.
+    pub fn total_bytes(&self) -> u64 {
+        self.spilled_bytes + self.bytes.len() as u64
     }
 
     /// The bytes of the chunks that are not spilled.
@@ -218,7 +218,7 @@ impl TableWriter {
         let family = self.key.family();
         rocks.create_family(&family)?;
         rocks.ingest(&family, paths)?;
-        let bytes = self.spilled_bytes + self.bytes.len() as u64;
+        let bytes = self.total_bytes();
         if !is_whole || self.has_large_series() {
             return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
         }

@@ -79,7 +79,7 @@ impl SnapshotWriter {
 
     /// Takes the next frame, in the order in which they were sent.
     ///
-    /// Errors: `Corrupt` or `Format` when the frame is not what was sent; start the transfer over.
+    /// Errors: `Corrupt` or `Format` when the frame is not what was sent; start the transfer over. `NoSpace` before the disk is full.
     pub fn push(&mut self, frame: &[u8]) -> Result<()> {
         let (kind, mut body, checksum) = open_frame(frame)?;
         if self.is_complete {
@@ -102,7 +102,6 @@ impl SnapshotWriter {
         if !self.is_complete {
             return Err(StorageError::corrupt("snapshot", "the last frame is missing"));
         }
-        self.close_table()?;
         self.ingest()?;
         if self.has_rollups {
             self.db.rocks.flush(FAMILY_ROLLUPS)?;
@@ -158,7 +157,7 @@ impl SnapshotWriter {
             self.totals.series += 1;
         }
         writer.end_definitions();
-        writer.submit()
+        self.write_if_space(0, || writer.submit())
     }
 
     /// The next key, with this replica's owner before it, and its value.
@@ -190,7 +189,7 @@ impl SnapshotWriter {
             self.totals.entries += 1;
         }
         self.has_rollups = true;
-        self.db.rocks.write(batch, Durability::Unlogged)
+        self.write_if_space(batch.bytes(), || self.db.rocks.write(batch, Durability::Unlogged))
     }
 
     fn take_entry(&mut self, key: Vec<u8>, value: &[u8]) -> Result<()> {
@@ -256,6 +255,8 @@ impl SnapshotWriter {
         if sent != self.totals {
             return Err(StorageError::corrupt("snapshot", format!("{sent:?} were sent, {:?} received", self.totals)));
         }
+        // Not in `complete`: Raft stops a node whose install fails.
+        self.close_table()?;
         self.is_complete = true;
         Ok(())
     }
@@ -278,15 +279,23 @@ impl SnapshotWriter {
             self.ingest()?;
             self.files.0 = family;
         }
-        let mut file = self.db.rocks.sorted_file(self.db.files.next())?;
-        let mut start = 0;
-        for (key_end, end) in table.ends.drain(..) {
-            file.put(&table.bytes[start..key_end], &table.bytes[key_end..end])?;
-            start = end;
-        }
+        let file = self.write_if_space(table.bytes.len(), || {
+            let mut file = self.db.rocks.sorted_file(self.db.files.next())?;
+            let mut start = 0;
+            for (key_end, end) in table.ends.drain(..) {
+                file.put(&table.bytes[start..key_end], &table.bytes[key_end..end])?;
+                start = end;
+            }
+            file.finish()
+        })?;
         table.bytes.clear();
-        self.files.1.push(file.finish()?);
+        self.files.1.push(file);
         Ok(())
+    }
+
+    /// A snapshot is a second copy of its shard until it is installed.
+    fn write_if_space<T>(&self, bytes: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.db.write_if_space(bytes as u64, self.db.options.free_bytes_min / 2, write)
     }
 
     fn ingest(&mut self) -> Result<()> {
