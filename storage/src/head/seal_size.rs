@@ -1,8 +1,6 @@
 //! A high estimate of the disk space that seals will take. A seal that finds the disk full ends the process, so writes must be refused
 //! while there is still room for it.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 
 /// An integer bucket can take one byte in the head, as a difference to its neighbour, and eight in a chunk.
@@ -22,8 +20,8 @@ struct Generations {
 
 impl SealSize {
     /// Counts the encoded histograms and the label sets of a batch.
-    pub fn add(&self, histograms: &[Arc<[u8]>], definitions: &[&[u8]]) {
-        let histograms = histograms.iter().map(|encoded| (HISTOGRAM_GROWTH - 1) * encoded.len());
+    pub fn add<'a>(&self, histograms: impl Iterator<Item = &'a [u8]>, definitions: &[&[u8]]) {
+        let histograms = histograms.map(|encoded| (HISTOGRAM_GROWTH - 1) * encoded.len());
         let bytes: usize = histograms.chain(definitions.iter().map(|labels| labels.len())).sum();
         self.0.lock().open += bytes as u64;
     }

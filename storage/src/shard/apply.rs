@@ -161,7 +161,7 @@ impl ShardState {
         let of_exemplars = reader.exemplars().iter().map(|(target, _)| series_of(*target, &scratch.numbers));
         applied.removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
         let tally = self.append(&reader, applied, scratch)?;
-        self.head.seal_size.add(&scratch.columns.histograms, if new_series > 0 { reader.definitions() } else { &[] });
+        self.head.seal_size.add(stored_histograms(&scratch.columns, &tally), if new_series > 0 { reader.definitions() } else { &[] });
         let mut outcome = outcome(&tally, new_series);
         outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
         outcome.first_replacing = tally.first_replacing.map(|first| format!("{} at timestamp {}", self.describe(first), first.1).into());
@@ -277,6 +277,12 @@ impl ShardState {
         outcome.first_out_of_order = tally.first_out_of_order;
         outcome.metadata_over_limit = tally.first_over_limit.map(|at| format!("{:.200}", reader.metadata()[at].metric).into());
     }
+}
+
+/// The encoded histograms that were not skipped.
+fn stored_histograms<'a>(columns: &'a Columns, tally: &'a Tally) -> impl Iterator<Item = &'a [u8]> {
+    let positions = (0..columns.len()).filter(|at| histogram::is_placeholder(columns.values[*at].to_bits()));
+    columns.histograms.iter().zip(positions).filter(|(_, at)| tally.skipped.binary_search(at).is_err()).map(|(encoded, _)| &**encoded)
 }
 
 /// The series of an exemplar, by the numbers of the batch's definitions.

@@ -145,9 +145,13 @@ fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk_until_they_are_wri
         let positive = vec![(at as f64).sin().to_bits() & ((1 << 50) - 1); 2000];
         let counts = Counts::Integer { count: positive.iter().sum(), zero_count: 0, positive, negative: Vec::new() };
         let histogram = Histogram { sum: 1.0, counts, positive_spans: vec![Span { offset: 0, length: 2000 }], ..Histogram::stale() };
-        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
-        builder.push_histogram(0, FIRST_DAY * DAY_MS + at, &histogram.encoded());
-        world.apply(builder);
+        let [first, repeated] = [(); 2].map(|()| {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            builder.push_histogram(0, FIRST_DAY * DAY_MS + at, &histogram.encoded());
+            world.apply(builder);
+            world.shard.seal_disk_bytes()
+        });
+        assert_eq!(first, repeated, "a duplicate takes no space");
     }
     let (memory, estimate, frozen) = (world.shard.head_bytes(), world.shard.seal_disk_bytes(), world.shard.freeze().unwrap());
     assert_eq!(world.shard.seal_disk_bytes(), estimate);
