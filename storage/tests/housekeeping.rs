@@ -357,7 +357,17 @@ fn a_compaction_never_fills_the_disk_and_a_large_deletion_still_frees_it() {
         assert!(matches!(result, Err(StorageError::NoSpace { .. })), "{result:?}");
     }
     assert!(disk.free() > 7 << 20, "the unfinished files are removed");
-    assert_eq!(delete_until(start_ms + 98_999).unwrap(), u64::from(SERIES) * 1000);
+    // A running scrub must not keep the replaced tables.
+    let (mut scrubbed, mut kept) = (0, None);
+    let mut pace = |bytes: u64| {
+        scrubbed += bytes;
+        if scrubbed > 2 << 20 {
+            kept.get_or_insert_with(|| delete_until(start_ms + 98_999).unwrap());
+        }
+        true
+    };
+    engine.scrub(&mut pace).unwrap();
+    assert_eq!(kept, Some(u64::from(SERIES) * 1000));
     assert!(disk.free() > 16 << 20);
 }
 
