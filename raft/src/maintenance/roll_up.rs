@@ -69,12 +69,7 @@ pub async fn run(context: Arc<NodeContext>) {
                 continue;
             }
             let (node, shard) = (Arc::clone(&context), shard.id());
-            // With ample space a day is not measured first, and its aggregates may still not fit. The next attempt measures it.
-            let was_ample = node.common.space.get() == Space::Ample;
-            let roll_up = move || {
-                let must_stop = || node.closing.is_cancelled() || was_ample && node.common.space.get() == Space::Critical;
-                node.common.engine.roll_up_within(shard, &|| rollup_bytes_max(&node), &|| !must_stop())
-            };
+            let roll_up = move || node.common.engine.roll_up_within(shard, &|| rollup_bytes_max(&node), &|| !node.closing.is_cancelled());
             if let Err(error) = blocking(roll_up).await
                 && !context.closing.is_cancelled()
             {

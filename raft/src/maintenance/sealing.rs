@@ -180,7 +180,8 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
             let has_long_series = shard.head_longest_series() >= settings.seal_samples;
-            let takes_much_disk = shard.seal_disk_bytes() > seal_disk_bytes_max(context);
+            // Never for each scrape: chunks of one sample would fill the disk sooner.
+            let takes_much_disk = shard.seal_disk_bytes() > seal_disk_bytes_max(context).max(2 * shard.head_bytes_min());
             is_full
                 || has_long_series
                 || takes_much_disk

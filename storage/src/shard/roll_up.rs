@@ -42,8 +42,8 @@ const NONE: [bool; 2] = [false; 2];
 /// A series with more samples in a day is read hour by hour.
 const SERIES_SAMPLES_MAX: usize = 1 << 20;
 
-fn stopped() -> StorageError {
-    StorageError::Refused("the node is closing, or its disk has become full".into())
+fn closing() -> StorageError {
+    StorageError::Refused("the node is closing".into())
 }
 
 impl ShardState {
@@ -264,7 +264,7 @@ impl ShardState {
                 for resolution in Resolution::ALL {
                     for kind in [RollupKind::Buckets, RollupKind::Histograms] {
                         if !should_continue() {
-                            return Err(stopped());
+                            return Err(closing());
                         }
                         self.clean_month(&RollupMonth { owner: self.owner, resolution, kind, month }, days_of_month, tombstone)?;
                     }
@@ -348,7 +348,7 @@ fn roll_up_next(
     let mut rolled = RolledSeries::new(kept);
     let mut add = |samples: &SeriesSamples| match should_continue() {
         true => rolled.add(&samples.timestamps, &samples.values, &samples.histograms),
-        false => Err(stopped()),
+        false => Err(closing()),
     };
     let series = match merged.read_next()? {
         Next::End => return Ok(None),
