@@ -66,7 +66,7 @@ async fn answer(mut stream: TcpStream, behaviour: Behaviour, requests: Arc<Atomi
     }
 }
 
-fn response(status: &str, content_type: &str, body: &str) -> Option<String> {
+pub fn response(status: &str, content_type: &str, body: &str) -> Option<String> {
     let length = body.len();
     Some(format!("HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"))
 }
@@ -336,59 +336,10 @@ async fn a_new_configuration_holds_for_all_nodes_and_a_wrong_one_for_none() -> T
     Ok(())
 }
 
-fn redirect(location: &str) -> Option<String> {
-    Some(format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"))
-}
-
-/// What it answers depends on the path.
-fn redirecting(_: u64, head: &str) -> Option<String> {
-    match head.split(' ').nth(1)? {
-        "/moved" => redirect("/metrics"),
-        "/to-page" => redirect("/page"),
-        "/to-type" => redirect("/type"),
-        // Without an interface, such an address cannot be connected to: nothing leaves this machine if the redirect is followed.
-        "/to-link-local" => redirect("http://[fe80::1]/"),
-        "/circle" => redirect("/circle"),
-        "/to-refusal" => redirect("/refusal"),
-        "/refusal" => response("403 Forbidden", "text/html", "<p>\n  ask hunter2\n"),
-        "/page" => text("password hunter2\n"),
-        "/type" => response("200 OK", "text/hunter2", ""),
-        _ => text("found 1\n"),
-    }
-}
-
-async fn last_error(client: &Client, job: &str) -> anyhow::Result<String> {
+pub async fn last_error(client: &Client, job: &str) -> anyhow::Result<String> {
     let active = active_targets(client).await?;
     let target = active.iter().find(|target| target["scrapePool"] == job).context("the target")?;
     Ok(target["lastError"].as_str().unwrap_or_default().to_owned())
-}
-
-#[tokio::test]
-async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> TestResult {
-    let target = Target::start(redirecting).await?;
-    let failing = [
-        ("to-page", "is not quoted"),
-        ("to-refusal", "status 403"),
-        ("to-type", "is not quoted"),
-        ("to-link-local", "link-local"),
-        ("circle", "10 redirects"),
-    ];
-    let job =
-        |path: &str| format!("- {{job_name: {path}, metrics_path: /{path}, static_configs: [{{targets: ['{}']}}]}}\n", target.address);
-    let jobs: String = failing.iter().map(|(path, _)| job(path)).chain([job("moved"), job("page"), job("refusal")]).collect();
-    let configuration = Configuration::new(&format!("global: {{scrape_interval: 1s}}\nscrape_configs:\n{jobs}"))?;
-    let cluster = cluster(1, &configuration.path()).await?;
-    let client = cluster.client(1);
-    expect_now(&client, "found{job=\"moved\"}", Some(1.0)).await?;
-    expect_now(&client, "count(up == 0)", Some(7.0)).await?;
-    for (job, expected) in failing {
-        let error = last_error(&client, job).await?;
-        ensure!(error.contains(expected) && !error.contains("hunter2"), "{job}: {error}");
-    }
-    ensure!(last_error(&client, "page").await?.ends_with("the line is `password hunter2`"), "what the configuration names is quoted");
-    ensure!(last_error(&client, "refusal").await?.ends_with("403, not 200; the answer begins with `<p> ask hunter2`"));
-    cluster.finish()?;
-    Ok(())
 }
 
 pub fn many_series(_: u64, _: &str) -> Option<String> {

@@ -20,6 +20,7 @@ use crate::http::failure::{add_retry_after, is_native};
 use crate::http::hosts;
 use crate::http::params::Params;
 use crate::http::transport::client::PeerAddress;
+use crate::web_client::REDIRECTED;
 
 /// The permission that a group of paths requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,9 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
     }
     let address = peer.client(request.headers(), &app.settings.web.trusted_proxies);
     let Some(accounts) = &app.accounts else {
+        if request.headers().contains_key(REDIRECTED) {
+            return Err(refusal(request.uri(), Refused::Redirected).into());
+        }
         // Local admin reads are rejected for unknown host names even without browser headers: a script can hide that it runs in a browser.
         let is_local_only = need == Need::Role(Role::Admin) && request.method().is_safe() && peer.0.ip().to_canonical().is_loopback();
         if (is_local_only || is_same_origin_browser(request))
@@ -84,6 +88,8 @@ enum Refused {
     },
     OtherSite,
     UnknownHost(String),
+    /// See [`REDIRECTED`].
+    Redirected,
 }
 
 async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, uri: &Uri, headers: &HeaderMap) -> Result<Identity, Refused> {
@@ -129,6 +135,11 @@ fn refusal(uri: &Uri, refused: Refused) -> Response {
         Refused::OtherSite => {
             let text = "a page of another site sent this request".to_string();
             (StatusCode::FORBIDDEN, text, "send it from a program, or name the page's origin in web.cors_origin")
+        }
+        Refused::Redirected => {
+            // Not 403, after which `remote_write` would drop its samples.
+            let text = "a node without accounts takes no request of Tern that another server has redirected to it".to_string();
+            (StatusCode::LOOP_DETECTED, text, "configure this node's address itself")
         }
         Refused::UnknownHost(host) => {
             let text = format!("{host:?} is not known as a name of this node");

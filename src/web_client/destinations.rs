@@ -33,6 +33,8 @@ pub enum Destinations {
     Any,
     /// Notifications and their redirects, whose configuration may have come over HTTP.
     Notifications { allow_link_local: bool },
+    /// The same after a redirect by another machine, which must not lead to loopback.
+    NotificationsFromElsewhere { allow_link_local: bool },
     /// Redirects after responses from this machine alone. They may lead to loopback.
     RedirectFromThisMachine,
     /// Redirects after a response from any other server. They must not lead to loopback: services there rely on being unreachable
@@ -58,9 +60,24 @@ impl From<String> for Failure {
 }
 
 impl Destinations {
+    /// The destinations of a client with these after a redirect, which by itself may lead to `of_redirect`.
+    pub(super) fn after_redirect(self, of_redirect: Destinations) -> Destinations {
+        match (self, of_redirect) {
+            (Self::Any, _) => of_redirect,
+            (Self::Notifications { allow_link_local }, Self::RedirectFromElsewhere) => {
+                Self::NotificationsFromElsewhere { allow_link_local }
+            }
+            _ => self,
+        }
+    }
+
     pub fn check(self, address: IpAddr) -> Result<(), Failure> {
         let refusal = match self {
-            Destinations::Notifications { allow_link_local: false } if is_guarded(address) => {
+            Destinations::NotificationsFromElsewhere { .. } if is_this_machine(address) => REDIRECT_REFUSED,
+            Destinations::Notifications { allow_link_local: false }
+            | Destinations::NotificationsFromElsewhere { allow_link_local: false }
+                if is_guarded(address) =>
+            {
                 "notifications to link-local and metadata addresses are not allowed (alertmanager.allow_link_local)"
             }
             Destinations::RedirectFromThisMachine if is_guarded(address) => REDIRECT_REFUSED,
@@ -97,6 +114,7 @@ async fn look_up<T: Send + 'static>(
         Destinations::Any => (&LOOK_UPS, domain),
         Destinations::Notifications { .. } => (&LOOK_UPS_OF_NOTIFICATIONS, domain),
         // All redirects count as one domain, because a target can name a new one each time.
+        Destinations::NotificationsFromElsewhere { .. } => (&LOOK_UPS_OF_NOTIFICATIONS, "a redirect".to_owned()),
         Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere => (&LOOK_UPS, "a redirect".to_owned()),
     };
     let permit = turns.acquire(domain).await.ok();

@@ -30,6 +30,7 @@ mod client;
 
 pub use client::{WebClient, read_http_config};
 pub use connection::Limits;
+pub use redirects::REDIRECTED;
 pub use tls_files::TlsFiles;
 
 #[cfg(test)]

@@ -66,7 +66,8 @@ impl Pool {
 
     /// Unless `has_any_number_of_servers`, it may close the connections to the server that was used least recently.
     pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
-        let is_notification = matches!(key.destinations, Destinations::Notifications { .. });
+        let is_notification =
+            matches!(key.destinations, Destinations::Notifications { .. } | Destinations::NotificationsFromElsewhere { .. });
         let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };
         let permits = permits.or(has_any_number_of_servers.then_some(&KEPT_FOR_SCRAPES));
         let Ok(_permit) = permits.map(Semaphore::try_acquire).transpose() else { return };

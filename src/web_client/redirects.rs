@@ -12,6 +12,9 @@ use super::destinations::{Destinations, Failure, is_guarded, is_this_machine};
 use super::request::Request;
 use super::transport::Transport;
 
+/// Marks a request that a redirect has sent to another server. Nodes without accounts refuse it: they trust whoever can reach them, and the
+/// server that chose the address may be unable to.
+pub const REDIRECTED: HeaderName = HeaderName::from_static("tern-redirected");
 const REDIRECTS_MAX: usize = 10;
 /// The path and query of a redirect, percent-encoded. A connection keeps a buffer of that size, and nginx accepts no more either.
 const PATH_BYTES_MAX: usize = 8 << 10;
@@ -34,13 +37,21 @@ pub async fn follow(transport: &Transport, mut request: Request) -> Result<Respo
         if next.path.len() > PATH_BYTES_MAX {
             return Err(format!("the address of a redirect has more than {PATH_BYTES_MAX} bytes"));
         }
-        let destinations = if allowed == Destinations::Any { destinations(&configured, &servers, &next.origin) } else { allowed };
+        let destinations = allowed.after_redirect(destinations(&configured, &servers, &next.origin));
         redirect(&mut request, response.status().as_u16(), next);
+        if !is_same_server(&configured, &request.address.origin) {
+            request.headers.insert(REDIRECTED, HeaderValue::from_static("1"));
+        }
         drop(response);
         response = transport.send(&request, destinations, request.address.origin != configured).await.map_err(without_quotes)?;
         response.extensions_mut().get_or_insert_default::<Provenance>().is_redirected = true;
     }
     Ok(response)
+}
+
+/// The same origin, or its upgrade from port 80 to 443.
+fn is_same_server(configured: &Origin, next: &Origin) -> bool {
+    configured == next || configured.host == next.host && (configured.port(), next.port()) == (80, 443)
 }
 
 /// None for a response that is no redirect.
@@ -157,6 +168,18 @@ mod tests {
         ] {
             redirect(&mut request, status, address(next));
             assert_eq!((request.method.clone(), request.headers.len(), request.address.user.is_some()), expected, "{next}");
+        }
+    }
+
+    #[test]
+    fn only_a_receiver_on_this_machine_leads_a_notification_to_loopback() {
+        for allow_link_local in [false, true] {
+            for (server, may_reach_loopback) in [("10.0.0.1", false), ("127.0.0.1", true)] {
+                let of_redirect = destinations(&address("http://hook/").origin, &[server.parse().ok()], &address("http://other/").origin);
+                let allowed = Destinations::Notifications { allow_link_local }.after_redirect(of_redirect);
+                let found = [[127, 0, 0, 1], [169, 254, 1, 1], [10, 0, 0, 2]].map(|address: [u8; 4]| allowed.check(address.into()).is_ok());
+                assert_eq!(found, [may_reach_loopback, allow_link_local, true], "{server}");
+            }
         }
     }
 }

@@ -7,3 +7,4 @@ mod access;
 mod fairness;
 mod hosts;
 mod limits;
+mod redirects;
