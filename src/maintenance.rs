@@ -2,7 +2,6 @@
 //! Compaction uses one thread, so that it never takes more than one core from writes and queries.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,15 +17,13 @@ use crate::system::blocking::spawn_blocking;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Short, so that a node that restarts every minute still compacts, but long enough for the free space to be measured first.
 const FIRST_COMPACTION: Duration = Duration::from_secs(5);
-/// Compaction copies a day, so it skips one that is larger than the free space divided by this.
-const FREE_SHARE_OF_A_DAY: u64 = 4;
 
-/// Compacts until `stop` is cancelled, and returns once compaction has stopped. `folder` is the data directory.
-pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: CancellationToken) {
+/// Compacts until `stop` is cancelled, and returns once compaction has stopped.
+pub async fn run(node: Arc<Node>, engine: Arc<Engine>, stop: CancellationToken) {
     let mut pause = FIRST_COMPACTION;
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         let job = {
-            let (node, engine, folder, stop) = (Arc::clone(&node), Arc::clone(&engine), folder.clone(), stop.clone());
+            let (node, engine, stop) = (Arc::clone(&node), Arc::clone(&engine), stop.clone());
             spawn_blocking(move || {
                 // Compaction needs free space before it frees any. Once false, this stays false until the next round, because
                 // `compact_day` calls it again to check whether a merge was interrupted.
@@ -35,7 +32,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
                     has_ended.set(has_ended.get() || stop.is_cancelled() || node.space() != Space::Ample);
                     !has_ended.get()
                 };
-                compact(&engine, &folder, &should_continue);
+                compact(&engine, &should_continue);
             })
         };
         if let Err(error) = job.await {
@@ -46,7 +43,7 @@ pub async fn run(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, stop: Ca
 }
 
 /// One round. Days come first: compacting a day rewrites all its two-hour buckets, so compacting those before would be wasted.
-fn compact(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
+fn compact(engine: &Engine, should_continue: &dyn Fn() -> bool) {
     // After a backfill a round takes hours, and buckets with too many tables cannot wait that long.
     let yield_to_urgent = || {
         for shard in engine.shards() {
@@ -58,10 +55,7 @@ fn compact(engine: &Engine, folder: &Path, should_continue: &dyn Fn() -> bool) {
     };
     for shard in engine.shards() {
         for day in shard.compactable_days(clock::now_ms(), u64::MAX).into_iter().take_while(|_| yield_to_urgent()) {
-            // Measured for each day, because queries may still hold the files that earlier merges have replaced.
-            if shard.raw_bytes(day) <= storage::DiskSpace::of(folder).map_or(0, |disk| disk.free) / FREE_SHARE_OF_A_DAY {
-                log_merge(&shard, "day", day, || shard.compact_day(day, should_continue));
-            }
+            log_merge(&shard, "day", day, || shard.compact_day(day, should_continue));
         }
     }
     for shard in engine.shards() {
@@ -76,6 +70,7 @@ fn log_merge(shard: &Shard, range: &str, number: i64, merge: impl FnOnce() -> Re
     let start = Instant::now();
     match merge() {
         Ok(samples) => tracing::debug!(shard = shard.id(), range, number, samples, took = ?start.elapsed(), "compacted"),
+        Err(error) if error.is_no_space() => tracing::info!(shard = shard.id(), range, number, %error, "compaction postponed"),
         Err(error) => tracing::error!(shard = shard.id(), range, number, %error, "compact"),
     }
 }

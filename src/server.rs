@@ -198,7 +198,7 @@ fn start_tasks(app: &Arc<App>, stop: &CancellationToken, runtimes: &Runtimes) ->
             )
         })),
         tokio::spawn(supervised("maintenance", app, stop, |app, stop| {
-            maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), app.settings.data_dir.clone(), stop)
+            maintenance::run(Arc::clone(&app.node), Arc::clone(&app.engine), stop)
         })),
         tokio::spawn(supervised("retention by selector", app, stop, |app, stop| {
             let (node, writer, engine) = (Arc::clone(&app.node), Arc::clone(&app.writer), Arc::clone(&app.engine));

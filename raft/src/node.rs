@@ -379,6 +379,12 @@ impl Node {
         self.context.common.space.set(space, disk);
     }
 
+    /// Whether a seal is postponed, or an entry cannot be applied, for lack of disk space. The level must then be at least `Critical`.
+    pub fn waits_for_space(&self) -> bool {
+        self.context.groups.all().iter().any(|group| group.waits_for_space())
+            || self.context.common.engine.shards().iter().any(|shard| shard.is_seal_postponed())
+    }
+
     /// The level of free disk space.
     pub fn space(&self) -> Space {
         self.context.common.space.get()

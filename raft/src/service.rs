@@ -9,6 +9,8 @@ use proto::raft as wire;
 use proto::raft::admin_server::Admin;
 use proto::raft::hello_answer::Verdict;
 use proto::raft::raft_peer_server::RaftPeer;
+use storage::StorageError;
+use storage::batch::{self, BatchReader};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,7 +24,7 @@ use crate::groups::group::{Common, Group};
 use crate::groups::proposer::{Proposal, Rejected};
 use crate::maintenance::consistency_check;
 use crate::meta::{Member, MetaAnswer, MetaCommand};
-use crate::requests::forward;
+use crate::requests::{forward, proposals};
 use crate::runtime;
 use crate::space::Space;
 use crate::state_machine::snapshot::Snapshot;
@@ -45,6 +47,8 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on the groups in one read barrier request. A node holds far fewer.
 const GROUPS_ASKED_MAX: usize = 10_000;
 
+/// After a snapshot that did not fit, further ones are refused for this long, unless disk space is freed.
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(300);
 /// The largest append request that a follower accepts while its disk or its head is full: enough for deletions and membership changes.
 const SMALL_APPEND_BYTES_MAX: usize = 16 << 10;
 
@@ -197,11 +201,20 @@ impl RaftPeer for RaftService {
         let head = Head::parse(head).map_err(invalid)?;
         let group = group(&self.context, head.group)?;
         group.check_leader(&head.vote, head.marker.meta.last_log_id).map_err(stopped)?;
-        if self.context.common.space.get() != Space::Ample {
-            return Err(Status::resource_exhausted("the disk of this node is nearly full"));
+        // Until it is installed, queries read the shard from other nodes.
+        if head.marker.meta.last_log_id.map(|id| id.index()) > group.applied() {
+            group.set_behind(true);
         }
-        let begun = Instant::now();
+        let (begun, space) = (Instant::now(), &self.context.common.space);
+        let free = space.free_bytes();
+        let is_too_soon = group.refused_snapshot.lock().is_some_and(|(at, needed)| free < needed && at.elapsed() < SNAPSHOT_BACKOFF);
+        if space.get() != Space::Ample || is_too_soon {
+            return Err(Status::resource_exhausted("the disk of this node has too little free space for a snapshot"));
+        }
         let received = transfer::receive(&head, &self.context.common.engine, frames).await;
+        if let Some(StorageError::NoSpace { missing_bytes }) = received.as_ref().err().and_then(|error| error.get_ref()?.downcast_ref()) {
+            *group.refused_snapshot.lock() = Some((Instant::now(), free.saturating_add((free / 8).max(*missing_bytes))));
+        }
         let data = received.inspect_err(|error| tracing::warn!(group = head.group, %error, "receive a snapshot")).map_err(stopped)?;
         let snapshot = Snapshot { meta: head.marker.meta, snapshot: data };
         let answer = group.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
@@ -354,9 +367,11 @@ fn check_capacity(common: &Common, group: &Group, request: &wire::AppendRequest)
     }
     let last = group.log.last_index();
     let new = request.entries.iter().filter(|entry| Some(entry.index) > last);
-    let bytes: usize = new.map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
+    let bytes: usize = new.clone().map(|entry| entry.payload.len() + entry.batch_ids.len()).sum();
     let shard = || shard_of(group.id).and_then(|shard| common.engine.shard(shard));
-    let reason = if bytes <= SMALL_APPEND_BYTES_MAX {
+    let mut batches = new.flat_map(|entry| batch::parts(&entry.payload).into_iter().flatten()).flat_map(BatchReader::parse);
+    let is_exhausted = common.space.get() == Space::Exhausted && group.id != META_GROUP;
+    let reason = if bytes <= SMALL_APPEND_BYTES_MAX && !(is_exhausted && batches.any(|batch| proposals::grows(&batch))) {
         None
     } else if common.space.get() >= Space::Critical {
         Some("the disk of this node is nearly full")

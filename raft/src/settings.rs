@@ -161,8 +161,22 @@ impl Settings {
         self.head_excess(shard).is_some_and(|(excess, step)| excess > steps * step)
     }
 
-    /// By how many bytes a head has outgrown its limit, and the bytes of a step.
+    /// By how many bytes a head has outgrown its limit in memory or on disk, whichever is more steps, and the bytes of a step.
     fn head_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
+        // A postponed seal stops writes anyway, and entries that are already in the log should wait only for lack of memory.
+        let on_disk = self.disk_excess(shard).filter(|_| !shard.is_seal_postponed());
+        on_disk.into_iter().chain(self.memory_excess(shard)).max_by_key(|(excess, step)| excess.saturating_mul(1024) / (*step).max(1))
+    }
+
+    /// `None` while the head's seal would take no more than its share of the free disk space.
+    pub(crate) fn disk_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
+        let (bytes, share) = (shard.seal_disk_bytes(), shard.seal_disk_bytes_max());
+        // Never a seal for each scrape: chunks of one sample would fill the disk sooner.
+        let limit = (bytes > share).then(|| share.max(2 * shard.head_bytes_min()))?;
+        Some((bytes.checked_sub(limit)?, limit.max(self.head_step_bytes_min)))
+    }
+
+    fn memory_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
         /// So many samples of one series are a step too. They can be tiny in the head, but a seal decodes them all at once.
         const STEP_SAMPLES: u64 = 16 << 20;
         let samples = shard.head_longest_series().saturating_sub(self.seal_samples);

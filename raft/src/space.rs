@@ -16,6 +16,8 @@ pub enum Space {
     Ample,
     Low,
     Critical,
+    /// As `Critical`, and followers refuse small appends of samples too.
+    Exhausted,
 }
 
 /// The present value, for all tasks of a node.
@@ -30,13 +32,19 @@ impl SpaceGauge {
         match self.level.load(Ordering::Relaxed) {
             0 => Space::Ample,
             1 => Space::Low,
-            _ => Space::Critical,
+            2 => Space::Critical,
+            _ => Space::Exhausted,
         }
     }
 
     /// `None` until it is first set.
     pub fn disk(&self) -> Option<DiskSpace> {
         *self.disk.lock()
+    }
+
+    /// `u64::MAX` if it is not known.
+    pub fn free_bytes(&self) -> u64 {
+        self.disk().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| disk.free)
     }
 
     pub fn set(&self, space: Space, disk: DiskSpace) {

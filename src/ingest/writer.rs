@@ -409,11 +409,21 @@ impl Writer {
         let outcomes = join_all((0..topology.shards).map(|shard| {
             let payload = payload.clone();
             async move {
-                let outcome = self.node.write(shard, payload, deadline.into()).await.map_err(unavailable)?.outcome;
+                let outcome = self.node.write(shard, payload, deadline.into()).await.map_err(deletion_failure)?.outcome;
                 if outcome.first_problem.is_some() { Err(unaccounted(shard, &outcome)) } else { Ok(()) }
             }
         }));
         outcomes.await.into_iter().collect()
+    }
+}
+
+fn deletion_failure(error: raft::WriteError) -> WriteFailure {
+    match error {
+        raft::WriteError::DiskFull { what } => WriteFailure::Unavailable(format!(
+            "the range begins or ends in a day that {what} must roll up first, and its disk may be too full for that; try again, \
+             or delete whole UTC days (00:00:00Z to 23:59:59.999Z); other shards may have deleted the range"
+        )),
+        error => unavailable(error),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Watches the free space on this node's disk, so that no database ever runs into a full one (ARCHITECTURE.md, decision 9).
 //!
-//! There are three levels, set by `storage.free_bytes_min`: below it, writes are refused and leaderships are transferred; below half of it,
-//! large appends from leaders are refused as well. A reserve file is deleted to free space if other programs fill the disk anyway. The node
-//! recovers by itself when space is free again.
+//! The levels are set by `storage.free_bytes_min`: below it, writes are refused and leaderships are transferred; below half of it, large
+//! appends from leaders are refused as well; below an eighth, all samples. A reserve file is deleted to free space if other programs fill
+//! the disk anyway. The node recovers by itself when space is free again.
 
 use std::fs::File;
 use std::io;
@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use raft::{Node, Space};
 use storage::{DiskSpace, Engine};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SpaceSettings;
+use crate::system::blocking::{BlockingJob, spawn_blocking};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const RESERVE_FILE: &str = "reserve";
@@ -42,15 +44,22 @@ pub fn release_reserve_if_needed(folder: &Path, settings: SpaceSettings) {
 
 /// Reports the free space to the node until `stop` is cancelled.
 pub async fn watch(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, settings: SpaceSettings, stop: CancellationToken) {
+    let mut adapting: Option<BlockingJob<()>> = None;
     loop {
         match DiskSpace::of(&folder) {
             Ok(disk) => {
-                let for_seals = engine.shards().iter().map(|shard| shard.seal_disk_bytes()).sum();
-                let space = next_level(settings, node.space(), disk, for_seals);
+                let space = next_level(settings, node.space(), disk, node.waits_for_space());
                 keep_reserve(&folder, settings, space, disk);
                 node.set_space(space, disk);
             }
             Err(error) => tracing::error!(%error, "read the free space of the disk"),
+        }
+        // RocksDB may take long to change an option, and the level must not wait for that.
+        if adapting.as_mut().is_none_or(|job| job.now_or_never().is_some()) {
+            let engine = Arc::clone(&engine);
+            adapting = Some(spawn_blocking(move || {
+                engine.adapt_to_free_space().unwrap_or_else(|error| tracing::debug!(%error, "stop or resume the compaction of rollups"));
+            }));
         }
         if stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
             return;
@@ -58,18 +67,18 @@ pub async fn watch(node: Arc<Node>, engine: Arc<Engine>, folder: PathBuf, settin
     }
 }
 
-/// The level for this much free space. The bytes that seals will need count as used, beyond a quarter of the minimum. Logs a change of level.
-fn next_level(settings: SpaceSettings, before: Space, disk: DiskSpace, for_seals: u64) -> Space {
+/// The level for this much free space. For `waits_for_space` see [`Node::waits_for_space`]. Logs a change of level.
+fn next_level(settings: SpaceSettings, before: Space, disk: DiskSpace, waits_for_space: bool) -> Space {
     let least = free_bytes_min(settings.free_bytes_min, disk.total);
-    let now = level(before, disk.free.saturating_sub(for_seals.saturating_sub(least / 4)), least);
+    let now = level(before, disk.free, least).max(if waits_for_space { Space::Critical } else { Space::Ample });
     let free = disk.free;
     match (before, now) {
-        (Space::Ample, Space::Ample) | (Space::Low, Space::Low) | (Space::Critical, Space::Critical) => {}
+        _ if before == now => {}
         (_, Space::Ample) => tracing::info!(free, "the disk has enough free space again; writes are taken"),
         (Space::Ample, _) => {
-            tracing::error!(free, for_seals, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)")
+            tracing::error!(free, waits_for_space, least, "the disk is nearly full; writes are refused (storage.free_bytes_min)")
         }
-        (_, now) => tracing::error!(free, for_seals, least, ?now, "free disk space changed"),
+        (_, now) => tracing::error!(free, waits_for_space, least, ?now, "free disk space changed"),
     }
     now
 }
@@ -81,7 +90,7 @@ fn keep_reserve(folder: &Path, settings: SpaceSettings, space: Space, disk: Disk
     let exists = reserve.exists();
     let result = match space {
         Space::Ample if !exists && bytes > 0 && free > least.saturating_add(2 * bytes) => allocate(&reserve, bytes),
-        Space::Critical if exists && free < least / 4 => {
+        Space::Critical | Space::Exhausted if exists && free < least / 4 => {
             tracing::error!(free, "the reserve is used up: free some disk space or enlarge the disk");
             std::fs::remove_file(&reserve)
         }
@@ -103,7 +112,9 @@ pub fn free_bytes_min(setting: u64, total: u64) -> u64 {
 /// With hysteresis: leaving a level needs a little more space than entering it.
 fn level(before: Space, free: u64, least: u64) -> Space {
     let margin = |entered: bool| if entered { least / 10 } else { 0 };
-    if free < least / 2 + margin(before == Space::Critical) {
+    if free < least / 8 + margin(before == Space::Exhausted) {
+        Space::Exhausted
+    } else if free < least / 2 + margin(before >= Space::Critical) {
         Space::Critical
     } else if free < least + margin(before != Space::Ample) {
         Space::Low
@@ -139,6 +150,9 @@ mod tests {
         assert_eq!(level(Space::Low, 499, least), Space::Critical);
         assert_eq!(level(Space::Critical, 599, least), Space::Critical);
         assert_eq!(level(Space::Critical, 600, least), Space::Low);
+        assert_eq!(level(Space::Critical, 124, least), Space::Exhausted);
+        assert_eq!(level(Space::Exhausted, 224, least), Space::Exhausted);
+        assert_eq!(level(Space::Exhausted, 599, least), Space::Critical);
         assert_eq!(level(Space::Critical, 5000, least), Space::Ample);
     }
 
@@ -162,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn what_large_seals_will_write_counts_as_used() {
+    fn a_postponed_seal_stops_writes_whatever_is_free() {
         let (settings, disk) = (SpaceSettings { free_bytes_min: 1000, reserve_bytes: 0 }, DiskSpace { free: 2000, total: 9000 });
-        let levels = [0, 1250, 1251, 1751, 9000].map(|for_seals| next_level(settings, Space::Ample, disk, for_seals));
-        assert_eq!(levels, [Space::Ample, Space::Ample, Space::Low, Space::Critical, Space::Critical]);
+        let levels = [false, true].map(|waits| next_level(settings, Space::Ample, disk, waits));
+        assert_eq!(levels, [Space::Ample, Space::Critical]);
     }
 }

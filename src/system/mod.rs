@@ -2,7 +2,6 @@
 
 pub mod process_stats;
 pub mod open_files;
-pub mod disk_space;
 pub mod service_manager;
 pub mod priority;
 pub mod mutex;
@@ -12,5 +11,6 @@ pub mod cpu_time;
 pub mod yielding;
 pub mod throttle;
 pub mod blocking;
+pub mod disk_space;
 pub mod inline_pause;
 pub mod uncancellable;

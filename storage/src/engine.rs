@@ -13,7 +13,6 @@ use crate::labels::{HashKey, ShardId};
 use crate::rocks::Caching;
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::shard::Shard;
-use crate::shard::seal::Frozen;
 use crate::shard::snapshot::SnapshotWriter;
 use crate::shard::state::ShardStats;
 use crate::shard::state::{ShardState, remove_content, tables_on_disk};
@@ -223,19 +222,20 @@ impl Engine {
         self.db.expired_ms()[0]
     }
 
-    /// Stops or resumes RocksDB's merging of the files of aggregates, which needs disk space for a second copy of them.
-    pub fn set_merges_rollups(&self, merges: bool) -> Result<()> {
-        self.db.rocks.set_auto_compaction(FAMILY_ROLLUPS, merges)
+    /// Measures the free disk space, and adapts to it the size of seals and RocksDB's compaction of rollups. Call it every second or so.
+    pub fn adapt_to_free_space(&self) -> Result<()> {
+        self.db.adapt_to_free_space(self.shards().len())
     }
 
     /// Rolls up the days that a shard's log has ordered, drops their raw samples, and returns the number of days. This is heavy on I/O.
-    /// Once `should_continue` returns false it fails, and the next call starts that day again.
+    /// Once `should_continue` returns false it fails, and the next call starts that day again. A day is postponed while its aggregates
+    /// would take over half of the free disk space.
     pub fn roll_up(&self, shard: ShardId, should_continue: &dyn Fn() -> bool) -> Result<usize> {
-        self.roll_up_within(shard, &|| None, should_continue)
+        self.roll_up_within(shard, &|| self.db.space.bytes() / 2, should_continue)
     }
 
-    /// As [`Self::roll_up`], but a day stays pending if its aggregates take more bytes than `bytes_max` returns (`None`: there is enough).
-    pub fn roll_up_within(&self, shard: ShardId, bytes_max: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<usize> {
+    /// As [`Self::roll_up`], but a day is postponed if its aggregates take more bytes than `bytes_max` returns.
+    pub fn roll_up_within(&self, shard: ShardId, bytes_max: &dyn Fn() -> u64, should_continue: &dyn Fn() -> bool) -> Result<usize> {
         let Some(shard) = self.shard(shard) else { return Ok(0) };
         let days = shard.roll_up(bytes_max, should_continue)?;
         if let Some(last) = days.last() {
@@ -256,13 +256,13 @@ impl Engine {
     }
 
     /// Rewrites all files that hold deleted samples, and returns the number of samples written. Deletions that are not sealed yet are
-    /// sealed first. Stops early once `should_continue` returns false. If one compaction fails, the others are still done.
+    /// sealed first. Stops early once `should_continue` returns false. If a seal or compaction fails, the others are still done.
     pub fn clean_tombstones(&self, should_continue: &dyn Fn() -> bool) -> Result<u64> {
         let mut results = Vec::new();
         for shard in self.shards() {
             shard.state().forget_digest_view();
             if shard.stats().tombstones > 0 {
-                shard.freeze().map_or(Ok(()), Frozen::seal)?;
+                results.push(shard.seal().map(|()| 0));
             }
             results.extend(shard.state().unclean_days().into_iter().map(|day| shard.compact_day(day, should_continue)));
             results.extend(shard.state().unclean().into_iter().take_while(|_| should_continue()).map(|bucket| shard.compact(bucket)));
@@ -322,16 +322,8 @@ impl Engine {
             should_continue
         };
         for family in [FAMILY_SERIES, FAMILY_META] {
-            let read = self.db.rocks.scan(family, &[], None, Caching::BypassWithDeleted).and_then(|mut scan| {
-                while let Some((key, value)) = scan.item()? {
-                    if !pace((key.len() + value.len()) as u64) {
-                        break;
-                    }
-                    scan.advance();
-                }
-                Ok(())
-            });
-            if let Err(error) = read {
+            let each = |key: &[u8], value: &[u8]| Ok(pace((key.len() + value.len()) as u64));
+            if let Err(error) = self.db.rocks.read_slowly(family, (&[], None), Caching::BypassWithDeleted, each) {
                 self.db.damages.report(ShardId::MAX, &error);
                 return Err(error);
             }

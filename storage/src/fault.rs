@@ -47,7 +47,7 @@ pub enum StorageError {
     /// shard, a hash key that contradicts the stored one, or a directory of another format version.
     #[error("{0}")]
     Refused(String),
-    /// A compaction or a received snapshot would leave too little disk space, and has changed nothing.
+    /// The work would leave too little disk space. No sample is lost or changed, and it can be tried again.
     #[error("too little free disk space: at least {} MiB more are needed; free some or enlarge the disk", missing_bytes.div_ceil(1 << 20))]
     NoSpace { missing_bytes: u64 },
     /// One series takes more memory in the range than the reader may use, in bytes.
@@ -70,6 +70,11 @@ impl StorageError {
     /// Whether bytes on this disk are not what was written. (A newer version's bytes are fine.)
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Format(crate::error::Error::Corrupt { .. }))
+    }
+
+    /// Whether this is [`Self::NoSpace`].
+    pub fn is_no_space(&self) -> bool {
+        matches!(self, Self::NoSpace { .. })
     }
 
     /// Whether the damage may reach beyond one shard.

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use model::matcher::Matcher;
 use tern_storage::batch::{self, BatchBuilder, ConflictPolicy};
 use tern_storage::keys::BUCKET_MS;
-use tern_storage::{Deletion, DiskSpace, Engine, EngineOptions, HashKey, MemoryDisk, Shard, SnapshotImport, StorageError, Syncs, labels};
+use tern_storage::{
+    Deletion, DiskSpace, Engine, EngineOptions, HashKey, MemoryDisk, RollupRetention, Shard, SnapshotImport, StorageError, Syncs, labels,
+};
 
 const BASE_MS: i64 = 1_767_308_400_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -321,6 +323,20 @@ impl SmallDisk {
         status.is_ok_and(|status| status.success()).then(|| Self(folder))
     }
 
+    fn open(&self, options: EngineOptions) -> (Arc<Engine>, Arc<Shard>) {
+        let engine = Engine::open(self.0.path(), options).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let shard = engine.open_shard(0).unwrap();
+        (engine, shard)
+    }
+
+    /// Leaves at most this much free space.
+    fn leave(&self, bytes: u64) {
+        let filler = self.0.path().join("filler");
+        std::fs::write(&filler, []).unwrap();
+        std::fs::write(&filler, vec![0; self.free().saturating_sub(bytes) as usize]).unwrap();
+    }
+
     fn free(&self) -> u64 {
         DiskSpace::of(self.0.path()).unwrap().free
     }
@@ -335,9 +351,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_compaction_never_fills_the_disk_and_a_large_deletion_still_frees_it() {
     let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
-    let engine = Engine::open(disk.0.path(), EngineOptions { spill_bytes: 1 << 20, ..options() }).unwrap();
-    engine.set_hash_key(HashKey([7; 16])).unwrap();
-    let (shard, start_ms) = (engine.open_shard(0).unwrap(), BUCKET * BUCKET_MS);
+    let ((engine, shard), start_ms) = (disk.open(EngineOptions { spill_bytes: 1 << 20, ..options() }), BUCKET * BUCKET_MS);
     write(&shard, std::iter::once(start_ms));
     // About 14 MB that do not compress.
     for series in 0..SERIES {
@@ -346,7 +360,7 @@ fn a_compaction_never_fills_the_disk_and_a_large_deletion_still_frees_it() {
         apply(&shard, &mut builder);
         seal(&shard);
     }
-    std::fs::write(disk.0.path().join("filler"), vec![0; disk.free() as usize - (8 << 20)]).unwrap();
+    disk.leave(8 << 20);
     let delete_until = |end_ms| {
         let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
         builder.push_deletion(&Deletion { matchers: vec![Matcher::equal("__name__", "m")], start_ms, end_ms });
@@ -383,4 +397,92 @@ fn a_snapshot_is_refused_before_it_takes_half_of_the_minimum_of_free_space() {
     let (mut frames, mut import) = (sender.export().unwrap(), engine.import(0).unwrap());
     let received = std::iter::from_fn(|| frames.next_frame().unwrap()).try_for_each(|frame| import.push(&frame));
     assert!(matches!(received, Err(StorageError::NoSpace { .. })), "{received:?}");
+}
+
+/// Writes series of `m` with so many samples in one day, and a label of so many words. Neither compresses well.
+fn write_noise(shard: &Shard, series: std::ops::Range<u32>, samples: i64, words: i64) {
+    for number in series {
+        let noise = |at: i64| (at as f64 + f64::from(number) / 10_007.0).sin();
+        let value: String = (0..words).map(|at| format!("{:x}", noise(at).to_bits())).collect();
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "m"), ("n", &value)], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        (0..samples).for_each(|at| builder.push_defined(series, DAY * DAY_MS + 1 + at * (DAY_MS / samples), noise(at)));
+        apply(shard, &mut builder);
+    }
+}
+
+fn deletion_until(end_ms: i64) -> BatchBuilder {
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    builder.push_deletion(&Deletion { matchers: vec![Matcher::equal("__name__", "m")], start_ms: i64::MIN, end_ms });
+    builder
+}
+
+#[test]
+fn a_seal_that_does_not_fit_is_postponed_and_loses_nothing() {
+    // About 12 MB of samples, or of labels.
+    for (series, samples, words) in [(20, 80_000, 1), (8000, 1, 100)] {
+        let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
+        let (engine, shard) = disk.open(options());
+        write_noise(&shard, 0..1, samples, words);
+        let earlier = shard.freeze().unwrap();
+        write_noise(&shard, 1..series, samples, words);
+        disk.leave(10 << 20);
+        let before = shard.content_hash(0).unwrap();
+        for result in [shard.seal(), earlier.seal(), shard.check_seal_space()] {
+            assert!(matches!(result, Err(StorageError::NoSpace { .. })), "{result:?}");
+        }
+        assert!(shard.is_seal_postponed() && disk.free() > 9 << 20, "its tables are removed");
+        assert_eq!(shard.content_hash(0).unwrap(), before);
+
+        write_noise(&shard, series..series + 1, samples, words);
+        let before = shard.content_hash(0).unwrap();
+        disk.leave(u64::MAX);
+        shard.seal().unwrap();
+        assert!(!shard.is_seal_postponed());
+        drop((engine, shard));
+        assert_eq!(disk.open(options()).1.content_hash(0).unwrap(), before);
+    }
+}
+
+#[test]
+fn a_deletion_makes_a_postponed_seal_fit() {
+    let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
+    let (engine, shard) = disk.open(options());
+    write_noise(&shard, 0..20, 80_000, 1);
+    disk.leave(8 << 20);
+    assert!(shard.seal().unwrap_err().is_no_space());
+    apply(&shard, &mut deletion_until(DAY * DAY_MS + 23 * HOUR_MS));
+    let before = shard.content_hash(0).unwrap();
+    shard.seal().unwrap();
+    drop((engine, shard));
+    assert_eq!(disk.open(options()).1.content_hash(0).unwrap(), before);
+}
+
+#[test]
+fn a_rollup_that_does_not_fit_waits_and_so_does_an_entry_that_changes_its_day() {
+    let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
+    let rollups = RollupRetention { five_minutes_ms: 90 * DAY_MS, hour_ms: 90 * DAY_MS };
+    let (engine, shard) = disk.open(EngineOptions { retention_ms: DAY_MS, rollups, ..options() });
+    write_noise(&shard, 0..800, 576, 1);
+    let mut order = BatchBuilder::new(ConflictPolicy::Reject);
+    let finest = Some(tern_storage::rollup::Resolution::FiveMinutes);
+    order.set_command(&batch::Command::RollUp { now_ms: (DAY + 4) * DAY_MS, days: vec![DAY], finest });
+    apply(&shard, &mut order);
+    seal(&shard);
+    disk.leave(4 << 20);
+    let (before, index) = (shard.content_hash(0).unwrap(), shard.last_entry() + 1);
+    // As if the space had been taken after the rollup began.
+    assert_eq!(engine.roll_up_within(0, &|| u64::MAX, &|| true).unwrap(), 0);
+    assert_eq!(engine.roll_up(0, &|| true).unwrap(), 0);
+    let deletion = batch::join(&[deletion_until(DAY * DAY_MS + HOUR_MS).encode().into()]);
+    assert!(matches!(shard.apply(index, &deletion), Err(StorageError::NoSpace { .. })));
+    assert!(shard.is_roll_up_postponed() && disk.free() > 3 << 20);
+    assert_eq!(shard.content_hash(0).unwrap(), before);
+
+    disk.leave(u64::MAX);
+    shard.apply(index, &deletion).unwrap();
+    assert_eq!((shard.raw_bytes(DAY), shard.tombstone_count()), (0, 1));
+    engine.roll_up(0, &|| true).unwrap();
+    assert!(!shard.is_roll_up_postponed());
 }

@@ -287,3 +287,115 @@ async fn a_shorter_retention_frees_room_on_a_full_disk_and_replicas_stay_equal()
     drop(disks);
     cluster.finish()
 }
+
+/// Gives the last node a disk for its state database alone, so that its log keeps working, and writes random values of one past day.
+/// Returns the day's first second too.
+async fn cluster_with_a_day(nodes: u64, series: usize, samples: i64) -> anyhow::Result<(SmallDisk, Cluster, i64)> {
+    let mut cluster = Cluster::start_with(TERN, nodes as _, &SETTINGS).await?;
+    cluster.terminate(nodes).await?;
+    let disk = SmallDisk::under(&cluster.data_directory(nodes)?.join("state"))?;
+    cluster.start_node(nodes)?;
+    cluster.wait_ready().await?;
+    let start = (recent_second() / 86_400 - 6) * 86_400;
+    let timestamps = Vec::from_iter((0..samples).map(|at| start * 1000 + 7 + at * (86_400_000 / samples)));
+    let line = |n: usize, timestamps: &[i64]| {
+        let values = Vec::from_iter(timestamps.iter().map(|_| rand::random::<f64>()));
+        format!("{}\n", serde_json::json!({"metric": {"__name__": "old", "n": n.to_string()}, "values": values, "timestamps": timestamps}))
+    };
+    let lines = Vec::from_iter((0..series).flat_map(|n| timestamps.chunks(1000).map(move |part| line(n, part))));
+    for lines in lines.chunks(100) {
+        let answer = cluster.client(1).post("/api/v1/import", &[], lines.concat()).await?;
+        ensure!(answer.status < 300, "{}", answer.text());
+    }
+    Ok((disk, cluster, start))
+}
+
+async fn count_of_day(cluster: &Cluster, number: u64, start: i64) -> anyhow::Result<Option<f64>> {
+    cluster.client(number).number("sum(count_over_time(old[1d]))", (start + 86_400) as f64).await
+}
+
+#[tokio::test]
+async fn a_node_whose_seal_does_not_fit_answers_queries_restarts_and_recovers() -> TestResult {
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    let (disk, mut cluster, start) = cluster_with_a_day(1, 1, 1_728_000).await?;
+    disk.fill(10 << 20)?;
+    for is_restarted in [false, true] {
+        if is_restarted {
+            cluster.kill(1)?;
+            cluster.start_node(1)?;
+            cluster.wait_ready().await?;
+        }
+        let answer = cluster.client(1).post("/debug/flush", &[], "").await?;
+        assert!(answer.text().contains("too little free disk space"), "{}: {}", answer.status, answer.text());
+        wait_refused(&cluster, 1).await?;
+        assert_eq!(count_of_day(&cluster, 1, start).await?, Some(1_728_000.0));
+    }
+    disk.empty()?;
+    wait_taken(&cluster, 1, &series("after", 10, recent_second())).await?;
+    cluster.kill(1)?;
+    cluster.start_node(1)?;
+    cluster.wait_ready().await?;
+    assert_eq!(count_of_day(&cluster, 1, start).await?, Some(1_728_000.0));
+    cluster.terminate(1).await?;
+    drop(disk);
+    cluster.finish()
+}
+
+/// A leader refuses such a deletion. A follower cannot, and waits.
+#[tokio::test]
+async fn a_deletion_in_a_day_whose_rollup_does_not_fit_stops_no_node() -> TestResult {
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    for full in [1, 3] {
+        let (disk, mut cluster, start) = cluster_with_a_day(full, 4500, 576).await?;
+        cluster.wait_replicas_equal().await?;
+        for (_, client) in cluster.clients() {
+            expect_status(&client.post("/debug/flush", &[], "").await?, 204);
+        }
+        for number in cluster.numbers() {
+            cluster.terminate(number).await?;
+        }
+        disk.fill(16 << 20)?;
+        cluster.set_arguments(&[&SETTINGS[..], &["--storage-retention", "2d"]].concat());
+        cluster.numbers().into_iter().try_for_each(|number| cluster.start_node(number))?;
+        cluster.wait_ready().await?;
+        let processes = cluster.process_ids();
+        wait::until("the rollups to be postponed", LIMIT, || async {
+            let count = cluster.log_lines("the rollup is postponed").map_err(|error| error.to_string())?.len();
+            if count >= 3 { Ok(()) } else { Err(format!("{count} are")) }
+        })
+        .await?;
+        let path = format!("/api/v1/admin/tsdb/delete_series?match[]=old&end={}", start + 43_200);
+        let wait_deleted = || {
+            wait::until("the deletion", LIMIT, || async {
+                let answer = cluster.client(1).post(&path, &[], "").await.map_err(|error| error.to_string())?;
+                if answer.status == 204 { Ok(()) } else { Err(answer.text().to_string()) }
+            })
+        };
+        if full == 1 {
+            let answer = cluster.client(1).post(&path, &[], "").await?;
+            assert!(answer.status == 503 && answer.text().contains("whole UTC days"), "{}: {}", answer.status, answer.text());
+        } else {
+            wait_deleted().await?;
+            wait_refused(&cluster, full).await?;
+        }
+        wait_taken(&cluster, 1, &series("meanwhile", 100, recent_second())).await?;
+        assert_eq!(count_of_day(&cluster, full, start).await?, Some(4500.0 * if full == 1 { 576.0 } else { 288.0 }));
+
+        disk.empty()?;
+        wait_deleted().await?;
+        wait_taken(&cluster, full, &series("after", 100, recent_second())).await?;
+        cluster.wait_replicas_equal().await?;
+        assert_eq!(count_of_day(&cluster, full, start).await?, Some(4500.0 * 288.0));
+        assert_eq!(cluster.process_ids(), processes);
+        cluster.terminate(full).await?;
+        drop(disk);
+        cluster.finish()?;
+    }
+    Ok(())
+}

@@ -83,12 +83,14 @@ pub struct Group {
     pub durable: Arc<DurableImage>,
     pub snapshots: Arc<SnapshotsUnderWay>,
     pub log_readers: LogReaders,
+    /// When a received snapshot last did not fit on the disk, and the free bytes that it needs at least.
+    pub refused_snapshot: Mutex<Option<(Instant, u64)>>,
     node: NodeId,
     recovered: Arc<AtomicBool>,
     image_lock: ImageLock,
     /// The last contact with a leader: a request from it or, if this node leads, an answer from a majority.
     heard: Mutex<Instant>,
-    /// Whether entries were refused because the disk or the head is full, so that the replica may be stale.
+    /// Whether entries were refused because the disk or the head is full, or a snapshot is needed, so that the replica may be stale.
     behind: AtomicBool,
     has_diverged: AtomicBool,
     is_closed: Arc<AtomicBool>,
@@ -141,6 +143,7 @@ impl Group {
             durable,
             snapshots,
             log_readers: LogReaders::default(),
+            refused_snapshot: Mutex::default(),
             node: common.node,
             recovered,
             image_lock,
@@ -192,9 +195,14 @@ impl Group {
             && self.applied.borrow().is_some_and(|it| it.term >= self.opened_in_term)
     }
 
-    /// Whether this is a follower that has refused entries, and accepted none since.
+    /// Whether this is a follower that has refused entries, and accepted none since, or that cannot apply them.
     pub fn is_behind(&self) -> bool {
-        self.behind.load(Ordering::Relaxed) && self.view().leader != Some(self.node)
+        (self.behind.load(Ordering::Relaxed) || self.waits_for_space()) && self.view().leader != Some(self.node)
+    }
+
+    /// Whether the next entry cannot be applied until there is more disk space.
+    pub fn waits_for_space(&self) -> bool {
+        self.durable.waits_for_space.load(Ordering::Relaxed)
     }
 
     /// Returns the previous value.

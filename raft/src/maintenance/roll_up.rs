@@ -49,18 +49,10 @@ struct SeenReplicas {
 /// Runs until the node closes.
 pub async fn run(context: Arc<NodeContext>) {
     let mut pause = INTERVAL;
-    let mut merges = true;
     let mut seen_by_shard: BTreeMap<u32, SeenReplicas> = BTreeMap::new();
     while context.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         pause = INTERVAL;
-        let is_full = rollup_bytes_max(&context).is_some();
-        if merges != rollup_bytes_max(&context).is_none() {
-            merges = !merges;
-            let engine = Arc::clone(&context.common.engine);
-            if let Err(error) = blocking(move || engine.set_merges_rollups(merges)).await {
-                tracing::warn!(%error, "stop or resume the merging of aggregates");
-            }
-        }
+        let is_full = context.common.space.get() != Space::Ample;
         for shard in context.common.engine.shards() {
             let seen = seen_by_shard.entry(shard.id()).or_default();
             seen.was_full |= is_full;
@@ -69,7 +61,7 @@ pub async fn run(context: Arc<NodeContext>) {
                 continue;
             }
             let (node, shard) = (Arc::clone(&context), shard.id());
-            let roll_up = move || node.common.engine.roll_up_within(shard, &|| rollup_bytes_max(&node), &|| !node.closing.is_cancelled());
+            let roll_up = move || node.common.engine.roll_up(shard, &|| !node.closing.is_cancelled());
             if let Err(error) = blocking(roll_up).await
                 && !context.closing.is_cancelled()
             {
@@ -78,12 +70,6 @@ pub async fn run(context: Arc<NodeContext>) {
             }
         }
     }
-}
-
-/// Bytes that the aggregates of one day may take on this node; `None` while its disk is not full.
-fn rollup_bytes_max(context: &NodeContext) -> Option<u64> {
-    let space = &context.common.space;
-    space.disk().filter(|_| space.get() != Space::Ample).map(|disk| disk.free / 2)
 }
 
 /// On the shard's leader: proposes the days that are past the retention of this node and of a majority of the replicas, so that a wrong
@@ -146,7 +132,7 @@ fn follows(group: &Group, status: &wire::NodeStatus) -> bool {
 }
 
 /// Five-minute aggregates may take half the size of the day's raw samples, hourly ones all of it. Either may take a third of the `free`
-/// bytes, which is less than a replica allows ([`rollup_bytes_max`]), so that it does not postpone the day.
+/// bytes, which is less than a replica allows ([`storage::Engine::roll_up`]), so that it does not postpone the day.
 fn finest_that_frees_space(bytes: DayBytes, free: u64) -> Option<Resolution> {
     let limits = [(Resolution::FiveMinutes, bytes.raw / 2), (Resolution::Hour, bytes.raw)];
     limits.into_iter().find(|(finest, limit)| bytes.rollups_from(Some(*finest)) <= (free / 3).min(*limit)).map(|(finest, _)| finest)

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use openraft::metrics::WaitError;
 use proto::raft as wire;
+use storage::StorageError;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -59,14 +60,16 @@ struct History {
 
 /// Seals every group now and purges its log as after a scheduled seal. A large meta store is left to its schedule.
 pub async fn seal_all(context: &NodeContext) -> Result<(), NodeError> {
+    let mut result = Ok(());
     for group in context.groups.all() {
         let is_large_meta = group.id == META_GROUP && context.meta.borrow().kv.bytes() > META_ON_REQUEST_BYTES_MAX;
         if group.applied() > group.durable.index() && !is_large_meta {
             let mut history = History::begin(&group);
-            seal(context, &group, &mut history).await?;
+            // If one does not fit on the disk, the others still free their logs.
+            result = result.and(seal(context, &group, &mut history).await);
         }
     }
-    Ok(())
+    result
 }
 
 /// Runs until the node closes.
@@ -86,6 +89,8 @@ pub async fn run(context: Arc<NodeContext>) {
             // Images are also made on request, and for followers.
             history.record_image(group.snapshot_index(), group.log.appended_bytes());
             if is_due(&context, &group, history)
+                && !group.waits_for_space()
+                && check_space(&context, &group).is_ok()
                 && let Err(error) = seal(&context, &group, history).await
             {
                 tracing::warn!(%error, "seal");
@@ -161,6 +166,10 @@ fn entries_after_image(group: &Group, index: Option<u64>) -> u64 {
 
 fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     let settings: &Settings = &context.common.settings;
+    let shard = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard));
+    if shard.as_ref().is_some_and(|shard| shard.is_seal_postponed()) {
+        return true;
+    }
     if group.applied() <= group.durable.index() {
         return false;
     }
@@ -168,7 +177,6 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     if history.sealed_at.elapsed() >= settings.seal_interval || log_bytes >= settings.seal_log_bytes {
         return true;
     }
-    let shard = shard_of(group.id).and_then(|shard| context.common.engine.shard(shard));
     let more = shard.as_ref().map_or(0, |shard| shard.head_samples() / APPLY_TIME_SAMPLES + shard.series_count() / APPLY_TIME_SERIES);
     let apply_time_max = settings.seal_apply_time.saturating_mul(u32::try_from(1 + more).unwrap_or(u32::MAX));
     if history.replayed > settings.seal_replayed_entries || *group.durable.apply_time.lock() > apply_time_max {
@@ -180,8 +188,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             let is_backfill = log_bytes >= BACKFILL_LOG_BYTES && shard.head_samples() >= shard.series_count() * BACKFILL_SERIES_SAMPLES;
             let is_full = shard.head_samples() >= samples_max(settings, shard.series_count());
             let has_long_series = shard.head_longest_series() >= settings.seal_samples;
-            // Never for each scrape: chunks of one sample would fill the disk sooner.
-            let takes_much_disk = shard.seal_disk_bytes() > seal_disk_bytes_max(context).max(2 * shard.head_bytes_min());
+            let takes_much_disk = settings.disk_excess(&shard).is_some();
             is_full
                 || has_long_series
                 || takes_much_disk
@@ -196,12 +203,16 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
     }
 }
 
-/// The estimated size on disk from which a head is sealed: its share of a quarter of the free space. Larger heads could make the disk count
-/// as full.
-fn seal_disk_bytes_max(context: &NodeContext) -> u64 {
-    const BYTES_MIN: u64 = 16 << 20;
-    let shards = context.common.engine.shards().len().max(1) as u64;
-    context.common.space.disk().filter(|disk| disk.total > 0).map_or(u64::MAX, |disk| (disk.free / 4 / shards).max(BYTES_MIN))
+/// Fails while the group's image is known not to fit on the disk.
+fn check_space(context: &NodeContext, group: &Group) -> Result<(), StorageError> {
+    if let Some(shard) = shard_of(group.id) {
+        return context.common.engine.shard(shard).map_or(Ok(()), |shard| shard.check_seal_space());
+    }
+    // The meta store is written to the log database: to its WAL, then to a table. As much again stays free.
+    match (3 * context.meta.borrow().kv.bytes() as u64).saturating_sub(context.common.space.free_bytes()) {
+        0 => Ok(()),
+        missing_bytes => Err(StorageError::NoSpace { missing_bytes }),
+    }
 }
 
 /// The number of samples at which the head of a shard with this many series is sealed.
@@ -215,12 +226,13 @@ async fn seal(context: &NodeContext, group: &Group, history: &mut History) -> Re
     let begun = Instant::now();
     let failed = |reason: String| NodeError::Group { group: group.id, reason };
     let sealed = loop {
+        check_space(context, group).map_err(|error| failed(format!("seal: {error}")))?;
         // Raft ignores this while another image is being made, for example one that a follower needs: ask again.
         group.raft.trigger().snapshot().await.map_err(|error| failed(error.to_string()))?;
         let wait = group.raft.wait(Some(SEAL_RETRY_INTERVAL));
         match wait.metrics(|metrics| metrics.snapshot.map(|id| id.index()) >= target, "sealed").await {
             Ok(metrics) => break metrics.snapshot,
-            Err(WaitError::Timeout(..)) if begun.elapsed() < SEAL_TIMEOUT => {}
+            Err(WaitError::Timeout(..)) if begun.elapsed() < SEAL_TIMEOUT && !group.waits_for_space() => {}
             Err(error) => return Err(failed(format!("seal: {error}"))),
         }
     };
@@ -270,7 +282,7 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History, appl
 /// Frees the disk space of purged entries. Raft purges some time after it was asked to, so this runs periodically.
 async fn reclaim(context: Arc<NodeContext>) {
     let (db, space) = (Arc::clone(context.common.writer.db()), &context.common.space);
-    let free_bytes = space.disk().map_or(u64::MAX, |disk| disk.free);
+    let free_bytes = space.free_bytes();
     let is_scarce = space.get() != Space::Ample;
     match runtime::blocking(move || db.reclaim(free_bytes, is_scarce)).await {
         Ok(Ok(())) => {}

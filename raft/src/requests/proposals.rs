@@ -85,17 +85,20 @@ impl Proposals {
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
-        if deletes && self.waits_for_roll_up(group, proposal.payload.clone()).await {
-            tokio::time::sleep(SEAL_WAIT).await;
-            return Err(Rejected::Unknown);
-        }
+        self.check_roll_up(group, &proposal.payload, deletes).await?;
         self.open_groups.propose(group, proposal).await
     }
 
-    /// Such a batch waits here, because in the log all later writes would wait with it. Not on a full disk, where rollups are postponed.
-    async fn waits_for_roll_up(&self, group: GroupId, payload: Bytes) -> bool {
-        let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) else { return false };
-        self.common.space.get() == Space::Ample && runtime::blocking(move || replica.waits_for_roll_up(&payload)).await.unwrap_or(false)
+    /// Keeps a batch out of the log while a day that it changes is to be rolled up, because all later writes would wait with it: any
+    /// batch if the rollup may not fit on the disk, and otherwise deletions.
+    async fn check_roll_up(&self, group: GroupId, payload: &Bytes, deletes: bool) -> Result<(), Rejected> {
+        let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) else { return Ok(()) };
+        let (is_postponed, payload) = (replica.is_roll_up_postponed() || replica.is_seal_postponed(), payload.clone());
+        if !((deletes || is_postponed) && runtime::blocking(move || replica.waits_for_roll_up(&payload)).await.unwrap_or(false)) {
+            return Ok(());
+        }
+        tokio::time::sleep(SEAL_WAIT).await;
+        Err(if is_postponed { Rejected::DiskFull } else { Rejected::Unknown })
     }
 
     /// Proposes once, and only if this node leads the group. For decisions that a former leader must not pass on to its successor.
@@ -205,7 +208,8 @@ impl Proposals {
                         continue;
                     }
                 }
-                Ok(Err(rejected)) => disk_full = rejected == Rejected::DiskFull,
+                Ok(Err(rejected)) => disk_full = rejected == Rejected::DiskFull || disk_full && Instant::now() + SEAL_WAIT >= deadline,
+                Err(_) if disk_full => return Err(WriteError::DiskFull { what: group_name(group) }),
                 Err(_) => return Err(self.too_late(group)),
             }
             self.leaders.wait_for_change(group, deadline).await;
@@ -282,7 +286,7 @@ impl Proposals {
 }
 
 /// Whether applying the batch needs disk space. Deletions, series removals and commands do not count.
-fn grows(batch: &BatchReader<'_>) -> bool {
+pub fn grows(batch: &BatchReader<'_>) -> bool {
     let is_empty = batch.is_empty() && batch.definitions().is_empty() && batch.exemplars().is_empty() && batch.metadata().is_empty();
     !is_empty || (batch.deletions().is_empty() && batch.removal().is_none() && batch.command().is_none())
 }

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -74,11 +75,13 @@ pub struct DurableImage {
     marker: Mutex<Marker>,
     /// The time spent applying entries since the newest seal began or the group was opened: about what a restart would take to replay them.
     pub apply_time: Mutex<Duration>,
+    /// Whether the next entry cannot be applied until a seal or a rollup fits on the disk.
+    pub waits_for_space: AtomicBool,
 }
 
 impl DurableImage {
     pub fn new(marker: Marker) -> Self {
-        Self { marker: Mutex::new(marker), apply_time: Mutex::default() }
+        Self { marker: Mutex::new(marker), ..Self::default() }
     }
 
     /// The marker of the image: its last entry, and the state at that entry.

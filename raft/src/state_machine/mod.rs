@@ -13,11 +13,12 @@ pub mod snapshot;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use storage::{Frozen, Shard};
+use storage::{Shard, StorageError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -44,6 +45,8 @@ const BLOCKING_RUNS_AFTER_LOOKUP: u32 = 256;
 const HEAD_STEPS_MAX: u64 = 4;
 /// It does so after one step if so many entries wait beyond those that a leader has in flight: the replica is behind anyway.
 const BACKLOG_ENTRIES: u64 = 48;
+/// How often an entry that waits for disk space is tried again.
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Held during such a seal. All shards catch up together, and a seal takes memory too.
 static SEALING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
@@ -66,7 +69,7 @@ pub struct StateMachine {
 /// A *run*: committed entries that are applied together.
 #[derive(Default)]
 struct JointEntries {
-    entries: Vec<(Entry, Option<ApplyResponder<TypeConfig>>)>,
+    entries: VecDeque<(Entry, Option<ApplyResponder<TypeConfig>>)>,
     bytes: usize,
 }
 
@@ -114,7 +117,7 @@ impl StateMachine {
     }
 
     async fn apply_together(&mut self, run: JointEntries) -> io::Result<()> {
-        let Some((last, _)) = run.entries.last() else { return Ok(()) };
+        let Some((last, _)) = run.entries.back() else { return Ok(()) };
         let last = last.log_id;
         let mut previous = self.applied;
         for (entry, _) in &run.entries {
@@ -135,26 +138,41 @@ impl StateMachine {
                 (*meta, self.applied_batches) = runtime::blocking(apply).await??;
             }
             Machine::Shard(shard) => {
-                let (shard, settings, log) = (Arc::clone(shard), Arc::clone(&self.settings), self.log.clone());
-                let must_seal = move |shard: &Shard, index: u64| {
-                    let has_backlog = || log.last_index() >= Some(index + settings.entries_in_flight_max as u64 + BACKLOG_ENTRIES);
-                    settings.is_seal_behind(shard, 1) && (has_backlog() || settings.is_seal_behind(shard, HEAD_STEPS_MAX))
-                };
-                let mut applied_batches = std::mem::take(&mut self.applied_batches);
-                self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
-                let is_quick = run.bytes <= INLINE_BYTES_MAX && self.blocking_runs == 0;
-                let apply = move || apply_to_shard(&shard, must_seal, &mut applied_batches, run).map(|()| applied_batches);
-                // After an error the table is lost, and Raft stops the group.
-                self.applied_batches = match is_quick {
-                    true => apply().map_err(io::Error::other)?,
-                    false => blocking(apply).await?,
-                };
+                let shard = Arc::clone(shard);
+                self.apply_when_space(shard, run).await?;
             }
         }
         *self.durable.apply_time.lock() += begun.elapsed();
         self.applied = Some(last);
         self.applied_index.send_replace(Some(EntryAt::from(&last)));
         Ok(())
+    }
+
+    /// Applies a run to a shard. A committed entry cannot be refused, so one that needs more disk space waits for it.
+    async fn apply_when_space(&mut self, shard: Arc<Shard>, mut run: JointEntries) -> io::Result<()> {
+        self.blocking_runs = if shard.take_looked_up() { BLOCKING_RUNS_AFTER_LOOKUP } else { self.blocking_runs.saturating_sub(1) };
+        let is_quick = run.bytes <= INLINE_BYTES_MAX && self.blocking_runs == 0;
+        loop {
+            let (shard, settings, log) = (Arc::clone(&shard), Arc::clone(&self.settings), self.log.clone());
+            let mut applied_batches = std::mem::take(&mut self.applied_batches);
+            let apply = move || {
+                let before_entry = |index| seal_if_full(&shard, &settings, &log, index);
+                (apply_to_shard(&shard, before_entry, &mut applied_batches, &mut run), applied_batches, run)
+            };
+            let result;
+            (result, self.applied_batches, run) = if is_quick { apply() } else { runtime::blocking(apply).await? };
+            let waits = result.as_ref().is_err_and(StorageError::is_no_space);
+            let has_waited = self.durable.waits_for_space.swap(waits, Ordering::Relaxed);
+            match result {
+                Err(error) if waits && !has_waited => tracing::error!(group = self.group, %error, "the next entry waits for disk space"),
+                Err(_) if waits => {}
+                result => return result.map_err(io::Error::other),
+            }
+            tokio::time::sleep(SPACE_RETRY_INTERVAL).await;
+            if *self.image_lock.lock().await == ImageState::Closed {
+                return Err(io::Error::other("the group is closed"));
+            }
+        }
     }
 
     fn marker(&self) -> Marker {
@@ -232,23 +250,38 @@ fn apply_to_meta(meta: &mut MetaMachine, applied_batches: &mut AppliedBatches, r
     Ok(())
 }
 
-/// Applies a run in order and answers each entry's proposer. `must_seal` is asked before each entry, with its index.
+/// Seals before the entry `index` if the head is far too large. A replay or a follower's backlog can take a hundred times its size in the
+/// head, and a scheduled seal would wait for all of it.
+fn seal_if_full(shard: &Shard, settings: &Settings, log: &LogStore, index: u64) -> Result<(), StorageError> {
+    let has_backlog = || log.last_index() >= Some(index + settings.entries_in_flight_max as u64 + BACKLOG_ENTRIES);
+    let is_at_limit = || settings.is_seal_behind(shard, HEAD_STEPS_MAX);
+    if !(settings.is_seal_behind(shard, 1) && (has_backlog() || is_at_limit())) {
+        return Ok(());
+    }
+    let sealed = shard.check_seal_space().and_then(|()| {
+        tracing::info!(shard = shard.id(), index, "the head is full; sealing it before the next entry is applied");
+        storage::block_in_place(|| {
+            let _one_at_a_time = SEALING.lock();
+            shard.seal()
+        })
+    });
+    match sealed {
+        // While memory lasts, a node with a full disk still starts, answers queries and deletes.
+        Err(error) if error.is_no_space() && !is_at_limit() => Ok(()),
+        sealed => sealed,
+    }
+}
+
+/// Applies a run in order and answers each entry's proposer. `before_entry` gets each index. After `NoSpace`, `run` holds the rest.
 fn apply_to_shard(
     shard: &Shard,
-    must_seal: impl Fn(&Shard, u64) -> bool,
+    before_entry: impl Fn(u64) -> Result<(), StorageError>,
     applied_batches: &mut AppliedBatches,
-    run: JointEntries,
-) -> Result<(), storage::StorageError> {
-    for (entry, responder) in run.entries {
+    run: &mut JointEntries,
+) -> Result<(), StorageError> {
+    while let Some((entry, _)) = run.entries.front() {
         let index = entry.log_id.index();
-        // A replay or a follower's backlog can take a hundred times its size in the head, and a scheduled seal would wait for all of it.
-        if must_seal(shard, index) {
-            tracing::info!(shard = shard.id(), index, "the head is full; sealing it before the next entry is applied");
-            storage::block_in_place(|| {
-                let _one_at_a_time = SEALING.lock();
-                shard.freeze().map_or(Ok(()), Frozen::seal)
-            })?;
-        }
+        before_entry(index)?;
         shard.record_term(index, EntryAt::from(&entry.log_id).term);
         let answer = match &entry.payload {
             EntryPayload::Normal(payload) => {
@@ -257,7 +290,7 @@ fn apply_to_shard(
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => ApplyResult::Nothing,
         };
-        respond(responder, answer);
+        respond(run.entries.pop_front().and_then(|(_, responder)| responder), answer);
     }
     Ok(())
 }
@@ -277,7 +310,7 @@ impl JointEntries {
         if let EntryPayload::Normal(payload) = &entry.payload {
             self.bytes += payload.bytes();
         }
-        self.entries.push((entry, responder));
+        self.entries.push_back((entry, responder));
     }
 }
 
@@ -304,8 +337,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.apply_together(run).await
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
-        Some(self.freeze().await)
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        match &self.machine {
+            Machine::Shard(shard) if !force && shard.check_seal_space().is_err() => None,
+            _ => Some(self.freeze().await),
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

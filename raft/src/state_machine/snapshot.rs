@@ -9,6 +9,8 @@
 //!
 //! A crash between any two leaves an older marker; replay skips the entries that the image already has. For the same reason
 //! a transfer may contain a newer image than its marker says.
+//!
+//! If the seal does not fit on the disk, Raft gets the previous snapshot again, and so keeps the log.
 
 use std::io;
 use std::sync::Arc;
@@ -106,8 +108,13 @@ impl SnapshotBuilder {
             None => None,
             Some(frozen) => {
                 self.enter(Stage::Persist);
-                let persisted = blocking(move || frozen.persist().map(|_| frozen)).await?;
-                Some(persisted)
+                match runtime::blocking(move || frozen.persist().map(|()| frozen)).await? {
+                    Err(error) if error.is_no_space() => {
+                        self.marker = self.durable.marker();
+                        return Ok(());
+                    }
+                    persisted => Some(persisted.map_err(io::Error::other)?),
+                }
             }
         };
         self.enter(Stage::Mark);

@@ -63,7 +63,10 @@ pub async fn delete_series(
 /// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: removes deleted data from this node's disk.
 pub async fn clean_tombstones(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<Response, Failure> {
     permit(&app, peer)?;
-    app.node.seal_all().await.map_err(Failure::internal)?;
+    // If one shard's seal does not fit on the disk, cleaning the others can make room for it.
+    if let Err(error) = app.node.seal_all().await {
+        tracing::warn!(%error, "seal before cleaning tombstones");
+    }
     let engine = Arc::clone(&app.engine);
     let samples =
         spawn_blocking(move || engine.clean_tombstones(&|| true).map_err(Failure::internal)).await.map_err(Failure::internal)??;

@@ -13,7 +13,6 @@ mod arena;
 mod out_of_order;
 mod generation;
 mod stripe;
-mod seal_size;
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +32,6 @@ use crate::tombstones::{DeletedIntervals, Tombstones};
 use crate::waiting::RwLock;
 pub(crate) use block::BLOCK_BYTES;
 pub(crate) use generation::HeadSamples;
-use seal_size::SealSize;
 use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, SampleOrder, Stripe};
 
 /// The outcome of the samples of one batch.
@@ -86,7 +84,8 @@ pub(crate) struct Head {
     open_samples: AtomicU64,
     open_bytes: AtomicU64,
     open_longest: AtomicU64,
-    pub seal_size: SealSize,
+    /// The bytes that the open generation may take on disk beyond its size in memory.
+    pub growth_on_disk: AtomicU64,
 }
 
 /// The samples that were frozen and not released yet.
@@ -327,7 +326,8 @@ impl Head {
     pub fn freeze(&self, seal: u64) -> Option<FrozenHead> {
         let stripes: Vec<_> = self.stripes.read().iter().map(|stripe| stripe.write().freeze(seal)).collect();
         self.open_samples.store(0, Ordering::Relaxed);
-        self.seal_size.freeze(seal, self.open_bytes.swap(0, Ordering::Relaxed));
+        self.open_bytes.store(0, Ordering::Relaxed);
+        self.growth_on_disk.store(0, Ordering::Relaxed);
         self.open_longest.store(0, Ordering::Relaxed);
         let samples = stripes.iter().flatten().map(|stripe: &Arc<FrozenStripe>| stripe.samples()).sum();
         (samples > 0).then_some(FrozenHead { seal, stripes, samples })
@@ -336,7 +336,6 @@ impl Head {
     /// Frees the generations of this seal and of earlier ones.
     pub fn release(&self, seal: u64) {
         self.stripes.read().iter().for_each(|stripe| stripe.write().release(seal));
-        self.seal_size.release(seal);
     }
 
     /// Appends a series' samples of `start_ms..=end_ms`; of two with the same time the later one wins. Returns the last released seal,

@@ -435,19 +435,15 @@ impl LogDb {
     }
 
     fn read_all(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
-        let mut scan = self.rocks.scan(FAMILY_DEFAULT, &[], None, Caching::BypassWithDeleted)?;
-        while let Some((key, value)) = scan.item()? {
+        let check = |key: &[u8], value: &[u8]| {
             match key.first() {
                 Some(&KIND_ENTRY) => drop(decode_entry(group_of(key)?, key, value)?),
                 Some(&(KIND_META | KIND_PART)) => drop(check_meta(key, value)?),
                 _ => {}
             }
-            if !pace((key.len() + value.len()) as u64) {
-                break;
-            }
-            scan.advance();
-        }
-        Ok(())
+            Ok(pace((key.len() + value.len()) as u64))
+        };
+        self.rocks.read_slowly(FAMILY_DEFAULT, (&[], None), Caching::BypassWithDeleted, check).map(drop)
     }
 
     /// If the error is damage, records it on disk for the next start.

@@ -286,7 +286,7 @@ impl Database for Instance {
 
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>> {
         let writer = SstFileWriter::create(&self.bulk);
-        writer.open(file.path()).map_err(|e| failed("create sorted file", e))?;
+        writer.open(file.path()).map_err(|e| sorted_file_failed("create sorted file", e))?;
         Ok(Box::new(InstanceSortedFile { writer, file, entries: 0 }))
     }
 
@@ -345,12 +345,12 @@ struct InstanceSortedFile<'a> {
 impl SortedFileWriter for InstanceSortedFile<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.entries += 1;
-        self.writer.put(key, value).map_err(|e| failed("write sorted file", e))
+        self.writer.put(key, value).map_err(|e| sorted_file_failed("write sorted file", e))
     }
 
     fn finish(mut self: Box<Self>) -> Result<TemporaryFile> {
         assert!(self.entries > 0, "a sorted file needs an entry, {} has none", self.file.path().display());
-        self.writer.finish().map_err(|e| failed("finish sorted file", e))?;
+        self.writer.finish().map_err(|e| sorted_file_failed("finish sorted file", e))?;
         Ok(self.file)
     }
 }
@@ -389,6 +389,11 @@ fn what_of(family: &str) -> &'static str {
 
 fn failed(action: &'static str, error: rocksdb::Error) -> StorageError {
     failed_in(DATABASE, action, error)
+}
+
+/// Another program can fill the disk while a sorted file is written. The database does not know that file yet, and stays usable.
+fn sorted_file_failed(action: &'static str, error: rocksdb::Error) -> StorageError {
+    if error.as_ref().contains("No space left on device") { StorageError::NoSpace { missing_bytes: 1 } } else { failed(action, error) }
 }
 
 fn failed_in(what: &'static str, action: &'static str, error: rocksdb::Error) -> StorageError {

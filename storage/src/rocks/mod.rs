@@ -87,6 +87,34 @@ impl Rocks {
         store.create_family(FAMILY_DEFAULT)?;
         Ok(Self(Box::new(store)))
     }
+
+    /// Calls `each` with the keys and values of `from..to` until it returns false, and then returns false. Unlike a scan, this may take
+    /// hours without keeping replaced files on disk. It may see concurrent changes, and ends early if the family is dropped.
+    pub fn read_slowly(
+        &self,
+        family: &str,
+        (from, to): (&[u8], Option<&[u8]>),
+        caching: Caching,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool>,
+    ) -> Result<bool> {
+        const SCAN_BYTES_MAX: usize = 16 << 20;
+        let mut next = Some(from.to_vec());
+        while let Some(from) = next.take().filter(|_| self.has_family(family)) {
+            let (mut scan, mut bytes) = (self.scan(family, &from, to, caching)?, 0);
+            while let Some((key, value)) = scan.item()? {
+                if bytes >= SCAN_BYTES_MAX {
+                    next = Some(key.to_vec());
+                    break;
+                }
+                bytes += key.len() + value.len();
+                if !each(key, value)? {
+                    return Ok(false);
+                }
+                scan.advance();
+            }
+        }
+        Ok(true)
+    }
 }
 
 impl Deref for Rocks {

@@ -139,3 +139,21 @@ fn a_scan_reads_no_large_value_beyond_its_range() {
     let bytes = context.metric(PerfMetric::BlockReadByte);
     assert!((1000..10_000).contains(&bytes), "{bytes} bytes");
 }
+
+#[test]
+fn a_slow_read_sees_each_key_once_across_its_scans() {
+    let (_directory, rocks) = on_disk();
+    let mut batch = Batch::default();
+    (0..40u8).for_each(|key| batch.put_default(&[key], &vec![0; 1 << 20]));
+    rocks.write(batch, Durability::Unlogged).unwrap();
+    let mut seen = Vec::new();
+    let each = |key: &[u8], _: &[u8]| {
+        if seen.is_empty() {
+            put(&rocks, "z");
+        }
+        seen.push(key[0]);
+        Ok(true)
+    };
+    assert!(rocks.read_slowly(FAMILY_DEFAULT, (&[], None), Caching::Bypass, each).unwrap());
+    assert_eq!(seen, Vec::from_iter((0..40).chain([b'z'])), "only a later scan sees the new key");
+}

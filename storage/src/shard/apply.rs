@@ -77,6 +77,18 @@ pub(crate) struct ApplyScratch {
 }
 
 impl ShardState {
+    /// See [`crate::Shard::record_term`].
+    pub fn record_term(&self, index: u64, term: u64) {
+        let mut applied = self.series.applied();
+        if index > applied.index {
+            applied.term = term;
+        } else if applied.term != 0 && term > applied.term {
+            let detail =
+                format!("it ends with entry {} of term {}, and the log has term {term} at entry {index}", applied.index, applied.term);
+            self.db.damages.report(self.owner.shard, &StorageError::corrupt("image", detail));
+        }
+    }
+
     /// Applies one entry. Errors only for faults of this node.
     pub fn apply(self: &Arc<Self>, index: u64, payload: &[u8], scratch: &mut ApplyScratch) -> Result<EntryOutcome> {
         let key = self.db.hash_key()?;
@@ -161,7 +173,8 @@ impl ShardState {
         let of_exemplars = reader.exemplars().iter().map(|(target, _)| series_of(*target, &scratch.numbers));
         applied.removals.keep(scratch.columns.targets.iter().chain(&scratch.numbers).copied().chain(of_exemplars));
         let tally = self.append(&reader, applied, scratch)?;
-        self.head.seal_size.add(stored_histograms(&scratch.columns, &tally), if new_series > 0 { reader.definitions() } else { &[] });
+        let growth = histogram_growth(&scratch.columns, &tally) + mean_bytes(reader.definitions()) * new_series;
+        self.head.growth_on_disk.fetch_add(growth, std::sync::atomic::Ordering::Relaxed);
         let mut outcome = outcome(&tally, new_series);
         outcome.first_problem = outcome.first_problem.or_else(|| tally.first_conflict.map(|first| self.describe_conflict(first)));
         outcome.first_replacing = tally.first_replacing.map(|first| format!("{} at timestamp {}", self.describe(first), first.1).into());
@@ -279,10 +292,16 @@ impl ShardState {
     }
 }
 
-/// The encoded histograms that were not skipped.
-fn stored_histograms<'a>(columns: &'a Columns, tally: &'a Tally) -> impl Iterator<Item = &'a [u8]> {
+/// The bytes by which a seal may enlarge the histograms that were stored. An integer bucket can take one byte in the head, as a difference
+/// to its neighbour, and eight in a chunk.
+fn histogram_growth(columns: &Columns, tally: &Tally) -> u64 {
     let positions = (0..columns.len()).filter(|at| histogram::is_placeholder(columns.values[*at].to_bits()));
-    columns.histograms.iter().zip(positions).filter(|(_, at)| tally.skipped.binary_search(at).is_err()).map(|(encoded, _)| &**encoded)
+    let stored = columns.histograms.iter().zip(positions).filter(|(_, at)| tally.skipped.binary_search(at).is_err());
+    stored.map(|(encoded, _)| 7 * encoded.len() as u64).sum()
+}
+
+fn mean_bytes(label_sets: &[&[u8]]) -> u64 {
+    (label_sets.iter().map(|labels| labels.len()).sum::<usize>() / label_sets.len().max(1)) as u64
 }
 
 /// The series of an exemplar, by the numbers of the batch's definitions.

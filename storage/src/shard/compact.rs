@@ -20,6 +20,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::chunk::{Encoder, Hint};
+use crate::disk::space::DiskJob;
 use crate::fault::{Result, StorageError};
 use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
@@ -174,8 +175,9 @@ impl ShardState {
         // After a deletion the new table may be tiny, and compacting it is how a full disk is freed.
         if !list.is_unclean(tables) {
             let bytes: u64 = tables.iter().map(|table| table.bytes).sum();
-            db.write_if_space(0, bytes + bytes.max(db.options.free_bytes_min), || Ok(()))?;
+            db.space.check(bytes + bytes.max(db.options.free_bytes_min))?;
         }
+        let job = db.space.job(u64::MAX);
         let mut hints = self.sealing.lock().hints.clone();
         let spill_bytes = db.options.spill_bytes;
         let (mut writer, mut encoder) = (TableWriter::new(key, spill_bytes, SharedTimesBudget::new(spill_bytes)), Encoder::new());
@@ -191,28 +193,28 @@ impl ShardState {
             writer.push(&mut encoder, metric, series, &merged.samples.timestamps, &merged.samples.values, hint);
             merged.samples.histograms.in_batches(|batch| {
                 writer.push_histograms(&mut encoder, metric, series, batch);
-                self.spill_if_large(&mut writer)
+                self.spill_if_large(&mut writer, &job)
             })?;
-            self.spill_if_large(&mut writer)?;
+            self.spill_if_large(&mut writer, &job)?;
         }
         // Open scans would keep the old files on disk.
         drop(merged);
-        let (samples, held, total) = (writer.samples(), writer.held_bytes() as u64, writer.total_bytes());
+        let (samples, bytes) = (writer.samples(), writer.file_bytes());
         let finish = || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory);
         let table = match samples {
             0 => None,
-            _ => Some(db.write_if_space(held, total, finish)?.without_hidden(tombstones.last)),
+            _ => Some(job.write(bytes, finish)?.without_hidden(tombstones.last)),
         };
         self.tables.replace(&tables.iter().map(|table| table.key).collect::<Vec<_>>(), table);
         Ok(Some(samples))
     }
 
     /// Moves the collected chunks to a file when they are large, so that a bucket of any size can be compacted.
-    fn spill_if_large(&self, writer: &mut TableWriter) -> Result<()> {
+    fn spill_if_large(&self, writer: &mut TableWriter, job: &DiskJob<'_>) -> Result<()> {
         if writer.held_bytes() < self.db.options.spill_bytes {
             return Ok(());
         }
-        self.db.write_if_space(writer.held_bytes() as u64, writer.total_bytes(), || writer.spill(&self.db.rocks, &self.db.files))
+        job.write(writer.file_bytes(), || writer.spill(&self.db.rocks, &self.db.files))
     }
 
     /// Frees the files, memory and tombstones that only replaced tables needed. The caller holds no list of tables.

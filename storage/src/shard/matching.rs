@@ -7,9 +7,14 @@
 
 use std::time::{Duration, Instant};
 
+use std::sync::Arc;
+
+use model::labels::Labels;
 use model::matcher::{Matcher, RegexDeadline};
 
+use crate::exemplar::Exemplar;
 use crate::index::{day_of, matching_in_steps};
+use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
 use crate::shard::state::ShardState;
 
@@ -17,6 +22,26 @@ use crate::shard::state::ShardState;
 const LOCKED_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl ShardState {
+    /// See [`crate::Shard::exemplars`].
+    pub fn matching_exemplars(
+        self: Arc<Self>,
+        selectors: &[Vec<Matcher>],
+        start_ms: i64,
+        end_ms: i64,
+    ) -> impl Iterator<Item = (Labels, Vec<Arc<Exemplar>>)> + use<> {
+        let mut selected = SeriesSet::default();
+        selectors.iter().for_each(|matchers| selected.unite_with(&self.matching(matchers)));
+        let found: Vec<(SeriesId, Vec<Arc<Exemplar>>)> = {
+            let known = self.exemplars.lock();
+            let series = known.exemplars.series().filter(|series| selected.contains(*series));
+            series.map(|series| (series, known.exemplars.of_series(series, start_ms, end_ms).cloned().collect())).collect()
+        };
+        found.into_iter().filter(|(_, exemplars)| !exemplars.is_empty()).filter_map(move |(series, exemplars)| {
+            let index = self.series.index();
+            if index.removed().contains(series) { None } else { index.labels(series).map(|labels| (labels, exemplars)) }
+        })
+    }
+
     /// See [`crate::Shard::count`].
     pub(super) fn count_matching(&self, matchers: &[Matcher], start_ms: i64, end_ms: i64) -> u64 {
         let matching = self.matching_if_any(matchers);

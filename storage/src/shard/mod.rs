@@ -27,6 +27,7 @@ pub mod roll_up;
 pub mod snapshot;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use model::labels::Labels;
 use model::matcher::Matcher;
@@ -34,12 +35,11 @@ use model::needs::Needs;
 
 use crate::cancellation::{Cancellation, IsCanceled};
 use crate::exemplar::{Exemplar, Metadata};
-use crate::fault::{Result, StorageError};
+use crate::fault::Result;
 use crate::head::{BLOCK_BYTES, HeadExtent};
 use crate::index::{DAY_MS, Index, LabelTable, day_of};
 use crate::labels::{self, SeriesHash, SeriesId, ShardId};
 use crate::rollup::Resolution;
-use crate::series_set::SeriesSet;
 use crate::shard::applied::journal::Skipped;
 use crate::shard::apply::{ApplyScratch, EntryOutcome};
 use crate::shard::changes::ChangeMark;
@@ -83,31 +83,19 @@ impl Shard {
     /// Applies the log entry `index`, a `batch::join` of batches. One caller, in log order; replaying
     /// entries that were applied before changes nothing.
     ///
-    /// Errors: only faults of this node. The caller stops using this replica then.
+    /// Errors: only faults of this node. After `NoSpace` the entry is not applied, and can be passed again. After any other,
+    /// the caller stops using this replica.
     pub fn apply(&self, index: u64, payload: &[u8]) -> Result<EntryOutcome> {
         let mut scratch = self.scratch.lock();
         let state = self.state();
-        for (day, order) in state.pending_days_changed_by(index, payload) {
-            if state.series.image().applied.index < order.index {
-                Frozen::freeze(&state).map_or(Ok(()), Frozen::seal)?;
-            }
-            state.record_damage(state.roll_up(day, order, &|| true))?;
-        }
+        state.roll_up_before(index, payload)?;
         state.record_damage(state.apply(index, payload, &mut scratch))
     }
 
     /// Call before each log entry, of any kind, with its term. If the image has an entry of an earlier term at this index, it was made from
     /// a different log, and the shard is reported as damaged.
     pub fn record_term(&self, index: u64, term: u64) {
-        let state = self.state();
-        let mut applied = state.series.applied();
-        if index > applied.index {
-            applied.term = term;
-        } else if applied.term != 0 && term > applied.term {
-            let detail =
-                format!("it ends with entry {} of term {}, and the log has term {term} at entry {index}", applied.index, applied.term);
-            state.db.damages.report(self.id, &StorageError::corrupt("image", detail));
-        }
+        self.state().record_term(index, term);
     }
 
     /// The samples of an applied entry that were not stored, by the position of their batch. `None` up to [`Self::journal_purged`].
@@ -280,18 +268,7 @@ impl Shard {
         start_ms: i64,
         end_ms: i64,
     ) -> impl Iterator<Item = (Labels, Vec<Arc<Exemplar>>)> + use<> {
-        let state = self.state();
-        let mut selected = SeriesSet::default();
-        selectors.iter().for_each(|matchers| selected.unite_with(&state.matching(matchers)));
-        let found: Vec<(SeriesId, Vec<Arc<Exemplar>>)> = {
-            let known = state.exemplars.lock();
-            let series = known.exemplars.series().filter(|series| selected.contains(*series));
-            series.map(|series| (series, known.exemplars.of_series(series, start_ms, end_ms).cloned().collect())).collect()
-        };
-        found.into_iter().filter(|(_, exemplars)| !exemplars.is_empty()).filter_map(move |(series, exemplars)| {
-            let index = state.series.index();
-            if index.removed().contains(series) { None } else { index.labels(series).map(|labels| (labels, exemplars)) }
-        })
+        self.state().matching_exemplars(selectors, start_ms, end_ms)
     }
 
     /// The metadata of one metric, or of all by name; for each the latest entry first.
@@ -319,9 +296,24 @@ impl Shard {
         self.state().head.open_bytes()
     }
 
-    /// The disk space that a running seal and the next one may take, in bytes: a high estimate.
+    /// The disk space that the samples and series since the last freeze may take, in bytes: a high estimate.
     pub fn seal_disk_bytes(&self) -> u64 {
-        self.state().head.seal_size.bytes(self.head_bytes())
+        self.head_bytes() + self.state().head.growth_on_disk.load(Ordering::Relaxed)
+    }
+
+    /// The [`Self::seal_disk_bytes`] from which the head should be sealed: its share of the free space.
+    pub fn seal_disk_bytes_max(&self) -> u64 {
+        self.state().db.seal_disk_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last seal failed with `NoSpace`. Its samples stay in memory, beyond [`Self::head_bytes`], so writes must stop.
+    pub fn is_seal_postponed(&self) -> bool {
+        self.state().postponed_seal.lock().is_some()
+    }
+
+    /// Fails with `NoSpace` while a postponed seal would fail again: too little space was freed, and nothing was deleted.
+    pub fn check_seal_space(&self) -> Result<()> {
+        self.state().check_seal_space()
     }
 
     /// The head's size in bytes with one sample per series. After a seal, the next scrape brings it back to this size.
@@ -340,10 +332,16 @@ impl Shard {
     }
 
     /// Ends the open generation and returns everything applied that has not been released, including what an abandoned `Frozen` held.
-    /// Cheap. `None` when everything is durable. When the later of two seals has failed, the earlier one must not be persisted.
+    /// Cheap. `None` when everything is durable. After an I/O error in the later of two seals, the earlier one must not be persisted.
     pub fn freeze(&self) -> Option<Frozen> {
         let _no_apply_runs = self.scratch.lock();
         Frozen::freeze(&self.state())
+    }
+
+    /// Seals without a marker; see [`Frozen::seal`].
+    pub fn seal(&self) -> Result<()> {
+        self.check_seal_space()?;
+        self.freeze().map_or(Ok(()), Frozen::seal)
     }
 
     /// Frees the persisted samples; call it once the marker is durable. Does nothing if a snapshot has replaced the content meanwhile.
@@ -393,16 +391,12 @@ impl Shard {
     /// Days before this one (since 1970) that have raw samples on disk and are not pending: what
     /// [`Command::RollUp`](crate::batch::Command) should name next.
     pub fn raw_days_before(&self, day: i64) -> Vec<i64> {
-        let state = self.state();
-        let pending = state.series.applied().pending_days.clone();
-        let mut days = state.tables.list().days();
-        days.retain(|it| *it < day && !pending.contains_key(it));
-        days
+        self.state().raw_days_before(day)
     }
 
     /// Bytes of the sealed samples of a day (since 1970).
     pub fn raw_bytes(&self, day: i64) -> u64 {
-        self.state().tables.list().in_day(day).map(|table| table.bytes).sum()
+        self.state().raw_bytes(day)
     }
 
     /// What rolling up a day as of `now_ms` would write and free. The first call reads the whole day; it fails if `should_continue` returns
@@ -413,13 +407,13 @@ impl Shard {
     }
 
     /// See [`crate::Engine::roll_up_within`]; returns the days. Also removes deleted data from days that are already rolled up.
-    pub(crate) fn roll_up(&self, bytes_max: &dyn Fn() -> Option<u64>, should_continue: &dyn Fn() -> bool) -> Result<Vec<i64>> {
+    pub(crate) fn roll_up(&self, bytes_max: &dyn Fn() -> u64, should_continue: &dyn Fn() -> bool) -> Result<Vec<i64>> {
         let (state, pending, frozen) = {
             let _no_apply_runs = self.scratch.lock();
             let state = self.state();
             let pending = state.series.applied().pending_days.clone();
             let is_durable = pending.values().all(|order| order.index <= state.series.image().applied.index);
-            let frozen = if is_durable { None } else { Frozen::freeze(&state) };
+            let frozen = if is_durable { None } else { Frozen::freeze_if_space(&state)? };
             (state, pending, frozen)
         };
         frozen.map_or(Ok(()), Frozen::seal)?;
@@ -431,10 +425,15 @@ impl Shard {
         self.state().waits_for_roll_up(batch)
     }
 
+    /// Whether the aggregates of a pending day may not fit on the disk.
+    pub fn is_roll_up_postponed(&self) -> bool {
+        self.state().is_roll_up_postponed.load(Ordering::Relaxed)
+    }
+
     /// Whether [`crate::Engine::roll_up`] has something to do.
     pub fn is_to_roll_up(&self) -> bool {
         let state = self.state();
-        state.has_hidden_in_rolled_days() || !state.series.applied().pending_days.is_empty()
+        self.is_roll_up_postponed() || state.has_hidden_in_rolled_days() || !state.series.applied().pending_days.is_empty()
     }
 
     /// Up to `limit` series without any data: candidates for [`SeriesRemoval`](crate::batch::SeriesRemoval). `among` restricts the search.

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use crate::batch::{self, BatchReader, Columns, ConflictPolicy};
 use crate::chunk::Encoder;
+use crate::disk::space::DiskJob;
 use crate::fault::{Result, StorageError};
 use crate::histogram::EncodedSamples;
 use crate::index::{DAY_MS, MetricId, day_of};
@@ -24,6 +25,7 @@ use crate::rollup::{self, Resolution};
 use crate::shard::applied::RollUpOrder;
 use crate::shard::compact::{MergedTables, Next, SeriesSamples};
 use crate::shard::lookups::filters::HA_REACH_MS;
+use crate::shard::seal::Frozen;
 use crate::shard::state::ShardState;
 use crate::state_db::catalog::{CatalogRecord, CatalogWriter};
 use crate::state_db::keys::{FAMILY_ROLLUPS, TableKey};
@@ -41,6 +43,8 @@ pub const ROLL_UP_DELAY_MS: i64 = 3_600_000 + HA_REACH_MS;
 const NONE: [bool; 2] = [false; 2];
 /// A series with more samples in a day is read hour by hour.
 const SERIES_SAMPLES_MAX: usize = 1 << 20;
+/// A day is rolled up without being measured first if there is room for this many times its raw bytes.
+const GROWTH_MAX: u64 = 32;
 
 fn closing() -> StorageError {
     StorageError::Refused("the node is closing".into())
@@ -53,8 +57,20 @@ impl ShardState {
         self.series.applied().pending_days.keys().any(|day| ranges.iter().any(|range| range.contains(day)))
     }
 
-    /// Pending days that must be rolled up before this entry is applied.
-    pub fn pending_days_changed_by(&self, index: u64, payload: &[u8]) -> Vec<(i64, RollUpOrder)> {
+    /// Rolls up the pending days that this entry would change. The shard waits for that, so it may take all space but the headroom. No
+    /// apply may run concurrently.
+    pub fn roll_up_before(self: &Arc<Self>, index: u64, payload: &[u8]) -> Result<()> {
+        for (day, order) in self.pending_days_changed_by(index, payload) {
+            if self.series.image().applied.index < order.index {
+                Frozen::freeze_if_space(self)?.map_or(Ok(()), Frozen::seal)?;
+            }
+            let bytes_max = || self.db.space.bytes().saturating_sub(self.db.headroom()).max(self.db.space.bytes() / 2);
+            self.record_damage(self.roll_up(day, order, &bytes_max, &|| true))?;
+        }
+        Ok(())
+    }
+
+    fn pending_days_changed_by(&self, index: u64, payload: &[u8]) -> Vec<(i64, RollUpOrder)> {
         let applied = self.series.applied();
         if applied.pending_days.is_empty() || index <= applied.index {
             return Vec::new();
@@ -83,10 +99,33 @@ impl ShardState {
         Ok(bytes)
     }
 
-    /// Whether the aggregates of a pending day take at most `bytes_max` bytes.
-    pub fn fits(&self, day: i64, order: RollUpOrder, bytes_max: u64, should_continue: &dyn Fn() -> bool) -> Result<bool> {
-        let finest = self.finest_written(day, order);
-        Ok(finest.is_none() || self.day_bytes(day, order.now_ms, should_continue)?.rollups_from(finest) <= bytes_max)
+    /// Fails with `NoSpace` if the aggregates of a pending day take more than `bytes_max` bytes.
+    fn check_fits(&self, day: i64, order: RollUpOrder, bytes_max: u64, should_continue: &dyn Fn() -> bool) -> Result<()> {
+        let (finest, raw) = (self.finest_written(day, order), self.raw_bytes(day));
+        let known = self.measured_days.lock().get(&day).copied();
+        if finest.is_none() || known.is_none() && raw.saturating_mul(GROWTH_MAX) <= bytes_max {
+            return Ok(());
+        }
+        self.is_roll_up_postponed.store(true, Ordering::Relaxed);
+        let bytes = self.day_bytes(day, order.now_ms, should_continue)?;
+        let missing_bytes = bytes.rollups_from(finest).saturating_sub(bytes_max);
+        if missing_bytes > 0 && known != Some(bytes) {
+            tracing::warn!(shard = self.owner.shard, day, ?bytes, "too little free disk space; the rollup is postponed");
+        }
+        if missing_bytes > 0 { Err(StorageError::NoSpace { missing_bytes }) } else { Ok(()) }
+    }
+
+    /// See [`crate::Shard::raw_days_before`].
+    pub fn raw_days_before(&self, day: i64) -> Vec<i64> {
+        let pending = self.series.applied().pending_days.clone();
+        let mut days = self.tables.list().days();
+        days.retain(|it| *it < day && !pending.contains_key(it));
+        days
+    }
+
+    /// See [`crate::Shard::raw_bytes`].
+    pub fn raw_bytes(&self, day: i64) -> u64 {
+        self.tables.list().in_day(day).map(|table| table.bytes).sum()
     }
 
     /// The finest aggregates that an order writes. A day that has five-minute aggregates keeps them: hiding them frees no space.
@@ -100,26 +139,26 @@ impl ShardState {
     pub fn roll_up_pending(
         &self,
         pending: BTreeMap<i64, RollUpOrder>,
-        bytes_max: &dyn Fn() -> Option<u64>,
+        bytes_max: &dyn Fn() -> u64,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Vec<i64>> {
-        self.record_damage(self.clean_rolled_days(should_continue))?;
-        let mut done = Vec::new();
+        is_done(self.record_damage(self.clean_rolled_days(should_continue)))?;
+        let (count, mut done) = (pending.len(), Vec::new());
         for (day, order) in pending {
-            if bytes_max().map_or(Ok(true), |bytes_max| self.record_damage(self.fits(day, order, bytes_max, should_continue)))? {
-                self.record_damage(self.roll_up(day, order, should_continue))?;
+            if is_done(self.record_damage(self.roll_up(day, order, bytes_max, should_continue)))? {
                 // The next day may need the disk space that this one frees.
                 self.remove_retired()?;
                 done.push(day);
             }
         }
+        self.is_roll_up_postponed.store(done.len() < count, Ordering::Relaxed);
         self.remove_retired()?;
         self.forget_tombstones();
         Ok(done)
     }
 
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
-    pub fn roll_up(&self, day: i64, order: RollUpOrder, should_continue: &dyn Fn() -> bool) -> Result<()> {
+    fn roll_up(&self, day: i64, order: RollUpOrder, bytes_max: &dyn Fn() -> u64, should_continue: &dyn Fn() -> bool) -> Result<()> {
         let _one_at_a_time = self.tables.compacting();
         if self.series.applied().pending_days.get(&day) != Some(&order) {
             return Ok(());
@@ -133,9 +172,21 @@ impl ShardState {
         self.head.release(list.sealed);
         if list.in_day(day).next().is_some() {
             let tombstones = list.durable_tombstones();
-            self.clean(list.sealed as u32, &tombstones, should_continue)?;
-            let written = self.write_rollups(day, order, (list.sealed as u32, &tombstones), should_continue);
+            self.check_fits(day, order, bytes_max(), should_continue)?;
+            // Late samples are merged into the day's records, which must not hold deleted buckets then.
+            if list.rolled.0.get(&day).is_some_and(RolledDay::is_done) {
+                self.clean(list.sealed as u32, &tombstones, should_continue)?;
+            }
+            let job = self.db.space.job(self.db.headroom());
+            let written = self.write_rollups(day, order, (list.sealed as u32, &tombstones), &job, should_continue);
             self.changes.note(day.saturating_mul(DAY_MS));
+            if written.as_ref().is_err_and(StorageError::is_no_space) {
+                // What an attempt has written stays until RocksDB compacts it, so the next one waits for enough space to get further.
+                let mut bytes = self.day_bytes(day, order.now_ms, should_continue)?;
+                bytes.rollups[Resolution::Hour as usize] += job.bytes().saturating_sub(bytes.rollups_from(self.finest_written(day, order)));
+                self.measured_days.lock().insert(day, bytes);
+                tracing::warn!(shard = self.owner.shard, day, ?bytes, "too little free disk space; the rollup was stopped");
+            }
             written?;
             tracing::info!(shard = self.owner.shard, day, "rolled up old samples");
         }
@@ -150,6 +201,7 @@ impl ShardState {
         day: i64,
         order: RollUpOrder,
         (number, tombstones): (u32, &Tombstones),
+        job: &DiskJob<'_>,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<()> {
         let list = self.tables.list();
@@ -175,7 +227,7 @@ impl ShardState {
             } else if before.is_none() {
                 rollups::remove_day(&self.db.rocks, self.owner, day)?;
             }
-            let mut writer = RollupWriter::new(&self.db.rocks, self.owner, day, before.is_some());
+            let mut writer = RollupWriter::new(&self.db.rocks, job, self.owner, day, before.is_some());
             let mut merged = MergedTables::open(self, &tables, tombstones, SERIES_SAMPLES_MAX)?;
             while let Some((series, rolled)) = roll_up_next(&mut merged, day, kept, should_continue)? {
                 writer.push(series, rolled)?;
@@ -220,14 +272,8 @@ impl ShardState {
 
     /// Reads all rollups to verify their checksums.
     pub fn read_rollups(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
-        let mut scan = self.db.rocks.scan(FAMILY_ROLLUPS, &self.owner.prefix(), Some(&self.owner.end()), Caching::Bypass)?;
-        while let Some((key, value)) = scan.item()? {
-            if !pace((key.len() + value.len()) as u64) {
-                return Ok(());
-            }
-            scan.advance();
-        }
-        Ok(())
+        let each = |key: &[u8], value: &[u8]| Ok(pace((key.len() + value.len()) as u64));
+        self.db.rocks.read_slowly(FAMILY_ROLLUPS, (&self.owner.prefix(), Some(&self.owner.end())), Caching::Bypass, each).map(drop)
     }
 
     /// Whether a durable deletion hides something in days that are rolled up.
@@ -250,6 +296,9 @@ impl ShardState {
         if !self.has_hidden_in_rolled_days() {
             return Ok(());
         }
+        // This frees nothing until RocksDB compacts the records, which it does not on a full disk. Tombstones hide the data meanwhile.
+        self.db.space.check(self.db.options.free_bytes_min.max(2 * self.db.headroom()))?;
+        let job = self.db.space.job(self.db.headroom());
         self.rollup_rewrites.fetch_add(1, Ordering::SeqCst);
         let mut days = RolledDays::clone(&self.tables.list().rolled);
         let mut cleaned = BTreeSet::new();
@@ -266,7 +315,7 @@ impl ShardState {
                         if !should_continue() {
                             return Err(closing());
                         }
-                        self.clean_month(&RollupMonth { owner: self.owner, resolution, kind, month }, days_of_month, tombstone)?;
+                        self.clean_month(&RollupMonth { owner: self.owner, resolution, kind, month }, days_of_month, tombstone, &job)?;
                     }
                 }
             }
@@ -282,7 +331,7 @@ impl ShardState {
         Ok(())
     }
 
-    fn clean_month(&self, month: &RollupMonth, (first, last): (i64, i64), tombstone: &Tombstone) -> Result<()> {
+    fn clean_month(&self, month: &RollupMonth, (first, last): (i64, i64), tombstone: &Tombstone, job: &DiskJob<'_>) -> Result<()> {
         let rocks = &self.db.rocks;
         let touches = |first_ms: i64, last_ms: i64| tombstone.start_ms <= last_ms && first_ms <= tombstone.end_ms;
         let mut series: Vec<(MetricId, SeriesId)> = {
@@ -291,7 +340,7 @@ impl ShardState {
             tombstone.series.to_vec().into_iter().filter_map(|series| Some((*metrics.get(series as usize)?, series))).collect()
         };
         series.sort_unstable();
-        let mut writer = RollupWriter::new(rocks, self.owner, first, false);
+        let mut writer = RollupWriter::new(rocks, job, self.owner, first, false);
         let mut scan = rocks.scan(
             FAMILY_ROLLUPS,
             &month.key(RollupPosition { metric: 0, series: 0, day: first }),
@@ -336,6 +385,11 @@ impl ShardState {
     fn is_past(&self, day: i64, now_ms: i64, resolution: Resolution) -> bool {
         day < now_ms.saturating_sub(self.db.options.rollups.of(resolution)).div_euclid(DAY_MS)
     }
+}
+
+/// False if the work was postponed for lack of disk space.
+fn is_done(result: Result<()>) -> Result<bool> {
+    result.map(|()| true).or_else(|error| if error.is_no_space() { Ok(false) } else { Err(error) })
 }
 
 /// The next series of a day's tables, with its rollups in the resolutions that are `kept`.

@@ -11,6 +11,8 @@
 //! One atomic write at the end of step 2 commits the seal and records the last entry in the image; entries up to it are not applied again.
 //! An image must be exactly the log up to one entry, because replaying over newer samples would change the outcome for stale markers, HA
 //! pairs and rollups. So the tables of an uncommitted seal are ignored after a crash. Its definitions stay, and get the numbers they had.
+//!
+//! A seal that does not fit on the disk is *postponed*: it stops before its commit and removes its tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,13 +21,14 @@ use std::sync::Arc;
 use model::histogram::Histogram;
 
 use crate::chunk::{Encoder, Hint};
+use crate::disk::space::DiskJob;
 use crate::fault::{Result, StorageError};
 use crate::head::{FrozenHead, HeadSamples};
 use crate::histogram::{self, Encoded};
 use crate::index::MetricId;
 use crate::shard::seal_numbers::SealNumbers;
 use crate::shard::series::SeriesImage;
-use crate::shard::state::{Sealing, ShardState};
+use crate::shard::state::{PostponedSeal, Sealing, ShardState};
 use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_block};
 use crate::state_db::keys::{LEVEL_DAY, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
@@ -35,12 +38,34 @@ use crate::time_order::merge;
 /// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
 /// twenty times its memory in the head.
 const PASS_CHUNKS_MAX: usize = 1 << 20;
+/// The disk space of the smallest file, with its record in the manifest.
+const FILE_BYTES_MIN: u64 = 8 << 10;
+/// The disk space that is asked for a commit, which cannot be undone, beyond the series' definitions and newest times.
+const COMMIT_BYTES: u64 = 512 << 10;
 
 /// Everything that a shard applied up to one log entry, ready to be written to disk.
 pub struct Frozen {
     state: Arc<ShardState>,
     head: FrozenHead,
     series: SeriesImage,
+    last_tombstone: u64,
+}
+
+impl ShardState {
+    /// See [`crate::Shard::check_seal_space`].
+    pub fn check_seal_space(&self) -> Result<()> {
+        let postponed = *self.postponed_seal.lock();
+        let unchanged = postponed.filter(|seal| seal.last_tombstone == self.tables.list().tombstones.last);
+        unchanged.map_or(Ok(()), |seal| self.db.space.check(seal.needed_bytes))
+    }
+
+    fn remove_uncommitted(&self, sealing: &mut Sealing) -> Result<()> {
+        for table in sealing.uncommitted.iter().filter(|table| self.db.rocks.has_family(&table.family())) {
+            self.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
+        }
+        sealing.uncommitted.clear();
+        Ok(())
+    }
 }
 
 impl Frozen {
@@ -51,12 +76,17 @@ impl Frozen {
         let seal = state.seals.next();
         let head = state.head.freeze(u64::from(seal));
         let image = state.series.image();
-        if head.is_none() && image.applied.index >= series.applied.index && !state.has_unsaved() {
+        if head.is_none() && image.applied.index >= series.applied.index && !state.has_unsaved() && state.postponed_seal.lock().is_none() {
             return None;
         }
         state.seals.give(seal);
         let head = head.unwrap_or_else(|| FrozenHead::empty(u64::from(seal)));
-        Some(Self { state: state.clone(), head, series })
+        Some(Self { state: state.clone(), head, series, last_tombstone: state.tables.list().tombstones.last })
+    }
+
+    /// [`Self::freeze`], unless a postponed seal still does not fit: each attempt would add a generation to the head.
+    pub(crate) fn freeze_if_space(state: &Arc<ShardState>) -> Result<Option<Self>> {
+        state.check_seal_space().map(|()| Self::freeze(state))
     }
 
     /// Samples to be written.
@@ -65,6 +95,8 @@ impl Frozen {
     }
 
     /// Writes everything to disk, where it is durable and readable on return. Call it once, on any thread.
+    ///
+    /// Errors: after `NoSpace` the shard stays usable. Drop this seal, and freeze again later.
     pub fn persist(&self) -> Result<()> {
         self.state.record_damage(self.write())
     }
@@ -80,26 +112,46 @@ impl Frozen {
             // A later seal finished first and included all of this one.
             return Ok(());
         }
-        for table in sealing.uncommitted.iter().filter(|table| state.db.rocks.has_family(&table.family())) {
-            state.db.rocks.remove_files(&table.family(), &table.prefix(), &table.end())?;
+        let postponed = *state.postponed_seal.lock();
+        if let Some(later) = postponed.filter(|seal| seal.number > self.head.seal) {
+            // This seal would overwrite a part of the definitions that the later one has left.
+            return Err(StorageError::NoSpace { missing_bytes: later.needed_bytes.saturating_sub(state.db.space.bytes()).max(1) });
         }
+        state.remove_uncommitted(&mut sealing)?;
+        let job = state.db.space.job(state.db.headroom());
+        let result = self.write_after(last_seal, &job, &mut sealing);
+        if result.as_ref().is_err_and(StorageError::is_no_space) {
+            // It grows with each attempt, in case that the files are larger than they were counted.
+            let before = postponed.filter(|seal| seal.last_tombstone == self.last_tombstone).map_or(0, |seal| seal.needed_bytes);
+            let needed_bytes = job.needed_bytes().max(before.saturating_add(before / 8));
+            *state.postponed_seal.lock() =
+                Some(PostponedSeal { number: self.head.seal, needed_bytes, last_tombstone: self.last_tombstone });
+            tracing::error!(shard = state.owner.shard, needed_bytes, "too little free disk space; the seal is postponed");
+            state.remove_uncommitted(&mut sealing)?;
+        }
+        result.map(|()| *state.postponed_seal.lock() = None)
+    }
+
+    /// Writes and commits the generations after `last_seal`.
+    fn write_after(&self, last_seal: u64, job: &DiskJob<'_>, sealing: &mut Sealing) -> Result<()> {
+        let (state, db) = (&self.state, &self.state.db);
         let (whole_days, mut encoder) = (self.whole_days(), Encoder::new());
         let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
-        sealing.uncommitted.clear();
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
         while !buckets.is_empty() {
             // Only the newest chunks stay in memory.
             tables.iter().for_each(|table| table.forget());
-            for (key, writer) in self.encode(&head, &mut buckets, &whole_days, &mut sealing)? {
+            for (key, writer) in self.encode(&head, &mut buckets, &whole_days, job, sealing)? {
                 sealing.uncommitted.push(key);
-                tables.push(Arc::new(writer.finish(&state.db.rocks, &mut encoder, &state.db.files, &state.db.table_memory)?));
+                let bytes = writer.file_bytes() + FILE_BYTES_MIN;
+                tables.push(Arc::new(job.write(bytes, || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory))?));
             }
             buckets = buckets.end..TimeBucket::MAX;
         }
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
         state.series.optimize_activity(&days);
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
-        let writer = self.prepare_commit(&days).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
+        let writer = self.prepare_commit(&days, job).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
         // After an error here the seal may or may not be on disk. Later seals fail, and the process exits at Raft's next attempt.
         sealing.is_in_doubt = true;
         self.commit(writer)?;
@@ -137,6 +189,7 @@ impl Frozen {
         head: &FrozenHead,
         buckets: &mut Range<TimeBucket>,
         whole_days: &BTreeSet<i64>,
+        job: &DiskJob<'_>,
         sealing: &mut Sealing,
     ) -> Result<BTreeMap<TableKey, TableWriter>> {
         let key_at = |time_ms: i64| {
@@ -188,23 +241,23 @@ impl Frozen {
                     let writer = writers.entry(key).or_insert_with_key(new_writer);
                     writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
                 }
-                self.spill_largest(&mut writers)
+                self.spill_largest(&mut writers, job)
             })?;
         }
         Ok(writers)
     }
 
-    fn spill_largest(&self, writers: &mut BTreeMap<TableKey, TableWriter>) -> Result<()> {
+    fn spill_largest(&self, writers: &mut BTreeMap<TableKey, TableWriter>, job: &DiskJob<'_>) -> Result<()> {
         let db = &self.state.db;
         while writers.values().map(TableWriter::held_bytes).sum::<usize>() > db.options.spill_bytes
             && let Some(largest) = writers.values_mut().max_by_key(|writer| writer.held_bytes())
         {
-            largest.spill(&db.rocks, &db.files)?;
+            job.write(largest.file_bytes(), || largest.spill(&db.rocks, &db.files))?;
         }
         Ok(())
     }
 
-    fn prepare_commit(&self, days: &BTreeSet<i64>) -> Result<CatalogWriter<'_>> {
+    fn prepare_commit(&self, days: &BTreeSet<i64>, job: &DiskJob<'_>) -> Result<CatalogWriter<'_>> {
         let state = &self.state;
         let mut times_max = catalog::read_times_max(&state.db.rocks, state.owner)?;
         let known_before = times_max.len();
@@ -228,6 +281,10 @@ impl Frozen {
             canonical.clear();
             index.canonical(series, &mut canonical);
             writer.put_definition(&key, series, index.metric(series), &canonical)?;
+            drop(index);
+            if let bytes @ 1.. = writer.take_added_bytes() {
+                job.write(bytes, || Ok(()))?;
+            }
         }
         writer.end_definitions();
         let index = state.series.index();
@@ -242,7 +299,7 @@ impl Frozen {
         writer.put_times_max(&times_max, |block| changed.contains(&block));
         writer.put_record(CatalogRecord::Tombstones, &state.tables.list().tombstones.before(self.head.seal).encode());
         writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.head.seal as u32));
-        Ok(writer)
+        job.write(writer.take_added_bytes() + COMMIT_BYTES, || Ok(writer))
     }
 
     fn commit(&self, mut writer: CatalogWriter<'_>) -> Result<()> {

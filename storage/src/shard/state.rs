@@ -57,8 +57,12 @@ pub(crate) struct ShardState {
     pub(super) digest_view: Ranked<Mutex<Option<DigestView>>>,
     /// Incremented before finished rollups are changed in place, which invalidates running exports and digests.
     pub(super) rollup_rewrites: AtomicU64,
-    /// Days that were measured because the disk is full. No other lock is taken while this one is held.
+    /// Days that were measured because disk space is short. No other lock is taken while this one is held.
     pub(super) measured_days: Mutex<BTreeMap<i64, DayBytes>>,
+    /// Whether the aggregates of a pending day do not fit on the disk, or are being measured.
+    pub(super) is_roll_up_postponed: AtomicBool,
+    /// No other lock is taken while this one is held.
+    pub(super) postponed_seal: Mutex<Option<PostponedSeal>>,
     /// The day of the last expiry, and the first series that was created on it or after loading. No other lock is taken while this one is held.
     pub(super) first_new_series: Mutex<(Option<i64>, SeriesId)>,
     /// Whether a newer state has replaced this one. Damage that its remaining readers find is then not reported for the shard.
@@ -83,6 +87,16 @@ pub(crate) struct Sealing {
     pub uncommitted: Vec<TableKey>,
     /// Whether committing a seal has failed.
     pub is_in_doubt: bool,
+}
+
+/// The last seal, if it did not fit on the disk. Its samples stay in the head, and the next seal includes them.
+#[derive(Clone, Copy)]
+pub(super) struct PostponedSeal {
+    pub number: u64,
+    /// The free space without which another attempt would fail too.
+    pub needed_bytes: u64,
+    /// The last deletion before it. A later one may have made it smaller.
+    pub last_tombstone: u64,
 }
 
 /// Some series as of one log entry; see `digest`.
@@ -207,6 +221,8 @@ impl ShardState {
             changes: Changes::default(),
             digest_view: Ranked::mutex(Rank::DigestView, None),
             rollup_rewrites: AtomicU64::new(0),
+            is_roll_up_postponed: AtomicBool::new(false),
+            postponed_seal: Mutex::default(),
             measured_days: Mutex::default(),
             first_new_series: Mutex::new((None, count)),
             is_replaced: AtomicBool::new(false),

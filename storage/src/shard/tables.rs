@@ -144,24 +144,12 @@ impl ShardTables {
 
     /// Reads all tables to verify their checksums. A day that expires meanwhile does not count as damage.
     pub fn read_all(&self, rocks: &Rocks, pace: &mut dyn FnMut(u64) -> bool) -> Result<()> {
-        // This takes hours, and neither the list nor a scan may keep the files of replaced tables for that long.
-        const SCAN_BYTES_MAX: usize = 16 << 20;
+        // This takes hours, and the list must not keep the files of replaced tables for that long.
         let tables = Vec::from_iter(self.list().all().map(|table| table.key));
         for table in tables {
-            let (family, mut next) = (table.family(), Some(table.prefix().to_vec()));
-            while let Some(from) = next.take().filter(|_| rocks.has_family(&family)) {
-                let (mut scan, mut bytes) = (rocks.scan(&family, &from, Some(&table.end()), Caching::Bypass)?, 0);
-                while let Some((key, value)) = scan.item()? {
-                    if bytes >= SCAN_BYTES_MAX {
-                        next = Some(key.to_vec());
-                        break;
-                    }
-                    bytes += key.len() + value.len();
-                    if !pace((key.len() + value.len()) as u64) {
-                        return Ok(());
-                    }
-                    scan.advance();
-                }
+            let each = |key: &[u8], value: &[u8]| Ok(pace((key.len() + value.len()) as u64));
+            if !rocks.read_slowly(&table.family(), (&table.prefix(), Some(&table.end())), Caching::Bypass, each)? {
+                break;
             }
         }
         Ok(())

@@ -66,11 +66,19 @@ pub(crate) struct CatalogWriter<'a> {
     value: Vec<u8>,
     /// Definitions from this series on.
     segment: (SeriesId, SegmentBuilder),
+    written_bytes: usize,
+    reported_bytes: usize,
 }
 
 impl<'a> CatalogWriter<'a> {
     pub fn new(rocks: &'a Rocks, owner: Owner) -> Self {
-        Self { rocks, owner, batch: Batch::default(), value: Vec::new(), segment: Default::default() }
+        Self { rocks, owner, batch: Batch::default(), value: Vec::new(), segment: Default::default(), written_bytes: 0, reported_bytes: 0 }
+    }
+
+    /// The bytes of the records that were added since the last call.
+    pub fn take_added_bytes(&mut self) -> u64 {
+        let total = self.written_bytes + self.batch.bytes();
+        total.saturating_sub(std::mem::replace(&mut self.reported_bytes, total)) as u64
     }
 
     /// Writes the definition of the next series; a removed one has no labels. Definitions are written in the order of their numbers, so
@@ -170,6 +178,7 @@ impl<'a> CatalogWriter<'a> {
         if self.batch.bytes() < bytes {
             return Ok(());
         }
+        self.written_bytes += self.batch.bytes();
         self.rocks.write(std::mem::take(&mut self.batch), Durability::Unlogged)
     }
 }

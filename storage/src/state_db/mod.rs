@@ -14,12 +14,12 @@ pub mod window;
 pub mod table_writer;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use crate::disk::damage::{self, Damages};
-use crate::disk::space::PendingWrites;
+use crate::disk::space::FreeSpace;
 use crate::fault::{Result, StorageError};
 use crate::index::DAY_MS;
 use crate::labels::HashKey;
@@ -58,7 +58,8 @@ pub struct EngineOptions {
     pub exemplars_max: usize,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
-    /// Bytes of disk that a compaction leaves free, unless it removes deleted samples. A snapshot leaves half of them. Default 0.
+    /// Bytes of disk that a compaction leaves free, unless it removes deleted samples. A snapshot leaves half of them, and a large
+    /// seal or rollup a quarter, between 48 and 512 MiB. Default 0.
     pub free_bytes_min: u64,
 }
 
@@ -100,7 +101,10 @@ pub(crate) struct StateDb {
     pub damages: Damages,
     /// None in memory.
     pub directory: Option<PathBuf>,
-    pending_writes: PendingWrites,
+    pub space: FreeSpace,
+    /// See [`crate::Shard::seal_disk_bytes_max`].
+    pub seal_disk_bytes_max: AtomicU64,
+    compacts_rollups: Mutex<bool>,
     /// Buckets before this one are expired; nothing is sealed into them.
     first_bucket: AtomicI64,
     latest_expiry_ms: AtomicI64,
@@ -119,7 +123,7 @@ impl StateDb {
         let rocks = Rocks::open_state(&directory.join("rocks"), &tuning)?;
         let ingest = directory.join("ingest");
         recreate(&ingest)?;
-        Ok(Self { directory: Some(directory.to_path_buf()), ..Self::over(rocks, Some(ingest), options)? })
+        Ok(Self { directory: Some(directory.to_path_buf()), space: FreeSpace::of(directory), ..Self::over(rocks, Some(ingest), options)? })
     }
 
     /// Opens the *state* instance in memory.
@@ -144,7 +148,9 @@ impl StateDb {
             files: SortedFiles::new(ingest),
             damages: Damages::default(),
             directory: None,
-            pending_writes: PendingWrites::default(),
+            space: FreeSpace::default(),
+            seal_disk_bytes_max: AtomicU64::new(u64::MAX),
+            compacts_rollups: Mutex::new(true),
             first_bucket: AtomicI64::new(i64::MIN),
             latest_expiry_ms: AtomicI64::new(i64::MIN),
             expired_ms: Mutex::new(expired_ms),
@@ -154,9 +160,28 @@ impl StateDb {
         })
     }
 
-    /// See [`PendingWrites::run`].
-    pub fn write_if_space<T>(&self, bytes: u64, left_min: u64, write: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.pending_writes.run(self.directory.as_deref(), bytes, left_min, write)
+    /// The bytes that large seals and rollups leave free, for memtables and the log.
+    pub fn headroom(&self) -> u64 {
+        (self.options.free_bytes_min / 4).clamp(48 << 20, 512 << 20)
+    }
+
+    /// See [`crate::Engine::adapt_to_free_space`].
+    pub fn adapt_to_free_space(&self, shards: usize) -> Result<()> {
+        /// RocksDB compacts a file of 64 MiB with about ten of the next level.
+        const COMPACTION_BYTES_MAX: u64 = 1 << 30;
+        const SEAL_BYTES_MIN: u64 = 16 << 20;
+        let free = self.space.bytes();
+        // Writes stop at twice this, and a second head fills while the first is sealed: together half of the free space.
+        self.seal_disk_bytes_max.store((free / 8 / shards.max(1) as u64).max(SEAL_BYTES_MIN), Ordering::Relaxed);
+        let usable = free.saturating_sub(self.headroom());
+        let fits =
+            free >= self.options.free_bytes_min && (usable > COMPACTION_BYTES_MAX || usable > self.rocks.table_bytes(FAMILY_ROLLUPS)?);
+        let mut compacts = self.compacts_rollups.lock();
+        if *compacts != fits {
+            self.rocks.set_auto_compaction(FAMILY_ROLLUPS, fits)?;
+            *compacts = fits;
+        }
+        Ok(())
     }
 
     /// The cluster's hash key, once it is known.

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::rollup::RollupBucket;
 
 use crate::chunk::Encoder;
+use crate::disk::space::DiskJob;
 use crate::encoding::varint::{self, Cursor};
 use crate::fault::{Result, StorageError};
 use crate::histogram::chunk::HistogramSample;
@@ -221,6 +222,7 @@ impl RolledDays {
 /// Writes the rollups of one day, series by series.
 pub(crate) struct RollupWriter<'a> {
     rocks: &'a Rocks,
+    job: &'a DiskJob<'a>,
     owner: Owner,
     day: i64,
     /// Whether there may be records of the day already; samples that came late are merged into them.
@@ -230,8 +232,8 @@ pub(crate) struct RollupWriter<'a> {
 }
 
 impl<'a> RollupWriter<'a> {
-    pub fn new(rocks: &'a Rocks, owner: Owner, day: i64, merges: bool) -> Self {
-        Self { rocks, owner, day, merges, encoder: Encoder::new(), batch: Batch::default() }
+    pub fn new(rocks: &'a Rocks, job: &'a DiskJob<'a>, owner: Owner, day: i64, merges: bool) -> Self {
+        Self { rocks, job, owner, day, merges, encoder: Encoder::new(), batch: Batch::default() }
     }
 
     /// Adds the records of a series.
@@ -249,12 +251,17 @@ impl<'a> RollupWriter<'a> {
         if self.batch.bytes() < BATCH_BYTES {
             return Ok(());
         }
-        self.rocks.write(std::mem::take(&mut self.batch), Durability::Unlogged)
+        self.write()
+    }
+
+    fn write(&mut self) -> Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        self.job.write(batch.bytes() as u64, || self.rocks.write(batch, Durability::Unlogged))
     }
 
     /// Makes everything durable.
-    pub fn finish(self) -> Result<()> {
-        self.rocks.write(self.batch, Durability::Unlogged)?;
+    pub fn finish(mut self) -> Result<()> {
+        self.write()?;
         self.rocks.flush(FAMILY_ROLLUPS)
     }
 

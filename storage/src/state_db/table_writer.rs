@@ -173,9 +173,10 @@ impl TableWriter {
         self.chunks.len() + self.histograms.len()
     }
 
-    /// The bytes of all chunks, spilled or not.
-    pub fn total_bytes(&self) -> u64 {
-        self.spilled_bytes + self.bytes.len() as u64
+    /// What the chunks that are not spilled take in a file, before compression.
+    pub fn file_bytes(&self) -> u64 {
+        const STORED_KEY_BYTES: usize = 16;
+        (self.bytes.len() + self.chunks() * STORED_KEY_BYTES) as u64
     }
 
     /// The bytes of the chunks that are not spilled.
@@ -218,7 +219,7 @@ impl TableWriter {
         let family = self.key.family();
         rocks.create_family(&family)?;
         rocks.ingest(&family, paths)?;
-        let bytes = self.total_bytes();
+        let bytes = self.spilled_bytes + self.bytes.len() as u64;
         if !is_whole || self.has_large_series() {
             return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
         }

@@ -146,10 +146,10 @@ fn a_day_waits_for_room_and_gets_only_the_ordered_aggregates_after_a_restart() {
     let hourly = bytes.rollups_from(Some(Resolution::Hour));
     assert!(0 < hourly && hourly < bytes.rollups[0], "{bytes:?}");
     world.order_roll_up_from(now_ms, Some(Resolution::Hour));
-    assert_eq!(world.engine.roll_up_within(0, &|| Some(hourly - 1), &|| true).unwrap(), 0);
+    assert_eq!(world.engine.roll_up_within(0, &|| hourly - 1, &|| true).unwrap(), 0);
     assert_eq!(read(&world.shard, 0, days.clone(), Resolution::FiveMinutes), (Vec::new(), 1440));
     world.restart();
-    assert_eq!(world.engine.roll_up_within(0, &|| Some(hourly), &|| true).unwrap(), 1);
+    assert_eq!(world.engine.roll_up_within(0, &|| hourly, &|| true).unwrap(), 1);
     assert_eq!(read(&world.shard, 0, days, Resolution::FiveMinutes), (expected(0, FIRST_DAY, Resolution::Hour), 0));
 }
 
@@ -181,7 +181,7 @@ fn a_day_dropped_without_aggregates_stays_away_though_its_files_were_left() {
     world.order_roll_up_from((FIRST_DAY + 4) * DAY_MS, None);
     // A query under way keeps the files.
     let reader = world.shard.reader();
-    assert_eq!(world.engine.roll_up_within(0, &|| Some(0), &|| true).unwrap(), 1);
+    assert_eq!(world.engine.roll_up_within(0, &|| 0, &|| true).unwrap(), 1);
     world.restart();
     drop(reader);
     assert_eq!(read(&world.shard, 0, FIRST_DAY..FIRST_DAY + 1, Resolution::FiveMinutes), (Vec::new(), 0));

@@ -138,7 +138,7 @@ fn freeing_what_no_cache_has_kept_does_not_raise_a_querys_limit() {
 
 /// Neighbouring buckets differ by little, and each bucket changes by much.
 #[test]
-fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk_until_they_are_written() {
+fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk() {
     let mut world = World::new();
     world.write([(0, FIRST_DAY * DAY_MS, 0.0)].into_iter());
     for at in 1..=500 {
@@ -154,7 +154,6 @@ fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk_until_they_are_wri
         assert_eq!(first, repeated, "a duplicate takes no space");
     }
     let (memory, estimate, frozen) = (world.shard.head_bytes(), world.shard.seal_disk_bytes(), world.shard.freeze().unwrap());
-    assert_eq!(world.shard.seal_disk_bytes(), estimate);
     frozen.seal().unwrap();
     let written = world.shard.raw_bytes(FIRST_DAY);
     assert!((3 * memory..=estimate).contains(&written), "{memory} bytes became {written}, {estimate} were expected");

@@ -295,7 +295,7 @@ impl SnapshotWriter {
 
     /// A snapshot is a second copy of its shard until it is installed.
     fn write_if_space<T>(&self, bytes: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.db.write_if_space(bytes as u64, self.db.options.free_bytes_min / 2, write)
+        self.db.space.write(bytes as u64, self.db.options.free_bytes_min / 2, write)
     }
 
     fn ingest(&mut self) -> Result<()> {
