@@ -63,6 +63,10 @@ impl<T> RwLock<T> {
         self.0.try_read_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.0.read()))
     }
 
+    pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
+        self.0.try_read()
+    }
+
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
         self.0.try_write_for(SHORT_WAIT).unwrap_or_else(|| block_in_place(|| self.0.write()))
     }

@@ -76,6 +76,11 @@ impl<T> Ranked<RwLock<T>> {
         Held { _turn: turn::take(self.rank), guard: self.lock.read() }
     }
 
+    /// Without waiting.
+    pub fn try_read(&self) -> Option<Held<RwLockReadGuard<'_, T>>> {
+        self.lock.try_read().map(|guard| Held { _turn: turn::take(self.rank), guard })
+    }
+
     pub fn write(&self) -> Held<RwLockWriteGuard<'_, T>> {
         Held { _turn: turn::take(self.rank), guard: self.lock.write() }
     }

@@ -280,8 +280,10 @@ impl Frozen {
             let index = state.series.index();
             canonical.clear();
             index.canonical(series, &mut canonical);
-            writer.put_definition(&key, series, index.metric(series), &canonical)?;
+            let metric = index.metric(series);
+            // RocksDB can stall a write for seconds.
             drop(index);
+            writer.put_definition(&key, series, metric, &canonical)?;
             if let bytes @ 1.. = writer.take_added_bytes() {
                 job.write(bytes, || Ok(()))?;
             }

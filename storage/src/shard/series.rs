@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
@@ -19,7 +20,13 @@ use crate::waiting::{Mutex, RwLock};
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;
 /// Labels that are added to the index at a time; queries and lookups wait meanwhile.
-const DEFINED_AT_ONCE_BYTES: usize = 256 << 10;
+const DEFINED_AT_ONCE_BYTES: usize = 64 << 10;
+/// While readers wait for new series, they get the index for the time that those took, divided by this. A query locks the index for each
+/// series, so without a pause it would read only a few series for each part.
+const READERS_SHARE: u32 = 3;
+/// A shorter pause is added to the next one, and a longer one is cut.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// The index is rebuilt when one in this many series, or the same share of their bytes, has been removed.
 const GONE_SHARE: usize = 8;
 
@@ -30,6 +37,10 @@ pub(super) struct ShardSeries {
     ids: Ranked<RwLock<SeriesMap>>,
     image: Ranked<Mutex<Arc<SeriesImage>>>,
     exports: Export,
+    /// Set by a reader that finds the index locked.
+    is_awaited: AtomicBool,
+    /// See [`READERS_SHARE`].
+    pause_owed: Mutex<Duration>,
     /// [`Index::series_bytes`], for writers that must not wait for the index.
     bytes: AtomicUsize,
     /// The size of the labels that were removed since the index was built.
@@ -71,11 +82,16 @@ impl ShardSeries {
             ids: Ranked::rw_lock(Rank::Ids, ids),
             image: Ranked::mutex(Rank::SeriesImage, Arc::new(image)),
             exports: Export::default(),
+            is_awaited: AtomicBool::new(false),
+            pause_owed: Mutex::default(),
         }
     }
 
     pub fn index(&self) -> Held<RwLockReadGuard<'_, Index>> {
-        self.index.read()
+        self.index.try_read().unwrap_or_else(|| {
+            self.is_awaited.store(true, Ordering::Relaxed);
+            self.index.read()
+        })
     }
 
     pub fn index_mut(&self) -> Held<RwLockWriteGuard<'_, Index>> {
@@ -138,7 +154,7 @@ impl ShardSeries {
     fn define_part(&self, definitions: &[&[u8]], key: &HashKey, numbers: &mut Vec<SeriesId>, reserve: impl Fn(u32)) -> u64 {
         let mut index = self.index.write();
         let mut ids = self.ids.write();
-        let before = index.len();
+        let (before, began) = (index.len(), Instant::now());
         let mut adder = index.adder();
         for canonical in definitions {
             let hash = labels::hash(key, canonical);
@@ -154,7 +170,20 @@ impl ShardSeries {
             reserve(index.len());
             self.bytes.store(index.series_bytes(), Ordering::Relaxed);
         }
-        u64::from(index.len() - before)
+        let added = index.len() - before;
+        drop((index, ids));
+        self.give_way_to_readers(began.elapsed());
+        u64::from(added)
+    }
+
+    fn give_way_to_readers(&self, held: Duration) {
+        if self.is_awaited.swap(false, Ordering::Relaxed) {
+            let mut owed = self.pause_owed.lock();
+            *owed += held / READERS_SHARE;
+            if *owed >= PAUSE_MIN {
+                std::thread::sleep(std::mem::take(&mut *owed).min(PAUSE_MAX));
+            }
+        }
     }
 
     /// See [`Index::optimize_activity`].
