@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
+use alerting::manager::labels::pairs_bytes;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use scraping::prometheus_config::alerting::AlertmanagerConfig;
@@ -27,8 +28,8 @@ use crate::web_client::read_http_config;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Rules resend a firing alert about every minute.
 const RESEND_WINDOW: Duration = Duration::from_secs(65);
-/// Alerts with more bytes of labels are relabelled outside the async worker, which other rule groups need.
-const RELABELLED_INLINE_BYTES_MAX: usize = 256 << 10;
+/// Alerts with more bytes are relabelled and encoded outside the async worker, which other rule groups need.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// Sends alerts to all sections; one per node.
 pub struct Notifier {
@@ -103,18 +104,28 @@ impl Notifier {
         let rules = config.alerting.as_ref().map_or(&[][..], |alerting| &alerting.alert_relabel_configs);
         match alerts.iter().map(|alert| alert.labels.bytes()).sum::<usize>() {
             _ if rules.is_empty() => alerts,
-            ..=RELABELLED_INLINE_BYTES_MAX => relabelled(alerts, rules),
+            ..=INLINE_BYTES_MAX => relabelled(alerts, rules),
             _ => tokio::task::block_in_place(|| relabelled(alerts, rules)),
         }
     }
 
     /// Queues alerts for all Alertmanagers.
     pub fn queue(&self, alerts: &[PostedAlert]) {
-        let mut recent = self.recent.lock();
-        let now = Instant::now();
-        recent.take_while(|(at, _)| now.duration_since(*at) >= RESEND_WINDOW);
-        recent.push(alerts.iter().map(|alert| Queued::new(alert, (now, alert.clone()))));
-        self.sections.load().iter().for_each(|section| section.queue(alerts));
+        let queue = || {
+            let now = Instant::now();
+            let mut added = Queue::default();
+            added.push(alerts.iter().map(|alert| Queued::new(alert, alert)));
+            let added = Vec::from_iter(added.iter().map(|queued| Queued::new(queued.alert, (now, queued.alert.clone()))));
+            let mut recent = self.recent.lock();
+            recent.take_while(|(at, _)| now.duration_since(*at) >= RESEND_WINDOW);
+            recent.push(added);
+            let sections = self.sections.load_full();
+            // Encoding can take a second, and all rule groups need the lock.
+            drop(recent);
+            sections.iter().for_each(|section| section.queue(alerts));
+        };
+        let bytes = alerts.iter().map(|alert| pairs_bytes(alert.labels.iter().chain(alert.annotations.iter()))).sum::<usize>();
+        if bytes <= INLINE_BYTES_MAX { queue() } else { tokio::task::block_in_place(queue) }
     }
 
     fn alertmanagers(&self) -> Vec<Arc<Alertmanager>> {
