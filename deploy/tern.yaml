@@ -8,6 +8,10 @@
 # Directory for this node's data: the Raft log, samples and the node's identity. Created if missing.
 data_dir: ./data
 
+# The memory that this node may take. 0: that of the machine or container; set it if other programs share them. The limits below add up to
+# more. So as the node nears four fifths of this, the clients, jobs, rule groups and queries that hold most are refused first.
+memory_limit: 0
+
 # Address for HTTP: ingest, queries, administration, /metrics.
 http: 127.0.0.1:9201
 
@@ -142,14 +146,15 @@ storage:
   # - '{env="dev"} 2d'
   retention_by_selector: ""
   # Memory for RocksDB's blocks and indexes (a quarter), the chunks and aggregates that queries have read (five eighths) and summaries of
-  # long windows (an eighth), shared by all shards.
-  block_cache: 256MiB
+  # long windows (an eighth), shared by all shards. 0: a sixteenth of memory_limit, from 32MiB to 256MiB.
+  block_cache: 0
   # Samples waiting in memory, one shard: from this size (with millions of series, up to four times as much), or this age, they are sealed to disk and
   # the log is purged. What a backfill has left in memory is sealed 15 seconds after its end. If seals fall behind, a node with
   # a replica limits the rate of each client from 1.5 times this size. Large writes wait from twice this size, and
   # all writes from three times. From four times a follower stops following until it has sealed.
   # From five times, or twice while it replays a long log, a node seals before it applies more.
-  head_bytes: 256MiB
+  # 0: 1/64 of memory_limit, from 16MiB to 256MiB.
+  head_bytes: 0
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
   log_bytes: 1GiB
@@ -193,7 +198,7 @@ ingest:
   # apply on a cluster's first day. 0: no limit.
   new_series_max: 0
   # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
-  # in the same way, until series expire or are deleted. 0: half of the memory of the machine or container. Scrape caches may take
+  # in the same way, until series expire or are deleted. 0: a third of memory_limit. Scrape caches may take
   # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more. A series that
   # has expired or was deleted still counts 20 bytes.
   series_bytes_max: 0
@@ -324,7 +329,7 @@ scraping:
   # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in at most 192 MiB. One namespace
   #   or other section gets half; beyond that the largest loses its largest groups.
   # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or namespace gets three quarters.
-  #   Further targets are counted in tern_scrape_skipped_targets.
+  #   All get at most a quarter of memory_limit. Further targets are counted in tern_scrape_skipped_targets.
   # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile
   #   (Docker Swarm: five times).
   discovery_bytes_max: 256MiB

@@ -47,6 +47,7 @@ use crate::self_metrics::SelfMetrics;
 use crate::short_retention;
 use crate::system::blocking::BlockingPool;
 use crate::system::disk_space;
+use crate::system::memory_limiter;
 use crate::system::open_files::OpenFiles;
 use crate::system::service_manager;
 use crate::system::supervision::supervised;
@@ -64,6 +65,7 @@ const REJOIN_ATTEMPTS: usize = 3;
 pub fn run(layers: Layers) -> anyhow::Result<()> {
     let mut settings = Settings::read(&layers)?;
     logging::start(&settings.log);
+    memory_limiter::start(settings.memory_limit).context("start the memory limiter")?;
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
     let http_pool = BlockingPool::new()?;
@@ -230,7 +232,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let (engine, log_db) = disk::open(&settings, files, trust.node.as_ref()).await?;
     let metrics = Arc::new(SelfMetrics::default());
     let series_limits = Arc::new(SeriesLimits::new(settings.ingest.series_limits.clone()));
-    let (series_bytes_max, for_writes) = (series_limits.bytes_max(), runtimes.raft.handle().clone());
+    let (series_bytes_max, for_writes) = (settings.ingest.series_limits.series_bytes_max, runtimes.raft.handle().clone());
     let dry_runs = DryRuns::new(for_writes.clone());
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), dry_runs.clone(), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;

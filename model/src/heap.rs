@@ -5,8 +5,13 @@
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// One holder may have this multiple of the process's free memory.
+pub const FREE_MULTIPLE: usize = 3;
 
 static READ: OnceLock<fn() -> isize> = OnceLock::new();
+static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 thread_local! {
     static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
@@ -15,6 +20,16 @@ thread_local! {
 /// `read` returns the bytes that the calling thread has allocated, less those that it has freed. Only the first call has an effect.
 pub fn measure_with(read: fn() -> isize) {
     let _ = READ.set(read);
+}
+
+/// Sets the limit of [`may_hold`]. The program lowers it as its memory runs out.
+pub fn set_holder_bytes_max(bytes: usize) {
+    HOLDER_BYTES_MAX.store(bytes, Ordering::Relaxed);
+}
+
+/// Whether the process has room for one client, job, rule group or query that has `held` bytes and is about to allocate `more`.
+pub fn may_hold(held: usize, more: usize) -> bool {
+    held.saturating_add(more.saturating_mul(FREE_MULTIPLE)) <= HOLDER_BYTES_MAX.load(Ordering::Relaxed)
 }
 
 /// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.

@@ -7,6 +7,7 @@ mod features;
 mod manual;
 mod layers;
 mod value;
+mod memory;
 mod by_selector;
 mod alertmanager;
 mod bulk_read;

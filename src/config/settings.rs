@@ -22,7 +22,7 @@ use super::rules::RuleSettings;
 use super::scraping::ScrapeSettings;
 use super::security::{AuthSettings, TlsSettings};
 use super::storage::StorageSettings;
-use super::{ConfigError, value};
+use super::{ConfigError, memory, value};
 
 /// gRPC listens this many ports above HTTP by default.
 pub const GRPC_PORT_OFFSET: u16 = 100;
@@ -108,7 +108,7 @@ pub struct SeriesLimitSettings {
     pub series_max: usize,
     /// Limit on series that are new today (UTC); 0: no limit.
     pub new_series_max: usize,
-    /// Limit on the memory of a node's series; 0: half of its memory.
+    /// Limit on the memory of a node's series.
     pub series_bytes_max: usize,
     pub by_selector: Vec<BySelector<usize>>,
 }
@@ -194,6 +194,8 @@ pub struct WebSettings {
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub data_dir: PathBuf,
+    /// In bytes.
+    pub memory_limit: usize,
     pub http: SocketAddr,
     pub grpc: SocketAddr,
     pub advertise_http: String,
@@ -234,6 +236,7 @@ impl Settings {
         };
         let settings = Settings {
             data_dir: layers.read("data_dir", parse_data_dir)?,
+            memory_limit: memory::limit(layers)?,
             http,
             grpc,
             advertise_http: advertise("advertise_http", http, this_peer.map(|this_peer| &this_peer.http))?,
@@ -349,7 +352,7 @@ fn read_ingest(layers: &Layers) -> Result<IngestSettings, ConfigError> {
         series_limits: SeriesLimitSettings {
             series_max: layers.read("ingest.series_max", value::count)?,
             new_series_max: layers.read("ingest.new_series_max", value::count)?,
-            series_bytes_max: layers.read("ingest.series_bytes_max", value::parse_size)?,
+            series_bytes_max: memory::size_or(layers, "ingest.series_bytes_max", |limit| limit / 3)?,
             by_selector: layers.read("ingest.series_max_by_selector", |text| by_selector(text, value::count_above_zero))?,
         },
         dedup: DedupSettings {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::by_selector::{BySelector, by_selector};
-use super::{ConfigError, Layers, value};
+use super::{ConfigError, Layers, memory, value};
 
 #[derive(Clone, Debug)]
 pub struct StorageSettings {
@@ -53,8 +53,8 @@ impl StorageSettings {
             retention_5m,
             retention_1h,
             retention_by_selector: layers.read("storage.retention_by_selector", |text| by_selector(text, shorter))?,
-            block_cache: layers.read("storage.block_cache", value::size_above_zero)?,
-            head_bytes: layers.read("storage.head_bytes", value::size_above_zero)?,
+            block_cache: memory::size_or(layers, "storage.block_cache", |limit| (limit / 16).clamp(32 << 20, 256 << 20))?,
+            head_bytes: memory::size_or(layers, "storage.head_bytes", |limit| (limit / 64).clamp(16 << 20, 256 << 20))?,
             head_age: layers.read("storage.head_age", value::duration_above_zero)?,
             log_bytes: layers.read("storage.log_bytes", value::size_above_zero)?,
             exemplars_max: layers.read("storage.exemplars_max", value::count)?,

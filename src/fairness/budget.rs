@@ -5,10 +5,20 @@
 //! - the last eighth is for senders that hold little.
 //!
 //! Senders can form a group ([`Share::member`]), which gets about five sixths of the budget, however many they are.
-//! A lighter group may use most of the last eighth.
+//! A lighter group may use most of the last eighth, and takes what the heaviest group only holds while it waits ([`Lease::while_idle`]).
+//!
+//! Near `memory_limit`, heavy senders and groups are refused earlier.
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::FutureExt;
+use model::heap;
+use tokio::sync::oneshot;
+
+use crate::system::memory_limiter;
+use crate::system::mutex::Mutex;
 
 /// A lease up to this size only has to fit into the budget, so that a sender over its share can still report that.
 const REPORT_BYTES: usize = 4 << 10;
@@ -21,12 +31,36 @@ const GROUP_MULTIPLE_FOR_SMALL: usize = 5;
 const GROUP_MULTIPLE_FOR_REPORTS: usize = 6;
 
 /// One for each kind of sender on a node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FairBudget {
     bytes_max: usize,
     /// The name of the setting, for errors.
     setting: &'static str,
     used: AtomicUsize,
+    /// See [`Self::lasting`].
+    is_lasting: bool,
+    /// By the address of their group.
+    idle: Mutex<HashMap<usize, IdleLeases>>,
+}
+
+/// Leases that may be taken away, by size and by the address of their owner. Dropping the sender tells the owner.
+type IdleLeases = BTreeMap<(usize, usize), (Lease, oneshot::Sender<()>)>;
+
+/// Gives an idle lease back to its owner when it is dropped, unless it was taken away.
+struct Idle<'a> {
+    owner: &'a mut Lease,
+    key: (usize, usize),
+}
+
+impl Drop for Idle<'_> {
+    fn drop(&mut self) {
+        let (mut idle, group) = (self.owner.share.budget.idle.lock(), self.owner.share.group_id());
+        let Some(leases) = idle.get_mut(&group) else { return };
+        self.owner.bytes = leases.remove(&self.key).map_or(0, |(mut lease, _)| std::mem::take(&mut lease.bytes));
+        if leases.is_empty() {
+            idle.remove(&group);
+        }
+    }
 }
 
 /// What one sender holds of a budget.
@@ -52,18 +86,33 @@ pub struct BudgetExceeded {
     wanted: usize,
     bytes_max: usize,
     setting: &'static str,
+    is_large: bool,
 }
 
 impl BudgetExceeded {
-    /// Whether the sender asked for much. Otherwise others have filled the budget.
+    /// Whether the sender asked for much. Otherwise other senders, or other groups, have filled the budget.
     pub fn is_large(&self) -> bool {
-        self.wanted > self.bytes_max / 256
+        self.is_large
     }
 }
 
 impl FairBudget {
     pub fn new(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
-        Arc::new(FairBudget { bytes_max, setting, used: AtomicUsize::new(0) })
+        Arc::new(FairBudget { bytes_max, setting, ..FairBudget::default() })
+    }
+
+    /// For what is not asked for again soon after a refusal. It ignores how much memory is free, and has at most a quarter of
+    /// `memory_limit` instead.
+    pub fn lasting(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
+        Arc::new(FairBudget { bytes_max: bytes_max.min(memory_limiter::limit() / 4), setting, is_lasting: true, ..FairBudget::default() })
+    }
+
+    /// Releases the largest idle lease of the heaviest group that holds more than `bytes`. False if there is none.
+    fn take_idle(&self, bytes: usize) -> bool {
+        let mut idle = self.idle.lock();
+        let group_bytes = |leases: &IdleLeases| leases.values().next().map_or(0, |(lease, _)| lease.share.group_bytes());
+        let heaviest = idle.values_mut().max_by_key(|leases| group_bytes(leases));
+        heaviest.filter(|leases| group_bytes(leases) > bytes).and_then(BTreeMap::pop_last).is_some()
     }
 
     /// Creates the share of one more sender.
@@ -87,6 +136,15 @@ impl Share {
         std::iter::once(&self.used).chain(self.group.as_ref().map(|group| &group.used))
     }
 
+    /// A sender without a group is its own.
+    fn group_id(&self) -> usize {
+        std::ptr::from_ref(self.group.as_deref().unwrap_or(self)).addr()
+    }
+
+    fn group_bytes(&self) -> usize {
+        self.group.as_deref().unwrap_or(self).used.load(Ordering::Relaxed)
+    }
+
     /// An empty lease.
     pub fn lease(self: &Arc<Self>) -> Lease {
         Lease { share: Arc::clone(self), bytes: 0 }
@@ -96,15 +154,53 @@ impl Share {
 impl Lease {
     /// Holds `bytes` more. After an error it holds what it held before.
     pub fn grow(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
-        let FairBudget { bytes_max, setting, ref used } = *self.share.budget;
-        let refusal = BudgetExceeded { wanted: self.share.used.load(Ordering::Relaxed).saturating_add(bytes), bytes_max, setting };
+        loop {
+            let grown = self.grow_if_free(bytes);
+            if grown.is_ok() || !self.share.budget.take_idle(self.share.group_bytes().saturating_add(bytes)) {
+                return grown;
+            }
+        }
+    }
+
+    /// Waits for something that the sender's peer can delay. Meanwhile a lighter group that lacks memory may take the lease's bytes; then
+    /// this fails, and the caller must free them.
+    pub async fn while_idle<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T, BudgetExceeded> {
+        let mut waiting = std::pin::pin!(waiting);
+        if self.bytes == 0 {
+            return Ok(waiting.await);
+        }
+        if let Some(ready) = waiting.as_mut().now_or_never() {
+            return Ok(ready);
+        }
+        let FairBudget { bytes_max, setting, .. } = *self.share.budget;
+        let refusal = BudgetExceeded { wanted: self.bytes, bytes_max, setting, is_large: false };
+        let (key, (sender, taken)) = ((self.bytes, std::ptr::from_ref(self).addr()), oneshot::channel());
+        let lease = std::mem::replace(self, self.share.lease());
+        self.share.budget.idle.lock().entry(self.share.group_id()).or_default().insert(key, (lease, sender));
+        let idle = Idle { owner: self, key };
+        let ready = tokio::select! {
+            ready = waiting => Some(ready),
+            _ = taken => None,
+        };
+        drop(idle);
+        ready.filter(|_| self.bytes > 0).ok_or(refusal)
+    }
+
+    fn grow_if_free(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
+        let FairBudget { bytes_max, setting, ref used, is_lasting, .. } = *self.share.budget;
+        let wanted = self.sender_bytes().saturating_add(bytes);
+        let (is_report, is_large) = (self.bytes.saturating_add(bytes) <= REPORT_BYTES, wanted > bytes_max / 256);
+        if !is_lasting && !is_report && !heap::may_hold(self.share.group_bytes(), bytes) {
+            return Err(BudgetExceeded { wanted, bytes_max: memory_limiter::limit(), setting: "memory_limit", is_large: false });
+        }
         let of_group = self.share.group.as_ref().map_or(0, |group| group.used.load(Ordering::Relaxed).saturating_add(bytes));
         // Another group may hold nearly all but the last eighth.
         let is_lighter_group = self.share.group.is_some() && of_group < used.load(Ordering::Relaxed) / 2;
         let reserve = bytes_max / if is_lighter_group { 32 } else { 8 };
-        let left_free = match self.bytes.saturating_add(bytes) <= REPORT_BYTES {
+        let refusal = BudgetExceeded { wanted, bytes_max, setting, is_large: is_large && !is_lighter_group };
+        let left_free = match is_report {
             true => of_group / GROUP_MULTIPLE_FOR_REPORTS,
-            false => (refusal.wanted / MULTIPLE).max(match refusal.is_large() {
+            false => (wanted / MULTIPLE).max(match is_large {
                 true => (of_group / GROUP_MULTIPLE_FOR_LARGE).max(reserve),
                 false => of_group / GROUP_MULTIPLE_FOR_SMALL,
             }),
@@ -199,5 +295,23 @@ mod tests {
         }
         held.clear();
         assert!(group.member().lease().grow(192 * MIB).is_ok());
+    }
+
+    #[tokio::test]
+    async fn only_a_lighter_group_takes_an_idle_lease() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let (heavy, light) = (budget.share(), budget.share());
+        let mut stalled = filled(&heavy.member());
+        assert!(stalled.while_idle(std::future::pending::<()>()).now_or_never().is_none());
+        assert_eq!((stalled.bytes(), budget.used()), (192 * MIB, 192 * MIB), "a wait that is cancelled changes nothing");
+        assert!(light.member().lease().grow(80 * MIB).is_err_and(|refusal| !refusal.is_large()));
+
+        let mut waiting = Box::pin(stalled.while_idle(std::future::pending::<()>()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(heavy.member().lease().grow(80 * MIB).is_err() && light.member().lease().grow(200 * MIB).is_err());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(light.member().lease().grow(80 * MIB).is_ok());
+        assert!(waiting.await.is_err());
+        assert_eq!((stalled.bytes(), budget.used(), budget.idle.lock().len()), (0, 0, 0));
     }
 }

@@ -10,12 +10,18 @@ use std::sync::Arc;
 pub enum Client {
     /// The node's own work: scrapes and rules.
     Node,
+    /// The scrapes of one job or Kubernetes namespace, while it has much to write. The number is random.
+    Job(u64),
     /// A sender of HTTP requests. `address` comes from a trusted proxy's `X-Forwarded-For`, else from the connection. `account` is `user
     /// NAME` or `token NAME`, and `None` without `auth.file`.
     Remote { address: IpAddr, account: Option<Arc<str>> },
 }
 
 impl Client {
+    pub fn is_remote(&self) -> bool {
+        matches!(self, Client::Remote { .. })
+    }
+
     /// Equal on every node, so that another node can queue work by client too.
     pub fn id(&self) -> u64 {
         BuildHasherDefault::<DefaultHasher>::new().hash_one(self)
@@ -25,7 +31,7 @@ impl Client {
 impl fmt::Display for Client {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Client::Node => out.write_str("this node"),
+            Client::Node | Client::Job(_) => out.write_str("this node"),
             Client::Remote { address, account: None } => write!(out, "{address}"),
             Client::Remote { address, account: Some(account) } => write!(out, "{account} at {address}"),
         }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use formats::columns::MemoryBudget;
+use model::heap;
 
 use crate::fairness::{Client, Shares};
 use crate::system::mutex::Mutex;
@@ -17,8 +18,12 @@ pub struct ByteBudget {
 
 /// Too many bytes are in flight; retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
-pub struct OverBudget(usize);
+pub enum OverBudget {
+    #[error("writes under way exceed this client's share of {0} bytes (ingest.bytes_in_flight_max); try again")]
+    Share(usize),
+    #[error("this node is near its memory_limit; try again, or send less at once")]
+    MemoryLimit,
+}
 
 /// Reserved bytes. They may exceed the client's share of the budget only if no other reservation holds bytes.
 #[derive(Debug)]
@@ -48,7 +53,12 @@ impl Reservation {
         let mut shares = self.budget.shares.lock();
         let is_alone = shares.used() == self.bytes;
         if !is_alone && !shares.fits(&self.client, self.bytes, bytes) {
-            return Err(OverBudget(shares.capacity()));
+            return Err(OverBudget::Share(shares.capacity()));
+        }
+        // One write of the node's own always goes on, because it frees the samples that wait for it.
+        let held = shares.of(&self.client);
+        if !heap::may_hold(held, bytes) && (self.client.is_remote() || held > self.bytes) {
+            return Err(OverBudget::MemoryLimit);
         }
         shares.add(&self.client, bytes);
         self.bytes += bytes;
@@ -140,7 +150,7 @@ mod tests {
         let mut other = budget.reservation(Client::Node);
         one.grow(60).unwrap();
         other.grow(40).unwrap();
-        assert_eq!(other.grow(1), Err(OverBudget(100)));
+        assert_eq!(other.grow(1), Err(OverBudget::Share(100)));
         assert_eq!(budget.used(), 100);
         drop(one);
         other.grow(60).unwrap();
@@ -160,7 +170,7 @@ mod tests {
         memory.resize(5).unwrap();
         assert_eq!(budget.used(), 30);
         assert!(!memory.allows(71));
-        assert_eq!(memory.resize(5), Err(OverBudget(100)));
+        assert_eq!(memory.resize(5), Err(OverBudget::Share(100)));
         drop(memory);
         assert_eq!(budget.used(), 10);
     }

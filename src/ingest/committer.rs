@@ -152,7 +152,7 @@ impl Committer {
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        // Rules and all targets are one client, so their small writes are exempt.
+        // Rules and all light jobs are one client, so their small writes are exempt.
         let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
         let factor = if is_limited { self.head_growth_factor(shard, &payload).await } else { 1 };
         let delay = |of_leader: Option<u64>| {
@@ -171,7 +171,7 @@ impl Committer {
             };
             if is_too_slow && commit.has_one_sender {
                 // A sender would drop the whole request after a 400. A scrape is not retried, and is recorded as lost.
-                let failure = if *commit.client == Client::Node { WriteFailure::Internal } else { WriteFailure::Unavailable };
+                let failure = if commit.client.is_remote() { WriteFailure::Unavailable } else { WriteFailure::Internal };
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }
             let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;

@@ -90,9 +90,16 @@ pub struct Origins {
     origins: Vec<Arc<Origin>>,
     /// The index of the first series of each origin after the first.
     starts: Vec<usize>,
+    /// If it is not that of the first origin.
+    client: Option<Client>,
 }
 
 impl Origins {
+    /// For a write that uses this client's share, whatever origins are added.
+    pub fn of(client: Client) -> Origins {
+        Origins { client: Some(client), ..Origins::default() }
+    }
+
     /// Assigns the series from `first_series` on to `origin`. Decoder rejections and conflicts are attributed to the first origin.
     pub fn push(&mut self, origin: &Arc<Origin>, first_series: usize) {
         if self.origins.last().is_some_and(|last| Arc::ptr_eq(last, origin)) {
@@ -114,12 +121,12 @@ impl Origins {
 
     /// The client whose share of the node's resources the write uses.
     pub fn client(&self) -> &Client {
-        self.origins.first().map_or(&Client::Node, |origin| &origin.client)
+        self.client.as_ref().or(self.origins.first().map(|origin| &origin.client)).unwrap_or(&Client::Node)
     }
 }
 
 impl From<&Arc<Origin>> for Origins {
     fn from(origin: &Arc<Origin>) -> Origins {
-        Origins { origins: vec![Arc::clone(origin)], starts: Vec::new() }
+        Origins { origins: vec![Arc::clone(origin)], ..Origins::default() }
     }
 }

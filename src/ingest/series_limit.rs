@@ -13,7 +13,6 @@ use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
 use crate::system::cpu_time::CpuTimer;
 use crate::system::mutex::Mutex;
-use crate::system::process_stats::memory_limit_bytes;
 
 /// The id that marks a new series beyond the limits. No shard has this many series.
 pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
@@ -60,10 +59,7 @@ pub struct SeriesLimits {
 }
 
 impl SeriesLimits {
-    pub fn new(mut settings: SeriesLimitSettings) -> SeriesLimits {
-        if settings.series_bytes_max == 0 {
-            settings.series_bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 2);
-        }
+    pub fn new(settings: SeriesLimitSettings) -> SeriesLimits {
         SeriesLimits { slow_counts: SlowCounts::default(), settings }
     }
 
@@ -98,11 +94,6 @@ impl SeriesLimits {
                 *id = OVER_LIMIT;
             }
         }
-    }
-
-    /// `ingest.series_bytes_max`, with its default resolved.
-    pub fn bytes_max(&self) -> usize {
-        self.settings.series_bytes_max
     }
 
     /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it.

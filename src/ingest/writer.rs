@@ -263,7 +263,7 @@ impl Writer {
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         // Only a lookup refuses new series, and other nodes are about as full as this one.
-        if !self.router.look_up_elsewhere(&mut routed).await && !had_series_memory && *client != Client::Node {
+        if !self.router.look_up_elsewhere(&mut routed).await && !had_series_memory && client.is_remote() {
             let problem = "ingest.series_bytes_max is reached, and no replica has told in time which series are new; try again";
             return Err(WriteFailure::Unavailable(problem.to_owned()));
         }
@@ -282,7 +282,7 @@ impl Writer {
                 conflicts,
                 reports_conflicts: rules.reports_conflicts,
                 had_series_memory,
-                has_one_sender: *origins.client() != Client::Node || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
+                has_one_sender: origins.client().is_remote() || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
             };
             let report = writer.committer.commit(&mut routed, batches, &commit).await;
             writer.keep(routed.into_columns());

@@ -84,7 +84,7 @@ impl Scraper {
         let caches = FairBudget::new((series_bytes_max / 2).max(settings.bytes_in_flight_max), "half of ingest.series_bytes_max");
         let context =
             Arc::new(LoopContext { outbox, reachability, contact: Contact::default(), metrics, inline_pause: InlinePause::default() });
-        let targets = FairBudget::new(settings.discovery_bytes_max.saturating_mul(TARGETS_FACTOR), "the memory for targets");
+        let targets = FairBudget::lasting(settings.discovery_bytes_max.saturating_mul(TARGETS_FACTOR), "the memory for targets");
         let overhead = FairBudget::new(settings.bytes_in_flight_max.saturating_mul(4), "four times scraping.bytes_in_flight_max");
         let quotas = Arc::new(Quotas::new(budget, overhead, caches, targets));
         Arc::new(Scraper {

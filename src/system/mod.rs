@@ -1,6 +1,7 @@
 //! Resources of the operating system: open files, disk space, memory and threads; and the service manager.
 
 pub mod process_stats;
+pub mod memory_limiter;
 pub mod open_files;
 pub mod service_manager;
 pub mod priority;

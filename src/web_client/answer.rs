@@ -110,7 +110,7 @@ pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut L
     drop(std::mem::take(response.headers_mut()));
     let mut first = None;
     let mut body = BytesMut::new();
-    while let Some(piece) = next_piece(&mut response).await.map_err(ReadFailure::Broken)? {
+    while let Some(piece) = held.while_idle(next_piece(&mut response)).await?.map_err(ReadFailure::Broken)? {
         held.grow(piece.len())?;
         if first.as_ref().map_or(0, Bytes::len) + body.len() + piece.len() > bytes_max {
             return Err(ReadFailure::TooLarge(bytes_max));

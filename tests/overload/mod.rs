@@ -7,6 +7,7 @@ mod blocked_files;
 mod federation;
 mod reads;
 mod neighbours;
+mod memory_limit;
 mod rule_memory;
 mod unread_answers;
 mod writes;

@@ -72,15 +72,23 @@ async fn targets_that_are_down_share_their_writes() -> TestResult {
     cluster.finish()
 }
 
-fn job(name: &str, interval: &str, address: &str, count: usize) -> serde_json::Value {
+pub fn job(name: &str, interval: &str, address: &str, count: usize) -> serde_json::Value {
     let targets = Vec::from_iter((0..count).map(|number| json!({"targets": [address], "labels": {"n": number.to_string()}})));
     json!({"job_name": name, "scrape_interval": interval, "static_configs": targets})
 }
 
 #[tokio::test]
 async fn targets_that_stall_in_their_pages_leave_memory_to_another_job() -> TestResult {
+    scrape_beside_stalled_pages(Target::start(|_, _| scraping::text(&series("m", 50, 1000))).await?).await
+}
+
+#[tokio::test]
+async fn a_large_page_takes_the_memory_of_stalled_ones() -> TestResult {
+    scrape_beside_stalled_pages(Target::start(|_, _| scraping::text(&(format!("# {:999}\n", "").repeat(4000) + "m 1\n"))).await?).await
+}
+
+async fn scrape_beside_stalled_pages(healthy: Target) -> TestResult {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let healthy = Target::start(|_, _| scraping::text(&series("m", 50, 1000))).await?;
     let jobs = [job("stalling", "5s", &listener.local_addr()?.to_string(), 600), job("healthy", "1s", &healthy.address, 1)];
     let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
     let path = configuration.path().display().to_string();
@@ -117,11 +125,11 @@ async fn requests_to_silent_targets_are_limited_and_leave_room_for_another_job()
 }
 
 #[tokio::test]
-async fn a_target_that_drops_some_connections_moves_no_targets() -> TestResult {
+async fn a_job_that_drops_some_connections_moves_no_targets() -> TestResult {
     static IS_FLAKY: AtomicBool = AtomicBool::new(false);
     let drops = |_, _: &str| if IS_FLAKY.load(Ordering::Relaxed) && rand::random() { Some(String::new()) } else { scraping::text("") };
     let (flaky, healthy) = (Target::start(drops).await?, Target::start(scraping::good).await?);
-    let jobs = [job("flaky", "500ms", &flaky.address, 2), job("healthy", "2s", &healthy.address, 90)];
+    let jobs = [job("flaky", "500ms", &flaky.address, 90), job("healthy", "2s", &healthy.address, 90)];
     let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
     let cluster = scraping::cluster(3, &configuration.path()).await?;
     let owners = scraping::wait_three_scrapers(&cluster).await?;

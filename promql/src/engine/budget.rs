@@ -16,6 +16,9 @@ use model::histogram::{BUCKETS_MAX, FloatHistogram};
 use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
 use super::options::{EngineOptions, QueryOptions};
+use crate::source::SourceError;
+
+const LOW_MEMORY: &str = "this node is near its memory_limit; try again, or select less";
 
 /// In which part of the engine a limit is hit.
 const EVALUATION: &str = QueryError::EVALUATION;
@@ -162,6 +165,7 @@ impl Budget {
         let allocated_max = self.bytes_max.saturating_mul(ALLOCATED_FACTOR).saturating_add(ALLOCATED_EXTRA_BYTES);
         match usize::try_from(self.report_allocated(REPORT_BYTES_MIN)) {
             Ok(allocated) if allocated > allocated_max => Err(QueryError::TooMuchMemory(EXECUTION)),
+            Ok(allocated) if !heap::may_hold(allocated, 0) => Err(SourceError::Unavailable(LOW_MEMORY.to_owned()).into()),
             _ => Ok(()),
         }
     }

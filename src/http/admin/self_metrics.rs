@@ -152,6 +152,7 @@ fn write_process(page: &mut Page, app: &App) {
     let stats = ProcessStats::read();
     page.family("process_cpu_seconds_total", "counter", "User and system time of the process.", [("", stats.cpu_seconds)]);
     page.gauge("process_resident_memory_bytes", "Memory of the process.", stats.resident_bytes as f64);
+    page.gauge("tern_memory_limit_bytes", "The setting memory_limit, with its default resolved.", app.settings.memory_limit as f64);
     page.gauge("process_virtual_memory_bytes", "Address space of the process.", stats.virtual_bytes as f64);
     page.gauge("process_open_fds", "Open files.", stats.open_files as f64);
     page.gauge("process_max_fds", "Files the process may open.", stats.open_files_max as f64);

@@ -5,12 +5,12 @@ use std::sync::{Arc, LazyLock};
 use promql::source::SourceError;
 
 use crate::fairness::{FairBudget, Lease};
-use crate::system::process_stats::memory_limit_bytes;
+use crate::system::memory_limiter;
 
 /// One budget for lists of series, labels, exemplars and metadata, and for the reads of whole series by clients, other nodes and remote
 /// write. Like the series limit it scales with the machine, because a backup selects all series.
 pub static LABEL_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| {
-    let bytes_max = memory_limit_bytes().map_or(usize::MAX, |bytes| bytes as usize / 4);
+    let bytes_max = memory_limiter::limit() / 4;
     FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use for labels")
 });
 

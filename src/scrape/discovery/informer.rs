@@ -53,7 +53,7 @@ pub struct Informers {
 impl Informers {
     /// All objects may take `bytes_max`. `budget` limits the parsing of one.
     pub fn new(bytes_max: usize, budget: DiscoveryBudget, metrics: Arc<ScrapeMetrics>) -> Arc<Informers> {
-        let memory = FairBudget::new(bytes_max, "the memory for Kubernetes objects");
+        let memory = FairBudget::lasting(bytes_max, "the memory for Kubernetes objects");
         Arc::new(Informers {
             memory,
             namespace_bytes_max: bytes_max / NAMESPACE_SHARE,

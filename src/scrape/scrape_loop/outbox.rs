@@ -2,8 +2,9 @@
 //!
 //! Scrapes that finish at about the same time share one write, because a write costs a log entry on every replica of every shard. Targets
 //! still fail independently: a large scrape is written alone, each target has its own share of the memory, and a rejected batch is retried
-//! scrape by scrape.
+//! scrape by scrape. A job that has much to write does so as a client of its own, so that other jobs and rules overtake it.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use super::quota::{Quota, TIMESTAMPED_WRITES_MAX};
+use super::quota::{Quota, TIMESTAMPED_WRITES_MAX, Unwritten};
 use super::staging::{Staged, WRITE_WEIGHT, weight};
 use crate::clock::Unconfirmed;
 use crate::fairness::{Client, FairBudget, FairSemaphore, Lease};
@@ -34,8 +35,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(400);
 const FAILURE_WINDOW: Duration = Duration::from_millis(10);
 /// The memory of a task that holds one scrape while it waits.
 const TASK_BYTES: usize = 6 << 10;
-/// The key of all stale markers in [`Outbox::slow_writes`].
-const MARKERS: usize = 0;
+/// A write of this weight is large, and a job with this backlog shares no writes with other jobs.
+const LARGE_WEIGHT: usize = WRITE_WEIGHT / 16;
 /// The initial and the maximum backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -47,20 +48,20 @@ const CONFLICT_GAP_MAX: Duration = Duration::from_secs(330);
 
 /// What a write holds.
 #[derive(Clone, Copy)]
-enum Kind<'q> {
+enum Kind {
     /// The first value at a timestamp wins. A different one is no loss if it comes from the target's previous owner; see
     /// [`Outbox::record_conflicts`].
     Samples,
     /// If the target sets timestamps, a conflict is its own fault and is reported.
-    Timestamped(&'q Quota),
+    Timestamped,
     /// A stale marker is never written before a newer sample.
     Markers,
 }
 
-impl Kind<'_> {
+impl Kind {
     fn rules(self) -> WriteRules {
         let conflicts = if matches!(self, Kind::Markers) { ConflictPolicy::OnlyNewest } else { ConflictPolicy::Reject };
-        WriteRules { conflicts, reports_conflicts: matches!(self, Kind::Timestamped(_)), may_be_ha_pair: false, has_linear_cost: false }
+        WriteRules { conflicts, reports_conflicts: matches!(self, Kind::Timestamped), may_be_ha_pair: false, has_linear_cost: false }
     }
 }
 
@@ -74,8 +75,8 @@ pub struct Outbox {
     budget: Arc<FairBudget>,
     metrics: Arc<ScrapeMetrics>,
     batch: Mutex<Batch>,
-    /// Writes that are compared with stored samples. Shared fairly among quotas and [`MARKERS`].
-    slow_writes: Arc<FairSemaphore<usize>>,
+    /// Writes that are compared with stored samples. Shared fairly among clients, whose stale markers (`true`) wait separately.
+    slow_writes: Arc<FairSemaphore<(Client, bool)>>,
     /// The number of writes that wait for a shard.
     retrying: AtomicUsize,
     /// The first and the last of the recent conflicts.
@@ -89,8 +90,9 @@ pub struct Outbox {
 /// The samples of one scrape.
 pub struct PendingScrape {
     pub origin: Arc<Origin>,
-    /// The target's quota, if it sets timestamps; see `OwnTimes`. Such a scrape is written alone, so that conflicts can be attributed to it.
-    pub timestamped: Option<Arc<Quota>>,
+    pub quota: Arc<Quota>,
+    /// Whether the target sets timestamps; see `OwnTimes`. Such a scrape is written alone, so that conflicts can be attributed to it.
+    pub is_timestamped: bool,
     pub staged: Staged,
     /// Part of the target's share of the memory.
     pub held: Lease,
@@ -99,12 +101,14 @@ pub struct PendingScrape {
 }
 
 /// What a scrape holds until it is written.
-type Kept = (Lease, Vec<Arc<Lease>>, Option<oneshot::Sender<()>>);
+type Kept = (Lease, Vec<Arc<Lease>>, Option<oneshot::Sender<()>>, Unwritten);
+
+type Queued = (PendingScrape, Unwritten);
 
 /// The batch that is being collected.
 #[derive(Default)]
 struct Batch {
-    scrapes: Vec<PendingScrape>,
+    scrapes: Vec<Queued>,
     weight: usize,
     /// The duration of its timer, and a guard that cancels it when the batch is taken. Otherwise it would flush the next batch early.
     timer: Option<(Duration, DropGuard)>,
@@ -123,7 +127,7 @@ impl PendingScrape {
         let before = count(&self.staged.samples);
         self.staged.samples.truncate(1);
         self.staged.markers.clear();
-        self.timestamped = None;
+        self.is_timestamped = false;
         if self.held.resize(self.columns().map(SampleColumns::bytes).sum()).is_err() {
             self.staged.samples.clear();
         }
@@ -193,28 +197,29 @@ impl Outbox {
     }
 
     fn enqueue(self: &Arc<Self>, mut pending: PendingScrape, pause: Duration) {
-        let more = pending.timestamped.as_ref().map_or(0, |_| TASK_BYTES);
+        let more = if pending.is_timestamped { TASK_BYTES } else { 0 };
         self.hold(&mut pending, more);
         if pending.columns().next().is_none() {
             return;
         }
         let (outbox, own_weight) = (Arc::clone(self), pending.columns().map(weight).sum::<usize>());
-        if own_weight >= WRITE_WEIGHT || pending.timestamped.is_some() {
-            self.tasks.spawn(async move { outbox.deliver_alone(pending).await });
+        let unwritten = pending.quota.add_to_backlog(own_weight);
+        if own_weight >= WRITE_WEIGHT || pending.is_timestamped {
+            self.tasks.spawn(async move { outbox.deliver_alone((pending, unwritten)).await });
             return;
         }
         let mut batch = self.batch.lock();
         batch.weight += own_weight;
-        batch.scrapes.push(pending);
+        batch.scrapes.push((pending, unwritten));
         if batch.weight >= WRITE_WEIGHT {
-            let scrapes = std::mem::take(&mut *batch).scrapes;
-            self.tasks.spawn(async move { outbox.deliver_together(scrapes).await });
+            drop(batch);
+            self.flush();
         } else if batch.timer.as_ref().is_none_or(|(running, _)| pause < *running) {
             let taken = CancellationToken::new();
             batch.timer = Some((pause, taken.clone().drop_guard()));
             self.tasks.spawn(async move {
                 if tokio::time::timeout(pause, taken.cancelled()).await.is_err() {
-                    outbox.flush().await;
+                    outbox.flush();
                 }
             });
         }
@@ -222,29 +227,37 @@ impl Outbox {
 
     /// Writes all scrapes that wait. Those that are not written within `limit` are recorded as lost.
     pub async fn close(self: &Arc<Self>, limit: Duration) {
-        let outbox = Arc::clone(self);
-        self.tasks.spawn(async move { outbox.flush().await });
+        self.flush();
         self.tasks.close();
         let _ = tokio::time::timeout(limit, self.tasks.wait()).await;
         self.stopped.cancel();
         self.tasks.wait().await;
     }
 
-    /// Writes the current batch.
-    async fn flush(&self) {
+    /// Starts to write the current batch.
+    fn flush(self: &Arc<Self>) {
         let scrapes = std::mem::take(&mut *self.batch.lock()).scrapes;
-        self.deliver_together(scrapes).await;
+        let mut by_job: HashMap<Option<u64>, Vec<Queued>> = HashMap::new();
+        for scrape in scrapes {
+            let quota = &scrape.0.quota;
+            by_job.entry((quota.backlog() >= LARGE_WEIGHT).then_some(quota.id)).or_default().push(scrape);
+        }
+        for (id, scrapes) in by_job {
+            let (outbox, job) = (Arc::clone(self), id.map(|_| Arc::clone(&scrapes[0].0.quota)));
+            self.tasks.spawn(async move { outbox.deliver_together(scrapes, job.as_deref()).await });
+        }
     }
 
-    async fn deliver_together(&self, scrapes: Vec<PendingScrape>) {
+    /// Here and below, `job` is `None` for a write that light jobs share.
+    async fn deliver_together(&self, scrapes: Vec<Queued>, job: Option<&Quota>) {
         let (samples, markers, _held) = Self::open(scrapes);
         // Writing samples again is harmless.
-        let reports = match self.write(&samples, Kind::Samples).await {
+        let reports = match self.write(&samples, Kind::Samples, job).await {
             Ok(report) => vec![report],
-            Err(_) => self.write_each(&samples, Kind::Samples).await,
+            Err(_) => self.write_each(&samples, Kind::Samples, job).await,
         };
-        if self.write(&markers, Kind::Markers).await.is_err() {
-            self.write_each(&markers, Kind::Markers).await;
+        if self.write(&markers, Kind::Markers, job).await.is_err() {
+            self.write_each(&markers, Kind::Markers, job).await;
         }
         self.record_conflicts(&samples, &reports).await;
     }
@@ -255,7 +268,9 @@ impl Outbox {
         let Some(first) = reports.iter().find(|report| report.unreported_conflicts > 0) else { return };
         let generated = samples.iter().filter(|(columns, _)| columns.is_exempt_from_limits(0));
         let generated: Vec<Part> = generated.map(|(columns, _)| (Arc::clone(columns), None)).collect();
-        if self.try_write(&generated, Kind::Samples).await.is_ok_and(|again| again.unreported_conflicts == 0) && self.conflicts_persist() {
+        if self.try_write(&generated, Kind::Samples, None).await.is_ok_and(|again| again.unreported_conflicts == 0)
+            && self.conflicts_persist()
+        {
             let origin = Origin::new(Protocol::Scrape, Client::Node, "targets that share a series".to_owned());
             let conflicts = reports.iter().map(|report| report.unreported_conflicts).sum();
             self.refusals().record_samples(
@@ -275,33 +290,33 @@ impl Outbox {
         now - first > BACKOFF_MAX
     }
 
-    async fn deliver_alone(&self, pending: PendingScrape) {
-        let quota = pending.timestamped.clone();
-        let kind = quota.as_deref().map_or(Kind::Samples, Kind::Timestamped);
-        let (samples, markers, _held) = Self::open(vec![pending]);
+    async fn deliver_alone(&self, scrape: Queued) {
+        let quota = Arc::clone(&scrape.0.quota);
+        let (kind, job) = (if scrape.0.is_timestamped { Kind::Timestamped } else { Kind::Samples }, Some(&*quota));
+        let (samples, markers, _held) = Self::open(vec![scrape]);
         let (generated, exposed) = samples.split_at(samples.len().min(1));
-        self.write_each(generated, Kind::Samples).await;
-        let reports = self.write_each(exposed, kind).await;
-        self.write_each(&markers, Kind::Markers).await;
+        self.write_each(generated, Kind::Samples, None).await;
+        let reports = self.write_each(exposed, kind, job).await;
+        self.write_each(&markers, Kind::Markers, job).await;
         self.record_conflicts(generated, &reports).await;
     }
 
     /// Splits scrapes into samples, stale markers and leases.
-    fn open(scrapes: Vec<PendingScrape>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
+    fn open(scrapes: Vec<Queued>) -> (Vec<Part>, Vec<Part>, Vec<Kept>) {
         let (mut samples, mut markers, mut held) = (Vec::new(), Vec::new(), Vec::new());
-        for pending in scrapes {
+        for (pending, unwritten) in scrapes {
             samples.extend(pending.staged.samples.into_iter().map(|columns| (Arc::new(columns), Some(Arc::clone(&pending.origin)))));
             markers.extend(pending.staged.markers.into_iter().map(|columns| (Arc::new(columns), None)));
-            held.push((pending.held, pending.staged.leases, pending.written));
+            held.push((pending.held, pending.staged.leases, pending.written, unwritten));
         }
         (samples, markers, held)
     }
 
     /// Returns the reports of the writes that have succeeded.
-    async fn write_each(&self, columns: &[Part], kind: Kind<'_>) -> Vec<WriteReport> {
+    async fn write_each(&self, columns: &[Part], kind: Kind, job: Option<&Quota>) -> Vec<WriteReport> {
         let mut reports = Vec::new();
         for one in columns.chunks(1) {
-            match (self.write(one, kind).await, &one[0]) {
+            match (self.write(one, kind, job).await, &one[0]) {
                 // The writer has recorded it.
                 (Err(WriteFailure::Decode(_)), _) => self.metrics.scrapes_lost.add(1),
                 (Err(error), (columns, Some(origin))) => {
@@ -314,8 +329,8 @@ impl Outbox {
     }
 
     /// Retries a write until its shards are available. Fails if it is rejected.
-    async fn write(&self, columns: &[Part], kind: Kind<'_>) -> Result<WriteReport, WriteFailure> {
-        let mut written = self.try_write(columns, kind).await;
+    async fn write(&self, columns: &[Part], kind: Kind, job: Option<&Quota>) -> Result<WriteReport, WriteFailure> {
+        let mut written = self.try_write(columns, kind, job).await;
         if !matches!(written, Err(WriteFailure::Unavailable(_))) {
             return written;
         }
@@ -325,17 +340,18 @@ impl Outbox {
             // With jitter.
             let _ = tokio::time::timeout(pause.mul_f64(rand::random_range(0.5..1.0)), self.stopped.cancelled()).await;
             pause = (pause * 2).min(BACKOFF_MAX);
-            written = self.try_write(columns, kind).await;
+            written = self.try_write(columns, kind, job).await;
         }
         self.retrying.fetch_sub(1, Ordering::Relaxed);
         written
     }
 
-    async fn try_write(&self, columns: &[Part], kind: Kind<'_>) -> Result<WriteReport, WriteFailure> {
+    async fn try_write(&self, columns: &[Part], kind: Kind, job: Option<&Quota>) -> Result<WriteReport, WriteFailure> {
         if columns.is_empty() {
             return Ok(WriteReport::default());
         }
-        let (mut origins, mut series) = (Origins::default(), 0);
+        let client = job.map_or(Client::Node, |job| Client::Job(job.id));
+        let (mut origins, mut series) = (Origins::of(client.clone()), 0);
         for (columns, origin) in columns {
             origin.iter().for_each(|origin| origins.push(origin, series));
             series += columns.series_count();
@@ -347,12 +363,14 @@ impl Outbox {
         };
         let target = origins.all().first().map_or(0, target_id);
         let writing = async {
-            let _turns = match kind {
-                Kind::Timestamped(Quota { timestamped_writes: own, .. }) => {
-                    (Some(own.acquire(target).await), Some(self.slow_writes.acquire(Arc::as_ptr(own).addr()).await))
-                }
-                Kind::Markers => (None, Some(self.slow_writes.acquire(MARKERS).await)),
-                Kind::Samples => (None, None),
+            let _of_job = match (kind, job) {
+                (Kind::Timestamped, Some(job)) => (Some(job.timestamped_writes.acquire(target).await), None),
+                (_, Some(job)) if bytes >= LARGE_WEIGHT => (None, Some(job.large_writes.acquire().await)),
+                _ => (None, None),
+            };
+            let _of_node = match kind {
+                Kind::Samples => None,
+                _ => Some(self.slow_writes.acquire((client, matches!(kind, Kind::Markers))).await),
             };
             // Boxed, so that a scrape that waits is small.
             Box::pin(self.writer.write(origins, RawBody::staged(bytes), kind.rules(), parse)).await

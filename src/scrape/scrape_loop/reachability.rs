@@ -2,9 +2,10 @@
 //!
 //! A node can be connected to the cluster but cut off from the targets, and must not report them as down. So if a target does not respond,
 //! and no other target has responded meanwhile, the node asks its peers to try. If one of them succeeds, the node tries a few targets
-//! that responded before. Unless most of these respond, it gives up all its targets until it reaches the first one again.
+//! that responded before. Unless most of these respond, or several of one job, it gives up all its targets until it reaches the first
+//! one again.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -35,6 +36,11 @@ const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// How many targets that responded are remembered, and how many of them a check tries.
 const REMEMBERED_MAX: usize = 64;
 const TRIED_MAX: usize = 5;
+/// A check also tries this many targets each of this many jobs. One job rarely has as many on the node's own machine.
+const TRIED_BY_JOB: usize = 3;
+
+/// A target that has responded quickly, and the id of its quota.
+type Responsive = (Weak<Job>, Weak<Target>, u64);
 
 /// Tracks whether this node reaches its targets.
 pub struct Reachability {
@@ -46,8 +52,8 @@ pub struct Reachability {
     questions: Arc<Semaphore>,
     /// When a peer last reached a target that this node did not.
     contradicted: Mutex<Option<Instant>>,
-    /// Distinct targets that have responded quickly.
-    responsive: Mutex<VecDeque<(Weak<Job>, Weak<Target>)>>,
+    /// Distinct targets, the newest first. One quota has at most half.
+    responsive: Mutex<VecDeque<Responsive>>,
     /// When the last check of those began, and its result. Locked during a check.
     last_check: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
@@ -71,7 +77,13 @@ impl Reachability {
     }
 
     /// Like [`Job::ask`], but asks the peers while the target does not respond.
-    pub async fn ask(self: &Arc<Self>, job: &Arc<Job>, target: &Arc<Target>, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
+    pub async fn ask(
+        self: &Arc<Self>,
+        job: &Arc<Job>,
+        target: &Arc<Target>,
+        quota: u64,
+        held: &mut Lease,
+    ) -> Result<RawResponse, ScrapeError> {
         let began = Instant::now();
         let checking = async {
             tokio::time::sleep(PEER_CHECK_DELAY).await;
@@ -85,16 +97,19 @@ impl Reachability {
         if !is_unreachable(&answer) {
             *self.answered.lock() = Some(Instant::now());
             if began.elapsed() < CHECK_TIMEOUT / 2 {
-                self.remember(job, target);
+                self.remember(job, target, quota);
             }
         }
         answer
     }
 
-    fn remember(&self, job: &Arc<Job>, target: &Arc<Target>) {
-        let mut responsive = self.responsive.lock();
-        responsive.retain(|(_, known)| known.as_ptr() != Arc::as_ptr(target));
-        responsive.push_front((Arc::downgrade(job), Arc::downgrade(target)));
+    fn remember(&self, job: &Arc<Job>, target: &Arc<Target>, quota: u64) {
+        let (mut responsive, mut of_quota) = (self.responsive.lock(), 0);
+        responsive.retain(|(_, known, its_quota)| {
+            of_quota += usize::from(*its_quota == quota);
+            known.as_ptr() != Arc::as_ptr(target) && (*its_quota != quota || of_quota < REMEMBERED_MAX / 2)
+        });
+        responsive.push_front((Arc::downgrade(job), Arc::downgrade(target), quota));
         responsive.truncate(REMEMBERED_MAX);
     }
 
@@ -108,13 +123,24 @@ impl Reachability {
             Some((began, _)) => tokio::time::sleep_until((began + RECHECK_INTERVAL).into()).await,
             None => {}
         }
-        let mut targets = Vec::from_iter(self.responsive.lock().iter().filter_map(|(job, target)| job.upgrade().zip(target.upgrade())));
+        let living = |(job, target, quota): &Responsive| Some((job.upgrade()?, target.upgrade()?, *quota));
+        let mut targets = Vec::from_iter(self.responsive.lock().iter().filter_map(living));
         targets.shuffle(&mut rand::rng());
+        let mut by_quota: HashMap<u64, Vec<_>> = HashMap::new();
+        targets.iter().for_each(|target| by_quota.entry(target.2).or_default().push(target.clone()));
         let began = Instant::now();
-        let answers = join_all(targets.iter().take(TRIED_MAX).map(|(job, target)| self.reaches(job, target))).await;
-        let is_reached = 2 * answers.iter().filter(|is_reached| **is_reached).count() > answers.len();
+        let any = &targets[..targets.len().min(TRIED_MAX)];
+        // Otherwise the job with the most targets would decide where all jobs are scraped.
+        let jobs = by_quota.values().filter(|_| by_quota.len() > 1).filter_map(|targets| targets.get(..TRIED_BY_JOB));
+        let jobs = Vec::from_iter(jobs.take(TRIED_BY_JOB).map(|targets| self.count_reached(targets)));
+        let (of_any, of_jobs) = tokio::join!(self.count_reached(any), join_all(jobs));
+        let is_reached = 2 * of_any > any.len() || of_jobs.contains(&TRIED_BY_JOB);
         *last_check = Some((began, is_reached));
         is_reached
+    }
+
+    async fn count_reached(&self, targets: &[(Arc<Job>, Arc<Target>, u64)]) -> usize {
+        join_all(targets.iter().map(|(job, target, _)| self.reaches(job, target))).await.into_iter().map(usize::from).sum()
     }
 
     /// Whether a target that has not responded since `began` is really down. It may take a few seconds.
@@ -123,8 +149,9 @@ impl Reachability {
             return true;
         }
         let Ok(Ok(slot)) = tokio::time::timeout(PEER_CHECK_DELAY, Arc::clone(&self.questions).acquire_owned()).await else {
-            // The answers about other targets stand for this one.
-            return self.contradicted.lock().is_none_or(|at| at < began);
+            // The answers about other targets stand for this one, unless those targets are at fault themselves.
+            let is_contradicted = self.contradicted.lock().is_some_and(|at| at >= began);
+            return !is_contradicted || self.reaches_most().await && !self.reaches(job, target).await;
         };
         let is_reached = self.others_reach(job, target).await;
         tokio::spawn(async move {

@@ -237,7 +237,7 @@ impl TargetLoop {
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
             None => match &request {
-                Ok(_) => reachability.ask(&assignment.job, &assignment.target, &mut held).await,
+                Ok(_) => reachability.ask(&assignment.job, &assignment.target, self.quota.id, &mut held).await,
                 Err(refusal) => Err(ScrapeError::BudgetExceeded(*refusal)),
             },
         };
@@ -436,9 +436,13 @@ impl TargetLoop {
         }
         *self.metadata.lock() = Arc::clone(cache.state.metadata());
         let held = std::mem::replace(held, self.share.lease());
-        let timestamped = self.own_times.may_meet_stored(&batch, time_ms).then(|| Arc::clone(&self.quota));
-        let pending = PendingScrape { origin: Arc::clone(&self.origin), timestamped, staged, held, written: None };
+        let pending = PendingScrape { is_timestamped: self.own_times.may_meet_stored(&batch, time_ms), ..self.pending(staged, held) };
         Ok(Some(ParsedScrape { report, pending, over_budget }))
+    }
+
+    fn pending(&self, staged: staging::Staged, held: Lease) -> PendingScrape {
+        let (origin, quota) = (Arc::clone(&self.origin), Arc::clone(&self.quota));
+        PendingScrape { origin, quota, is_timestamped: false, staged, held, written: None }
     }
 
     /// Waits two intervals and a tenth for a target that has disappeared, as Prometheus does. Then it writes stale markers at the time of
@@ -462,9 +466,9 @@ impl TargetLoop {
         let ScrapeCache { state, keys, .. } = &mut *cache;
         let mut batch = Batch::default();
         state.end(first_ms, &mut batch);
-        let (origin, mut held) = (Arc::clone(&self.origin), self.share.lease());
+        let mut held = self.share.lease();
         match staging::stage(&batch, keys, &[], &self.label_share, &mut held) {
-            Ok(staged) => self.context.outbox.send(PendingScrape { origin, timestamped: None, staged, held, written: None }),
+            Ok(staged) => self.context.outbox.send(self.pending(staged, held)),
             Err(error) => self.context.outbox.lose(&self.origin, error.cause(), 0, &error.to_string()),
         }
         true

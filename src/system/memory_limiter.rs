@@ -1,0 +1,101 @@
+//! Keeps the process within `memory_limit`, although its budgets add up to more.
+//!
+//! Like the OpenTelemetry Collector's processor of this name, it measures the process and has work refused near the limit. But it refuses
+//! only those that hold much: it publishes how much one client, job, rule group or query may hold, and their budgets ask
+//! [`heap::may_hold`]. What a replica must apply cannot be refused; the limits for that are fractions of `memory_limit`.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use model::heap;
+
+/// Enough for an ordinary write, scrape or query.
+const HOLDER_BYTES_MIN: usize = 4 << 20;
+/// The next measurement is due before the process can reach the soft limit at this rate.
+const GROWTH_BYTES_PER_MS: usize = 16 << 20;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+static LIMIT: OnceLock<usize> = OnceLock::new();
+
+/// `memory_limit` in bytes; unlimited before [`start`].
+pub fn limit() -> usize {
+    LIMIT.get().copied().unwrap_or(usize::MAX)
+}
+
+/// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
+pub fn start(limit: usize) -> io::Result<()> {
+    let _ = LIMIT.set(limit);
+    // It stays open, because the process can run out of file descriptors.
+    let Ok(statm) = File::open("/proc/self/statm") else {
+        tracing::warn!("memory_limit is not enforced, because /proc/self/statm cannot be read; mount /proc");
+        return Ok(());
+    };
+    let releasing = std::thread::Builder::new().name("tern-release".to_owned()).spawn(release_when_unparked)?;
+    let mut warned: Option<Instant> = None;
+    let measure = move || {
+        loop {
+            let used = anonymous_bytes(&statm).unwrap_or(0);
+            heap::set_holder_bytes_max(holder_bytes_max(limit, used));
+            if used > limit / 8 * 5 {
+                releasing.thread().unpark();
+            }
+            if used > soft_limit(limit) && warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL) {
+                warned = Some(Instant::now());
+                tracing::warn!(used, limit, "this node is near its memory_limit; large writes, scrapes, rules and queries are refused");
+            }
+            let pause_ms = soft_limit(limit).saturating_sub(used) / GROWTH_BYTES_PER_MS;
+            std::thread::sleep(Duration::from_millis(pause_ms.clamp(10, 250) as u64));
+        }
+    };
+    std::thread::Builder::new().name("tern-memory".to_owned()).spawn(measure).map(drop)
+}
+
+fn soft_limit(limit: usize) -> usize {
+    limit / 16 * 13
+}
+
+/// Three times what is free below the soft limit. Beyond that, light holders share what is left; the last sixteenth is for the kernel.
+fn holder_bytes_max(limit: usize, used: usize) -> usize {
+    let of_reserve = (limit / 16 * 15).saturating_sub(used) / 8;
+    soft_limit(limit).saturating_sub(used).saturating_mul(heap::FREE_MULTIPLE).max(of_reserve).max(HOLDER_BYTES_MIN)
+}
+
+/// Resident memory without mapped files, which the kernel can evict. See proc_pid_statm(5).
+fn anonymous_bytes(statm: &File) -> Option<usize> {
+    let mut line = [0; 256];
+    let length = statm.read_at(&mut line, 0).ok()?;
+    let mut pages = str::from_utf8(&line[..length]).ok()?.split(' ').map(|field| field.parse::<usize>().ok());
+    let (resident, shared) = (pages.nth(1)??, pages.next()??);
+    // SAFETY: the call takes and returns plain numbers.
+    Some(resident.saturating_sub(shared) * usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).ok()?)
+}
+
+/// Allocators keep freed pages, and an idle thread's for ever.
+fn release_when_unparked() {
+    loop {
+        std::thread::park();
+        let (began, null) = (Instant::now(), std::ptr::null_mut());
+        // SAFETY: this command reads and writes no value. 4096 is jemalloc's MALLCTL_ARENAS_ALL.
+        unsafe { tikv_jemalloc_sys::mallctl(c"arena.4096.purge".as_ptr(), null, null.cast(), null, 0) };
+        // SAFETY: the call takes and returns plain numbers. RocksDB uses the C library's allocator.
+        #[cfg(target_env = "gnu")]
+        unsafe {
+            libc::malloc_trim(0);
+        }
+        std::thread::sleep((9 * began.elapsed()).clamp(Duration::from_millis(100), Duration::from_secs(1)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_heaviest_holders_are_refused_first() {
+        let allowed_mib = [1024, 3072, 3328, 3712, 5000].map(|used_mib| holder_bytes_max(4 << 30, used_mib << 20) >> 20);
+        assert_eq!(allowed_mib, [6912, 768, 64, 16, 4]);
+    }
+}

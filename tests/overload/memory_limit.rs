@@ -1,0 +1,60 @@
+//! A node stays within `memory_limit`, although its budgets add up to more.
+
+use std::sync::atomic::Ordering;
+
+use futures::future::try_join_all;
+use serde_json::json;
+use tern_jepsen::cluster::Cluster;
+use tern_jepsen::wait;
+
+use super::attention::peak_mib;
+use super::neighbours::job;
+use crate::rules::LIMIT;
+use crate::scraping::{self, Configuration, Target};
+use crate::support::*;
+
+const LIMIT_MIB: u64 = 768;
+
+async fn limited_node(flags: &[&str]) -> anyhow::Result<Cluster> {
+    Cluster::start_with(TERN, 1, &[&["--memory-limit", &format!("{LIMIT_MIB}MiB")], flags].concat()).await
+}
+
+fn finish(cluster: Cluster) -> TestResult {
+    assert!(peak_mib(&cluster)? < LIMIT_MIB, "{} MiB", peak_mib(&cluster)?);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_job_with_long_new_labels_is_refused_and_another_is_scraped() -> TestResult {
+    let page = |scrape, _: &str| {
+        let padding = "x".repeat(16_000);
+        scraping::text(&String::from_iter((0..200).map(|series| format!("m{{l=\"{scrape} {series} {padding}\"}} 1\n"))))
+    };
+    let (heavy, light) = (Target::start(page).await?, Target::start(scraping::good).await?);
+    let jobs = [job("heavy", "2s", &heavy.address, 100), job("light", "1s", &light.address, 1)];
+    let configuration = Configuration::new(&json!({"scrape_configs": jobs}).to_string())?;
+    let cluster = limited_node(&["--prometheus-config", &configuration.path().display().to_string()]).await?;
+    let scraped = || async { (heavy.requests.load(Ordering::Relaxed) > 600).then_some(()).ok_or_else(String::new) };
+    wait::until("2 GB of labels", LIMIT, scraped).await?;
+    let requests = light.requests.load(Ordering::Relaxed);
+    drop((heavy, light));
+    let stored = format!("count_over_time(up{{job='light'}}[1h]) >= bool {requests}");
+    scraping::expect_now(&cluster.client(1), &stored, Some(1.0)).await?;
+    finish(cluster)
+}
+
+#[tokio::test]
+async fn queries_that_fit_only_one_by_one_get_503() -> TestResult {
+    let cluster = limited_node(&["--query-concurrency", "16"]).await?;
+    let (client, now) = (cluster.client(1), now_ms());
+    let series = String::from_iter((0..60).map(|number| format!("m{{n=\"{number}\"}} {number} {}\n", now - 300_000)));
+    expect_status(&client.post("/api/v1/import/prometheus", &[], series).await?, 204);
+    let time = (now / 1000).to_string();
+    let query = [("query", "max_over_time(quantile(0.5, m)[4m:1ms])"), ("time", &time)];
+    let answers = try_join_all((0..16).map(|_| client.get("/api/v1/query", &query))).await?;
+    let refused = Vec::from_iter(answers.iter().filter(|answer| answer.status != 200).map(|answer| (answer.status, answer.text())));
+    assert!(!refused.is_empty() && refused.iter().all(|(status, text)| *status == 503 && text.contains("memory_limit")), "{refused:?}");
+    let alone = || async { client.get("/api/v1/query", &query).await.ok().filter(|answer| answer.status == 200).ok_or_else(String::new) };
+    wait::until("the memory to be free again", LIMIT, alone).await?;
+    finish(cluster)
+}
