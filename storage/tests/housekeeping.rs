@@ -446,6 +446,23 @@ fn a_seal_that_does_not_fit_is_postponed_and_loses_nothing() {
 }
 
 #[test]
+fn a_seal_whose_help_texts_do_not_fit_is_postponed() {
+    let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
+    let (_engine, shard) = disk.open(options());
+    write_noise(&shard, 0..1, 10, 1);
+    let mut texts = BatchBuilder::new(ConflictPolicy::Reject);
+    for metric in 0..12_000_u64 {
+        let help = (0..60).map(|word| format!("{:x}", (metric * 60 + word).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect();
+        texts.push_metadata(&tern_storage::Metadata { metric: format!("m{metric}"), help, ..Default::default() });
+    }
+    apply(&shard, &mut texts);
+    disk.leave(4 << 20);
+    assert!(shard.seal().unwrap_err().is_no_space());
+    disk.leave(u64::MAX);
+    shard.seal().unwrap();
+}
+
+#[test]
 fn a_deletion_makes_a_postponed_seal_fit() {
     let Some(disk) = SmallDisk::mount() else { return eprintln!("not run: mounting a disk needs root") };
     let (engine, shard) = disk.open(options());

@@ -151,10 +151,10 @@ impl Frozen {
         let mut days = std::mem::take(&mut *state.unsaved.lock()).days;
         state.series.optimize_activity(&days);
         days.extend(tables.iter().map(|table| day_of_bucket(table.key.bucket)));
-        let writer = self.prepare_commit(&days, job).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
+        let commit = self.prepare_commit(&days, job).inspect_err(|_| state.unsaved.lock().days.extend(&days))?;
         // After an error here the seal may or may not be on disk. Later seals fail, and the process exits at Raft's next attempt.
         sealing.is_in_doubt = true;
-        self.commit(writer)?;
+        self.commit(commit, job)?;
         (sealing.is_in_doubt, sealing.uncommitted) = (false, Vec::new());
         state.tables.publish(tables, self.head.seal);
         state.limit_table_memory();
@@ -257,7 +257,7 @@ impl Frozen {
         Ok(())
     }
 
-    fn prepare_commit(&self, days: &BTreeSet<i64>, job: &DiskJob<'_>) -> Result<CatalogWriter<'_>> {
+    fn prepare_commit(&self, days: &BTreeSet<i64>, job: &DiskJob<'_>) -> Result<Commit<'_>> {
         let state = &self.state;
         let mut times_max = catalog::read_times_max(&state.db.rocks, state.owner)?;
         let known_before = times_max.len();
@@ -301,28 +301,39 @@ impl Frozen {
         writer.put_times_max(&times_max, |block| changed.contains(&block));
         writer.put_record(CatalogRecord::Tombstones, &state.tables.list().tombstones.before(self.head.seal).encode());
         writer.put_record(CatalogRecord::Seal, &SealNumbers::record(self.head.seal as u32));
-        job.write(writer.take_added_bytes() + COMMIT_BYTES, || Ok(writer))
+        let changed = state.exemplars.lock().encode_changed();
+        let exemplar_changes = changed.map(|(bytes, changes)| {
+            writer.put_record(CatalogRecord::ExemplarsAndMetadata, &bytes);
+            changes
+        });
+        let applied = self.series.applied.encode();
+        let bytes = writer.take_added_bytes() + (applied.len() + self.series.removed.to_bytes().len()) as u64;
+        job.write(bytes + COMMIT_BYTES, || Ok(Commit { writer, applied, exemplar_changes }))
     }
 
-    fn commit(&self, mut writer: CatalogWriter<'_>) -> Result<()> {
+    fn commit(&self, Commit { mut writer, applied, exemplar_changes }: Commit<'_>, job: &DiskJob<'_>) -> Result<()> {
         let (state, image) = (&self.state, self.state.series.image());
-        let exemplars = state.exemplars.lock().encode_changed();
-        if let Some((bytes, _)) = &exemplars {
-            writer.put_record(CatalogRecord::ExemplarsAndMetadata, bytes);
-        }
         let (index, durable) = (self.series.applied.index, image.applied.index);
         assert!(index >= durable, "the image would go back from entry {durable} to {index}");
         let mut gone = self.series.removed.clone();
         gone.subtract(&image.removed);
-        writer.commit(&self.series.applied.encode(), &self.series.removed, &gone)?;
+        writer.commit(&applied, &self.series.removed)?;
+        writer.drop_labels(&self.series.removed, &gone, |bytes| job.write(bytes, || Ok(())).is_ok())?;
         writer.finish()?;
-        if let Some((_, changes)) = exemplars {
+        if let Some(changes) = exemplar_changes {
             state.exemplars.lock().is_durable(changes);
         }
         state.series.set_image(self.series.clone());
         state.seals.set_durable(self.head.seal as u32);
         Ok(())
     }
+}
+
+/// The records that end a seal. The disk has room for them.
+struct Commit<'a> {
+    writer: CatalogWriter<'a>,
+    applied: Vec<u8>,
+    exemplar_changes: Option<u64>,
 }
 
 /// Cuts samples in the order of time at the borders of tables. Returns each table with the positions of its samples.

@@ -102,14 +102,18 @@ impl<'a> CatalogWriter<'a> {
         }
     }
 
-    /// Commits a seal: writes the applied state and the set of removed series, atomically with all records since the definitions. Then
-    /// strips the labels of the series in `gone` from segments that have many of them; labels that remain are ignored.
-    pub fn commit(&mut self, record: &[u8], removed: &SeriesSet, gone: &SeriesSet) -> Result<()> {
+    /// Commits a seal: writes the applied state and the set of removed series, atomically with all records since the definitions.
+    pub fn commit(&mut self, record: &[u8], removed: &SeriesSet) -> Result<()> {
         self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_APPLIED, &[]), record);
         if !removed.is_empty() {
             self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_REMOVED, &[]), &removed.to_bytes());
         }
-        self.write_if(0)?;
+        self.write_if(0)
+    }
+
+    /// After [`Self::commit`]: rewrites the segments of the series that are newly `gone` without the labels of `removed` ones, where those
+    /// are many. Labels that remain are ignored, so it ends when `has_room` refuses a number of bytes.
+    pub fn drop_labels(&mut self, removed: &SeriesSet, gone: &SeriesSet, has_room: impl Fn(u64) -> bool) -> Result<()> {
         let mut next = 0;
         for series in gone.to_vec() {
             if series < next {
@@ -124,6 +128,9 @@ impl<'a> CatalogWriter<'a> {
                 continue;
             }
             let rest = segment.without(|at| removed.contains(first + at as u32))?;
+            if !has_room(rest.len() as u64) {
+                break;
+            }
             self.batch.put(FAMILY_SERIES, &self.owner.record(KIND_SEGMENT, &first.to_be_bytes()), &rest);
             self.write_if(BATCH_BYTES)?;
         }
@@ -391,14 +398,16 @@ mod tests {
         (0..9_000).for_each(|series| writer.put_definition(&KEY, series, 1, &canonical(series)).unwrap());
         writer.end_definitions();
         let few = SeriesSet::of(&[17, 8_999]);
-        writer.commit(b"record", &few, &few).unwrap();
+        writer.commit(b"record", &few).unwrap();
+        writer.drop_labels(&few, &few, |_| true).unwrap();
         let without =
             || definitions(&rocks, 0).into_iter().filter(|(.., labels)| labels.is_empty()).map(|(series, ..)| series).collect::<Vec<_>>();
         assert_eq!((read_removed(&rocks, OWNER).unwrap(), without()), (few.clone(), vec![]));
         let gone: Vec<SeriesId> = (100..700).collect();
         let mut removed = few;
         removed.unite_with(&SeriesSet::of(&gone));
-        writer.commit(b"record", &removed, &SeriesSet::of(&gone)).unwrap();
+        writer.commit(b"record", &removed).unwrap();
+        writer.drop_labels(&removed, &SeriesSet::of(&gone), |_| true).unwrap();
         writer.finish().unwrap();
         assert_eq!(read_removed(&rocks, OWNER).unwrap(), removed);
         assert_eq!(without(), [&[17], &gone[..]].concat(), "8999 is in another segment, of which little is gone");
