@@ -365,12 +365,17 @@ async fn a_deletion_in_a_day_whose_rollup_does_not_fit_stops_no_node() -> TestRe
         cluster.numbers().into_iter().try_for_each(|number| cluster.start_node(number))?;
         cluster.wait_ready().await?;
         let processes = cluster.process_ids();
-        wait::until("the rollups to be postponed", LIMIT, || async {
+        let postponed = wait::until("the rollups to be postponed", LIMIT, || async {
             let count = cluster.log_lines("the rollup is postponed").map_err(|error| error.to_string())?.len();
             if count >= 3 { Ok(()) } else { Err(format!("{count} are")) }
-        })
-        .await?;
+        });
         let path = format!("/api/v1/admin/tsdb/delete_series?match[]=old&end={}", start + 43_200);
+        // Also deletions that arrive while a rollup is being ordered.
+        let racing = (0..4).map(async |_| while cluster.client(1).post(&path.replace("=old", "=none"), &[], "").await.is_ok() {});
+        tokio::select! {
+            postponed = postponed => postponed?,
+            _ = futures::future::join_all(racing), if full == 1 => anyhow::bail!("the node does not answer"),
+        }
         let wait_deleted = || {
             wait::until("the deletion", LIMIT, || async {
                 let answer = cluster.client(1).post(&path, &[], "").await.map_err(|error| error.to_string())?;

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::batch::BatchReader;
 use storage::batch::{BatchBuilder, Command, ConflictPolicy};
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::batch_id::BatchId;
 use crate::error::WriteError;
-use crate::groups::group::Common;
+use crate::groups::group::{Common, Group};
 use crate::groups::open_groups::OpenGroups;
 use crate::groups::proposer::{Proposal, Rejected};
 use crate::identity;
@@ -42,6 +42,9 @@ pub struct Proposals {
     budget: Semaphore,
     batch_ids: BatchIds,
     seal_warnings: RateLimitedLog,
+    /// [`Self::check_roll_up`] knows only of applied entries. So a deletion reads this lock from its check until it is proposed, and the
+    /// order of a rollup writes it until it is applied.
+    roll_up_locks: Mutex<HashMap<GroupId, Arc<RwLock<()>>>>,
     closing: CancellationToken,
 }
 
@@ -51,7 +54,8 @@ impl Proposals {
         let forwarder = Forwarder::new(Arc::clone(&common.peers));
         let budget = Semaphore::new(common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
         let batch_ids = BatchIds { session: AtomicU64::new(session), sequences: Mutex::default() };
-        Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings: RateLimitedLog::default(), closing }
+        let (seal_warnings, roll_up_locks) = Default::default();
+        Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings, roll_up_locks, closing }
     }
 
     /// Proposes on this node, without forwarding. For `without_lookups` see [`Self::write`].
@@ -72,12 +76,12 @@ impl Proposals {
         }
         // A malformed payload must not enter the log, where every replica would have to handle it.
         let parsed = match group {
-            META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false)).map_err(|error| error.to_string()),
+            META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false, false)).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload)
-                .map(|batch| (grows(&batch), !batch.deletions().is_empty()))
+                .map(|batch| (grows(&batch), !batch.deletions().is_empty(), matches!(batch.command(), Some(Command::RollUp { .. }))))
                 .map_err(|error| error.to_string()),
         };
-        let (grows, deletes) = parsed.map_err(Rejected::Refused)?;
+        let (grows, deletes, rolls_up) = parsed.map_err(Rejected::Refused)?;
         if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
         }
@@ -85,6 +89,14 @@ impl Proposals {
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
+        let lock = || Arc::clone(self.roll_up_locks.lock().entry(group).or_default());
+        if rolls_up {
+            let (ordering, open_groups) = (lock().write_owned().await, Arc::clone(&self.open_groups));
+            // In a task, because the entry is applied even if its caller gives up.
+            let proposing = tokio::spawn(async move { (open_groups.propose(group, proposal).await, ordering).0 });
+            return proposing.await.unwrap_or(Err(Rejected::Unknown));
+        }
+        let _deleting = if deletes { Some(lock().read_owned().await) } else { None };
         self.check_roll_up(group, &proposal.payload, deletes).await?;
         self.open_groups.propose(group, proposal).await
     }
@@ -94,7 +106,11 @@ impl Proposals {
     async fn check_roll_up(&self, group: GroupId, payload: &Bytes, deletes: bool) -> Result<(), Rejected> {
         let Some(replica) = shard_of(group).and_then(|shard| self.common.engine.shard(shard)) else { return Ok(()) };
         let (is_postponed, payload) = (replica.is_roll_up_postponed() || replica.is_seal_postponed(), payload.clone());
-        if !((deletes || is_postponed) && runtime::blocking(move || replica.waits_for_roll_up(&payload)).await.unwrap_or(false)) {
+        // The previous leader may have ordered a rollup.
+        let is_new_leader = |local: Arc<Group>| local.leads() && local.applied_term() != Some(local.view().term);
+        let must_wait = deletes && self.open_groups.get(group).is_some_and(is_new_leader)
+            || (deletes || is_postponed) && runtime::blocking(move || replica.waits_for_roll_up(&payload)).await.unwrap_or(false);
+        if !must_wait {
             return Ok(());
         }
         tokio::time::sleep(SEAL_WAIT).await;
