@@ -208,7 +208,10 @@ async fn refusal(response: Response) -> anyhow::Error {
 }
 
 fn client(config: &HttpConfig) -> WebClient {
-    WebClient::with_limits(config, Limits { connect_timeout: CONNECT_TIMEOUT, silence_timeout: HEAD_TIMEOUT, ..Limits::default() })
+    WebClient::with_limits(
+        config,
+        Limits { connect_timeout: CONNECT_TIMEOUT, silence_timeout: HEAD_TIMEOUT, is_admin: true, ..Limits::default() },
+    )
 }
 
 async fn open(address: &str, client: &WebClient, ask: &ApiRequest) -> anyhow::Result<Response> {

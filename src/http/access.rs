@@ -20,7 +20,7 @@ use crate::http::failure::{add_retry_after, is_native};
 use crate::http::hosts;
 use crate::http::params::Params;
 use crate::http::transport::client::PeerAddress;
-use crate::web_client::REDIRECTED;
+use crate::web_client::{REDIRECTED, UNPRIVILEGED};
 
 /// The permission that a group of paths requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,9 @@ pub async fn check(app: &App, need: Need, request: &mut Request) -> Result<Clien
     let Some(accounts) = &app.accounts else {
         if request.headers().contains_key(REDIRECTED) {
             return Err(refusal(request.uri(), Refused::Redirected).into());
+        }
+        if need == Need::Role(Role::Admin) && request.headers().contains_key(UNPRIVILEGED) {
+            return Err(refusal(request.uri(), Refused::Unprivileged).into());
         }
         // Local admin reads are rejected for unknown host names even without browser headers: a script can hide that it runs in a browser.
         let is_local_only = need == Need::Role(Role::Admin) && request.method().is_safe() && peer.0.ip().to_canonical().is_loopback();
@@ -90,6 +93,8 @@ enum Refused {
     UnknownHost(String),
     /// See [`REDIRECTED`].
     Redirected,
+    /// See [`UNPRIVILEGED`].
+    Unprivileged,
 }
 
 async fn permit(accounts: &Authenticator, need: Need, address: IpAddr, uri: &Uri, headers: &HeaderMap) -> Result<Identity, Refused> {
@@ -140,6 +145,10 @@ fn refusal(uri: &Uri, refused: Refused) -> Response {
             // Not 403, after which `remote_write` would drop its samples.
             let text = "a node without accounts takes no request of Tern that another server has redirected to it".to_string();
             (StatusCode::LOOP_DETECTED, text, "configure this node's address itself")
+        }
+        Refused::Unprivileged => {
+            let text = "a node without accounts takes no admin call from a scrape or a notification".to_string();
+            (StatusCode::FORBIDDEN, text, "use tern admin, or an account with the role admin")
         }
         Refused::UnknownHost(host) => {
             let text = format!("{host:?} is not known as a name of this node");

@@ -51,6 +51,8 @@ pub struct Limits {
     pub silence_timeout: Duration,
     /// Whether connections must not use the reserved file descriptors. Set for scrapes, whose number depends on service discovery.
     pub leaves_file_reserve: bool,
+    /// Whether requests may be admin calls to a node without accounts.
+    pub is_admin: bool,
 }
 
 impl Default for Limits {
@@ -60,6 +62,7 @@ impl Default for Limits {
             connect_timeout: Duration::from_secs(30),
             silence_timeout: Duration::from_secs(30),
             leaves_file_reserve: false,
+            is_admin: false,
         }
     }
 }

@@ -30,7 +30,7 @@ mod client;
 
 pub use client::{WebClient, read_http_config};
 pub use connection::Limits;
-pub use redirects::REDIRECTED;
+pub use redirects::{REDIRECTED, UNPRIVILEGED};
 pub use tls_files::TlsFiles;
 
 #[cfg(test)]

@@ -15,6 +15,9 @@ use super::transport::Transport;
 /// Marks a request that a redirect has sent to another server. Nodes without accounts refuse it: they trust whoever can reach them, and the
 /// server that chose the address may be unable to.
 pub const REDIRECTED: HeaderName = HeaderName::from_static("tern-redirected");
+/// Marks every request but those of `tern admin` and of a node that joins. Service discovery or an alert's label may have chosen its
+/// address, so nodes without accounts take it for no admin call, not even from loopback.
+pub const UNPRIVILEGED: HeaderName = HeaderName::from_static("tern-unprivileged");
 const REDIRECTS_MAX: usize = 10;
 /// The path and query of a redirect, percent-encoded. A connection keeps a buffer of that size, and nginx accepts no more either.
 const PATH_BYTES_MAX: usize = 8 << 10;
@@ -22,6 +25,9 @@ const PATH_BYTES_MAX: usize = 8 << 10;
 /// Sends a request, follows redirects, and returns the last response with its body unread.
 pub async fn follow(transport: &Transport, mut request: Request) -> Result<Response, String> {
     let allowed = transport.limits.destinations;
+    if !transport.limits.is_admin {
+        request.headers.insert(UNPRIVILEGED, HeaderValue::from_static("1"));
+    }
     let mut response = transport.send(&request, allowed, false).await.map_err(|failure| failure.to_string())?;
     if !transport.follows_redirects || location(&response).is_none() {
         return Ok(response);

@@ -1,4 +1,4 @@
-//! Where a target's redirect may lead a scrape.
+//! Where a redirect or service discovery may lead a node's own requests.
 
 use anyhow::ensure;
 use tern_jepsen::cluster::Cluster;
@@ -67,6 +67,21 @@ async fn a_target_cannot_redirect_its_scrape_to_a_node() -> TestResult {
     expect_now(&cluster.client(1), "up", Some(0.0)).await?;
     let error = last_error(&cluster.client(1), "j").await?;
     ensure!(error.contains("status 508"), "{error}");
+    other.finish()?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn the_address_of_an_alertmanager_cannot_be_an_admin_call() -> TestResult {
+    let other = Cluster::start_with(TERN, 1, &["--web-lifecycle", "true"]).await?;
+    let group = format!("{{targets: ['{}'], labels: {{__alerts_path__: /-/quit}}}}", other.node(1)?.http.address());
+    let text = format!("rule_files: [rules.yml]\nalerting: {{alertmanagers: [{{static_configs: [{group}]}}]}}");
+    let configuration = Configuration::new(&text)?;
+    configuration.write("rules.yml", "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]")?;
+    let cluster = cluster(1, &configuration.path()).await?;
+    let refusal = || async { cluster.log_lines("takes no admin call").unwrap_or_default().pop().ok_or_else(String::new) };
+    tern_jepsen::wait::until("the refusal", crate::rules::LIMIT, refusal).await?;
+    expect_status(&other.client(1).get("/-/ready", &[]).await?, 200);
     other.finish()?;
     cluster.finish()
 }
