@@ -404,3 +404,31 @@ async fn a_deletion_in_a_day_whose_rollup_does_not_fit_stops_no_node() -> TestRe
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn alerts_do_not_take_the_last_free_space() -> TestResult {
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    let mut cluster = Cluster::start_with(TERN, 1, &SETTINGS).await?;
+    cluster.terminate(1).await?;
+    let disk = SmallDisk::under(cluster.data_directory(1)?)?;
+    cluster.start_node(1)?;
+    cluster.wait_ready().await?;
+    disk.fill(40 << 20)?;
+    wait_refused(&cluster, 1).await?;
+    let client = cluster.client(1);
+    let post = async |name: &str, count: usize| {
+        let noise = || String::from_iter((0..300).map(|_| format!("{:x}", rand::random::<u128>())));
+        let alert = |number: usize| serde_json::json!({"labels": {name: number.to_string()}, "annotations": {"a": noise()}});
+        client.post("/api/v2/alerts", &[("content-type", "application/json")], Value::from_iter((0..count).map(alert)).to_string()).await
+    };
+    // The same alerts again and again take no more of their quota.
+    while post("large", 150).await?.status == 200 {}
+    let small = || async { post("small", 1).await.ok().filter(|answer| answer.status == 200).ok_or_else(String::new) };
+    wait::until("a small alert to be taken", LIMIT, small).await?;
+    cluster.terminate(1).await?;
+    drop(disk);
+    cluster.finish()
+}

@@ -174,7 +174,9 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
         return false;
     }
     let log_bytes = group.log.appended_bytes() - history.sealed_bytes;
-    if history.sealed_at.elapsed() >= settings.seal_interval || log_bytes >= settings.seal_log_bytes {
+    if history.sealed_at.elapsed() >= settings.seal_interval
+        || log_bytes >= settings.seal_log_bytes.min(context.common.space.log_bytes_max())
+    {
         return true;
     }
     let more = shard.as_ref().map_or(0, |shard| shard.head_samples() / APPLY_TIME_SAMPLES + shard.series_count() / APPLY_TIME_SERIES);
@@ -262,6 +264,8 @@ async fn purge(context: &NodeContext, group: &Group, history: &mut History, appl
     }
     let appended = group.log.appended_bytes();
     let retain = if applied_by_all >= history.newest_image.0 { 0 } else { context.common.settings.log_retain_bytes };
+    // The meta group keeps writing on a full disk.
+    let retain = if group.id == META_GROUP { retain.min(context.common.space.log_bytes_max()) } else { retain };
     let snapshots = group.snapshots.purge_limit();
     let limit = snapshots.into_iter().chain(group.log_readers.purge_limit()).min();
     let purgeable = take_purgeable(&mut history.images, appended, retain, limit);

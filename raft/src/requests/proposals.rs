@@ -89,6 +89,10 @@ impl Proposals {
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
+        if !self.common.space.admits(proposal.payload.len() as u64) {
+            tokio::time::sleep(SEAL_WAIT).await;
+            return Err(Rejected::DiskFull);
+        }
         let lock = || Arc::clone(self.roll_up_locks.lock().entry(group).or_default());
         if rolls_up {
             let (ordering, open_groups) = (lock().write_owned().await, Arc::clone(&self.open_groups));
