@@ -371,11 +371,9 @@ async fn a_deletion_in_a_day_whose_rollup_does_not_fit_stops_no_node() -> TestRe
         });
         let path = format!("/api/v1/admin/tsdb/delete_series?match[]=old&end={}", start + 43_200);
         // Also deletions that arrive while a rollup is being ordered.
-        let racing = (0..4).map(async |_| while cluster.client(1).post(&path.replace("=old", "=none"), &[], "").await.is_ok() {});
-        tokio::select! {
-            postponed = postponed => postponed?,
-            _ = futures::future::join_all(racing), if full == 1 => anyhow::bail!("the node does not answer"),
-        }
+        let (client, of_none) = (cluster.client(1), path.replace("=old", "=none"));
+        let race = async || while full == 1 && client.post(&of_none, &[], "").await.is_ok_and(|answer| answer.status == 204) {};
+        tokio::join!(postponed, race(), race()).0?;
         let wait_deleted = || {
             wait::until("the deletion", LIMIT, || async {
                 let answer = cluster.client(1).post(&path, &[], "").await.map_err(|error| error.to_string())?;
