@@ -78,8 +78,24 @@ fn has_reset(before: &Histogram, after: &Histogram) -> bool {
         Counts::Float { count, .. } => *count,
     };
     match after.reset_hint {
+        // A marker is not kept, so the sample before it must be.
+        _ if after.is_stale() => true,
         CounterResetHint::Reset => true,
         CounterResetHint::Gauge => false,
         CounterResetHint::Unknown | CounterResetHint::NotReset => count(&after.counts) < count(&before.counts),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_stale_marker_counts_as_a_reset() {
+        for reset_hint in [CounterResetHint::Gauge, CounterResetHint::Unknown] {
+            let marker = Histogram { reset_hint, ..Histogram::stale() };
+            let sample = Histogram { sum: 0.0, ..marker.clone() };
+            assert!(has_reset(&sample, &marker) && !has_reset(&sample, &sample));
+        }
     }
 }
