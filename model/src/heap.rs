@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
 /// One holder may have this multiple of the process's free memory.
 pub const FREE_MULTIPLE: usize = 3;
@@ -30,6 +30,51 @@ pub fn set_holder_bytes_max(bytes: usize) {
 /// Whether the process has room for one client, job, rule group or query that has `held` bytes and is about to allocate `more`.
 pub fn may_hold(held: usize, more: usize) -> bool {
     held.saturating_add(more.saturating_mul(FREE_MULTIPLE)) <= HOLDER_BYTES_MAX.load(Ordering::Relaxed)
+}
+
+/// The memory of one read, until this is dropped. For [`may_hold`] all large reads are one holder, so they are refused before scrapes and
+/// rules, which nobody repeats.
+#[derive(Debug, Default)]
+pub struct ReadMemory(AtomicUsize);
+
+impl ReadMemory {
+    /// A read up to this size is a holder of its own.
+    pub const SMALL_BYTES: usize = 8 << 20;
+    /// The error for a read that is refused.
+    pub const REFUSAL: &str = "this node is near its memory_limit; try again, or select less";
+
+    /// Sets the read's size. After false it must end; it stops counting at once, so that the others can go on.
+    #[must_use]
+    pub fn resize(&self, bytes: usize) -> bool {
+        let all = self.set(bytes);
+        let fits = may_hold(if bytes > Self::SMALL_BYTES { all } else { bytes }, 0);
+        if !fits {
+            self.set(0);
+        }
+        fits
+    }
+
+    /// [`Self::resize`], unless the read was larger before.
+    #[must_use]
+    pub fn grow_to(&self, bytes: usize) -> bool {
+        bytes <= self.0.load(Ordering::Relaxed) || self.resize(bytes)
+    }
+
+    /// Returns the size of all reads.
+    fn set(&self, bytes: usize) -> usize {
+        // Signed, because two threads of one read may add their changes in the wrong order.
+        static ALL: AtomicIsize = AtomicIsize::new(0);
+        if self.0.load(Ordering::Relaxed) != bytes {
+            ALL.fetch_add(bytes.wrapping_sub(self.0.swap(bytes, Ordering::Relaxed)) as isize, Ordering::Relaxed);
+        }
+        usize::try_from(ALL.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+}
+
+impl Drop for ReadMemory {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 /// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.

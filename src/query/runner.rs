@@ -279,6 +279,7 @@ impl Runner {
         let text = Some(QueryText { text: query.text.as_str().into(), parser: self.parser });
         let cancel = Some(Arc::clone(&work.deadline.is_canceled));
         let options = QueryOptions {
+            is_rule: !work.admitted.client().is_remote(),
             lookback_ms: query.lookback_ms,
             subquery_step_ms: Some(work.subquery_step_ms),
             count_first_value: query.count_first_value,

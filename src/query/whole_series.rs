@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use formats::stored_series::StoredSeries;
 use futures::FutureExt;
+use model::heap::ReadMemory;
 use model::matcher::Matcher;
 use promql::source::SourceError;
 use proto::query::MatcherSet;
@@ -42,6 +43,7 @@ pub struct WholeSeries {
     admitted: Admitted,
     /// See [`LARGE_BYTES`].
     turn: OnceLock<Permit<u64>>,
+    memory: ReadMemory,
 }
 
 impl Runner {
@@ -55,6 +57,7 @@ impl Runner {
             only_newest: false,
             admitted,
             turn: OnceLock::new(),
+            memory: ReadMemory::default(),
         })
     }
 }
@@ -70,7 +73,7 @@ impl WholeSeries {
                 None => std::thread::sleep(TURN_INTERVAL),
             }
         }
-        Ok(())
+        if self.memory.grow_to(bytes) { Ok(()) } else { Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())) }
     }
 
     /// The series of any of the selectors that have samples between the two times, which are inclusive. Blocks.

@@ -58,3 +58,17 @@ async fn queries_that_fit_only_one_by_one_get_503() -> TestResult {
     wait::until("the memory to be free again", LIMIT, alone).await?;
     finish(cluster)
 }
+
+#[tokio::test]
+async fn long_series_are_decoded_only_if_there_is_memory() -> TestResult {
+    let cluster = limited_node(&["--query-concurrency", "32"]).await?;
+    let (client, start) = (cluster.client(1), now_ms() - 3_600_000);
+    for first in (start..start + 2_500_000).step_by(100_000) {
+        let line = json!({"metric": {"__name__": "m"}, "values": vec![1; 100_000], "timestamps": Vec::from_iter(first..first + 100_000)});
+        expect_status(&client.post("/api/v1/import", &[], line.to_string()).await?, 204);
+    }
+    assert_eq!(client.number("count_over_time(m[2h])", scraping::now()).await?, Some(2_500_000.0));
+    let answers = try_join_all((0..32).map(|_| client.get("/api/v1/query", &[("query", "quantile_over_time(0.5, m[2h])")]))).await?;
+    assert!(answers.iter().all(|answer| answer.status == 200 || answer.text().contains("memory_limit")));
+    finish(cluster)
+}

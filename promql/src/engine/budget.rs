@@ -10,15 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use model::heap;
+use model::heap::{self, ReadMemory};
 use model::histogram::{BUCKETS_MAX, FloatHistogram};
 
 use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
 use super::options::{EngineOptions, QueryOptions};
 use crate::source::SourceError;
-
-const LOW_MEMORY: &str = "this node is near its memory_limit; try again, or select less";
 
 /// In which part of the engine a limit is hit.
 const EVALUATION: &str = QueryError::EVALUATION;
@@ -51,6 +49,8 @@ pub struct Budget {
     bytes: AtomicUsize,
     /// Measured bytes, of all threads.
     allocated: AtomicIsize,
+    /// `None` for a rule.
+    read_memory: Option<ReadMemory>,
 }
 
 /// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
@@ -127,6 +127,7 @@ impl Budget {
             samples_peak: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             allocated: AtomicIsize::new(0),
+            read_memory: None,
         }
     }
 
@@ -134,7 +135,8 @@ impl Budget {
     pub fn of(engine: &EngineOptions, query: &QueryOptions) -> Budget {
         let timeout = Instant::now().checked_add(engine.timeout);
         let deadline = query.deadline.into_iter().chain(timeout).min();
-        Budget { deadline, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
+        let read_memory = (!query.is_rule).then(ReadMemory::default);
+        Budget { deadline, read_memory, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
     }
 
     pub fn samples_max(&self) -> usize {
@@ -163,9 +165,10 @@ impl Budget {
 
     fn check_allocated(&self) -> Result<(), QueryError> {
         let allocated_max = self.bytes_max.saturating_mul(ALLOCATED_FACTOR).saturating_add(ALLOCATED_EXTRA_BYTES);
+        let fits = |bytes| self.read_memory.as_ref().map_or_else(|| heap::may_hold(bytes, 0), |memory| memory.resize(bytes));
         match usize::try_from(self.report_allocated(REPORT_BYTES_MIN)) {
             Ok(allocated) if allocated > allocated_max => Err(QueryError::TooMuchMemory(EXECUTION)),
-            Ok(allocated) if !heap::may_hold(allocated, 0) => Err(SourceError::Unavailable(LOW_MEMORY.to_owned()).into()),
+            Ok(allocated) if !fits(allocated) => Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()).into()),
             _ => Ok(()),
         }
     }

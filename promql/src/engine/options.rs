@@ -55,6 +55,8 @@ impl Default for EngineOptions {
 /// Settings of one query.
 #[derive(Clone, Debug, Default)]
 pub struct QueryOptions {
+    /// A rule is not refused for the memory of other queries; see [`model::heap::ReadMemory`].
+    pub is_rule: bool,
     /// Overrides the engine's setting.
     pub lookback_ms: Option<i64>,
     /// Overrides the engine's setting.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use model::heap::{FREE_MULTIPLE, ReadMemory};
 use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
@@ -44,6 +45,8 @@ pub struct LocalCursor {
     /// The part of `selected` that this cursor has yet to read.
     left: Range<usize>,
     samples_read: u64,
+    /// What sufficed for every series so far; see [`Self::read_samples`].
+    series_bytes: usize,
     metrics: Arc<SelfMetrics>,
 }
 
@@ -94,7 +97,7 @@ impl LocalCursor {
     ) -> LocalCursor {
         let ReadOptions { range, resolution, needs, is_one_window, bytes_max, .. } = options;
         // The counter reset hint of a histogram depends on the sample before it.
-        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs).at_most(bytes_max);
+        let mut reader = shard.reader().cached().with_rollups(resolution).needing(needs);
         reader.set_only_newest(options.only_newest.then_some(2));
         let mut summaries =
             (is_one_window && !left.is_empty()).then(|| shard.summary_reader(range, needs, resolution, bytes_max)).flatten();
@@ -102,8 +105,19 @@ impl LocalCursor {
         reader.cancel_when(&is_canceled);
         summaries.iter_mut().for_each(|summaries| summaries.cancel_when(&is_canceled));
         let labels_before = Labels::empty();
-        let mut cursor =
-            LocalCursor { shard, reader, summaries, options, label_names, labels_before, selected, left, samples_read: 0, metrics };
+        let mut cursor = LocalCursor {
+            shard,
+            reader,
+            summaries,
+            options,
+            label_names,
+            labels_before,
+            selected,
+            left,
+            samples_read: 0,
+            series_bytes: ReadMemory::SMALL_BYTES,
+            metrics,
+        };
         cursor.read_ahead();
         cursor
     }
@@ -125,29 +139,43 @@ impl LocalCursor {
     }
 
     /// Reads a series, without its labels, into an empty buffer.
-    fn read(&mut self, id: SeriesId, buffer: &mut SeriesBuffer) -> Result<(), StorageError> {
+    fn read(&mut self, id: SeriesId, buffer: &mut SeriesBuffer, bytes_max: usize) -> Result<(), SourceError> {
         if let Some(summaries) = &mut self.summaries
-            && let Some(omitted) = summaries.read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets)?
+            && let Some(omitted) = summaries
+                .read(id, &mut buffer.timestamps, &mut buffer.values, &mut buffer.buckets)
+                .map_err(read_stopped(&self.options.deadline))?
         {
             buffer.omitted = omitted;
             return Ok(());
         }
-        self.reader.read(id, self.options.range.0, self.options.range.1, &mut buffer.timestamps, &mut buffer.values)?;
+        self.read_samples(id, bytes_max, &mut buffer.timestamps, &mut buffer.values)?;
         histograms::to_engine(self.reader.histograms().drain(..), &mut buffer.histograms);
         self.reader.swap_buckets(&mut buffer.buckets);
         buffer.downsampled.extend_from_slice(self.reader.downsampled());
         Ok(())
     }
 
+    /// A series' size is not known beforehand. So it is read with a growing limit, and the node's memory is asked before each large attempt.
+    fn read_samples(&mut self, id: SeriesId, bytes_max: usize, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<(), SourceError> {
+        loop {
+            let (bytes, memory) = (self.series_bytes.min(bytes_max), ReadMemory::default());
+            // The free memory does not show these bytes yet, nor the copy that a function may make.
+            if bytes > ReadMemory::SMALL_BYTES && !memory.resize(2 * FREE_MULTIPLE * bytes) {
+                return Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()));
+            }
+            self.reader.set_bytes_max(bytes);
+            match self.reader.read(id, self.options.range.0, self.options.range.1, times, values) {
+                Err(StorageError::SeriesTooLarge(_)) if bytes < bytes_max => self.series_bytes *= 6,
+                read => return read.map_err(read_stopped(&self.options.deadline)),
+            }
+        }
+    }
+
     /// The next series that has samples or rollups in the range; its samples replace those in the two columns.
     pub fn next_into(&mut self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<Option<SeriesId>, SourceError> {
         let mut tried = 0;
         while let Some(id) = self.next_id(&mut tried)? {
-            timestamps.clear();
-            values.clear();
-            self.reader
-                .read(id, self.options.range.0, self.options.range.1, timestamps, values)
-                .map_err(read_stopped(&self.options.deadline))?;
+            self.read_samples(id, self.options.bytes_max, timestamps, values)?;
             let buckets = self.reader.bucket_columns().map_or(0, RollupBuckets::len);
             if !timestamps.is_empty() || buckets > 0 {
                 self.samples_read += (timestamps.len() + buckets) as u64;
@@ -211,11 +239,11 @@ impl Drop for LocalCursor {
 
 impl SeriesCursor for LocalCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
-        self.reader.set_bytes_max(buffer.bytes_max.unwrap_or(usize::MAX).min(self.options.bytes_max));
+        let bytes_max = buffer.bytes_max.unwrap_or(usize::MAX).min(self.options.bytes_max);
         let mut tried = 0;
         while let Some(id) = self.next_id(&mut tried)? {
             buffer.clear();
-            self.read(id, buffer).map_err(read_stopped(&self.options.deadline))?;
+            self.read(id, buffer, bytes_max)?;
             self.samples_read += (buffer.timestamps.len() + buffer.buckets.len()) as u64 + buffer.omitted;
             // A series without labels was removed meanwhile: all its samples have expired.
             if !buffer.is_empty()
