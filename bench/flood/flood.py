@@ -5,6 +5,7 @@ It starts its own node on loopback, with small limits, 20 000 series, 20 000 ale
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
 Then a new node is flooded by each kind of source in sources.py. There a healthy job must also keep its scrapes, and find a new target.
 With --nodes 5 the flooded node lacks replicas of two shards, and memory and health are watched on all nodes.
+With --memory-limit the nodes have no other limits than the defaults, and must stay below it.
 It also times the disk, and as root counts stalls of the machine itself. They explain slow answers, but do not excuse them.
 """
 import argparse
@@ -75,11 +76,13 @@ def write_accounts(binary, path):
 def cluster(arguments, failures, scrape_configs=None):
     """Starts the nodes, and kills them at the end. Their panics are added to `failures`."""
     with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
-        binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), {}
+        binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), LIMITS | SCRAPE_LIMITS if scrape_configs else LIMITS
+        if arguments.memory_limit:
+            flags = {"memory-limit": f"{arguments.memory_limit}MiB"}
         write_accounts(binary, folder / "accounts")
         if scrape_configs:
             (folder / "prometheus.yml").write_text(json.dumps({"scrape_configs": scrape_configs}))
-            flags = {"prometheus-config": folder / "prometheus.yml", **SCRAPE_LIMITS}
+            flags = {"prometheus-config": folder / "prometheus.yml", **flags}
         with contextlib.ExitStack() as held:
             free_port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
             ports = {number: (free_port(), free_port()) for number in range(1, arguments.nodes + 1)}
@@ -100,7 +103,7 @@ class Node:
         flags = {"data-dir": folder / f"data{number}", "http": f"127.0.0.1:{self.port}", "grpc": f"127.0.0.1:{grpc}", "auth-file": folder / "accounts"}
         if len(ports) > 1:
             flags |= {"node-id": number, "peers": ",".join(f"{peer}=127.0.0.1:{grpc}/127.0.0.1:{port}" for peer, (port, grpc) in ports.items())}
-        arguments = [f"--{name}={value}" for name, value in {**flags, **LIMITS, **more_flags, "features": "search-api"}.items()]
+        arguments = [f"--{name}={value}" for name, value in {**flags, **more_flags, "features": "search-api"}.items()]
         self.process = subprocess.Popen([binary, "server", *arguments], stderr=self.log.open("w"))
 
     def ask(self, method, path, body=None, role="other", address="127.0.0.2", **headers):
@@ -361,7 +364,7 @@ def flood_routes(nodes, arguments, ways):
         operation.roles = find_roles(node, operation)
     bodies = {"valid": make.valid_bodies(), "compressed": make.compressed_bodies()}
     at_rest = max(map(Node.memory_mib, nodes))
-    memory_max = at_rest + GROWTH_MAX_MIB
+    memory_max = arguments.memory_limit or at_rest + GROWTH_MAX_MIB
     print(f"{len(operations)} operations; {at_rest} MiB at rest, {memory_max} MiB allowed")
     for way, role in itertools.product(ways, arguments.roles):
         yield from watched(nodes, arguments, way, role, memory_max, Attack(node, role, bodies).run(way, operations, arguments.seconds))
@@ -370,7 +373,7 @@ def flood_routes(nodes, arguments, ways):
 def flood_from_source(kind, arguments, failures):
     server, listener = sources.Server(kind, arguments.seed), socket.create_server(("127.0.0.1", 0), backlog=4096)
     with listener, cluster(arguments, failures, sources.scrape_configs(kind, listener.getsockname()[1])) as nodes:
-        memory_max = max(map(Node.memory_mib, nodes)) + SCRAPE_GROWTH_MAX_MIB
+        memory_max = arguments.memory_limit or max(map(Node.memory_mib, nodes)) + SCRAPE_GROWTH_MAX_MIB
         failures += watched(nodes, arguments, kind, "-", memory_max, serve_sources(nodes[0], server, listener, max(arguments.seconds, 8)))
 
 
@@ -378,6 +381,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tern", help="the binary")
     parser.add_argument("--nodes", type=int, default=1, help="of the cluster; the first one is flooded")
+    parser.add_argument("--memory-limit", type=int, metavar="MIB", help="of each node, in place of the small limits")
     parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
     parser.add_argument("--ways", nargs="+", choices=WAYS + SOURCES, default=WAYS + SOURCES)
     parser.add_argument("--seed", type=int, default=0, help="for the answers of service discovery")
