@@ -9,7 +9,8 @@
 data_dir: ./data
 
 # The memory that this node may take. 0: that of the machine or container; set it if other programs share them. The limits below add up to
-# more. So as the node nears four fifths of this, the clients, jobs, rule groups and queries that hold most are refused first.
+# more. So as the node nears four fifths of this (two thirds of 1GiB), the clients, jobs, rule groups and queries that hold most are
+# refused first.
 memory_limit: 0
 
 # Address for HTTP: ingest, queries, administration, /metrics.
@@ -265,7 +266,8 @@ query:
   # How long a strong query waits for a quorum to confirm that its data is up to date before it gets 503 (without a leader, only
   # raft.quorum_wait).
   barrier_timeout: 5s
-  # Maximum concurrent queries; 0: twice the cores. Further ones are queued until their timeout, and clients take turns. Here and in every
+  # Maximum concurrent queries; 0: twice the cores, but beyond four only one for each 256MiB of memory_limit.
+  # Further ones are queued until their timeout, and clients take turns. Here and in every
   # other concurrency setting for requests, an extra quarter is reserved for clients with no running request. Another quarter gives queued
   # queries a 0.1 s attempt, so that cheap ones finish early, and a further one does so for those with a new regular expression. A node runs
   # as many reads, and as many evaluations, for other nodes, and up to three more reads for clients that have waited 0.2 s. If a client with no
@@ -279,7 +281,8 @@ query:
   memory_bytes: 256MiB
   # Memory for incoming requests (except sample writes) and unsent responses. One client may use three quarters of it. Beyond that, the
   # response whose client has read nothing for longest (at least two seconds) is aborted; if there is none, new requests get 503.
-  bytes_in_flight_max: 256MiB
+  # 0: a sixteenth of memory_limit, at most 256MiB.
+  bytes_in_flight_max: 0
   # Maximum points per series in the result of a range query.
   points_max: 11000
   # The lookback delta: how far back an instant selector looks for the newest sample.
@@ -302,7 +305,7 @@ query:
 # ---- Reads of whole series: remote read, federation, export ----
 bulk_read:
   # Maximum concurrent reads; further ones are queued. Of those that hold more than 48 MiB, each client runs two at a time. The
-  # labels of all reads, including those for other nodes, may take a quarter of a node's memory; a read that needs more gets 503.
+  # labels and read-ahead of all reads, also those for other nodes, may take a quarter of a node's memory; a read that needs more gets 503.
   # Federation has a queue of its own with the same limits, so that it does not wait for exports.
   concurrency: 10
   # Maximum duration of a read, including the time spent waiting for a slow client.
@@ -332,7 +335,8 @@ scraping:
   #   All get at most a quarter of memory_limit. Further targets are counted in tern_scrape_skipped_targets.
   # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile
   #   (Docker Swarm: five times).
-  discovery_bytes_max: 256MiB
+  # 0: 1/32 of memory_limit, at most 256MiB.
+  discovery_bytes_max: 0
 
 # Labels that /federate and remote read add to series that lack them, to distinguish this cluster from others: NAME=VALUE,… Example:
 # region=eu,replica=a. global.external_labels of prometheus_config are added too; these take precedence.
@@ -352,8 +356,8 @@ rules:
   concurrency: 0
   # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
   # of it. A rule that does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take
-  # as much again. The alerts that the API shows may take as much a third time.
-  memory_bytes: 1GiB
+  # as much again. The alerts that the API shows may take as much a third time. 0: an eighth of memory_limit, at most 1GiB.
+  memory_bytes: 0
 
 # ---- Alerts ----
 alerting:

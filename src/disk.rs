@@ -15,6 +15,7 @@ use tls::NodeTls;
 use crate::config::Settings;
 use crate::system::blocking::spawn_blocking;
 use crate::system::disk_space;
+use crate::system::memory_limiter;
 use crate::system::open_files::OpenFiles;
 
 /// Opens log and state, repairing them if needed. Repairing the log waits until other nodes answer.
@@ -67,7 +68,8 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
             // A shorter retention needs a restart, which must work on a full disk.
             keeps_wal_on_open: free < usual.wal_bytes_max.min(part.saturating_mul(16)),
             open_files_max: files.for_log(),
-            memtable_bytes: (usual.memtable_bytes as u64).min(part) as usize,
+            // Up to four exist while the disk is behind.
+            memtable_bytes: (memory_limiter::capped(usual.memtable_bytes, 32) as u64).min(part) as usize,
             wal_bytes_max: usual.wal_bytes_max.min(part.saturating_mul(4)),
             reclaim_bytes_min: usual.reclaim_bytes_min.min(part.saturating_mul(2)),
             ..usual

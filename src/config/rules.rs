@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::layers::Layers;
-use super::{ConfigError, value};
+use super::{ConfigError, memory, value};
 
 #[derive(Clone, Debug)]
 pub struct RuleSettings {
@@ -39,7 +39,7 @@ impl RuleSettings {
             evaluation_interval: layers.read("rules.evaluation_interval", value::duration_above_zero)?,
             query_offset: layers.read("rules.query_offset", value::duration)?,
             concurrency: if concurrency == 0 { half_the_cores() } else { concurrency },
-            memory_bytes: layers.read("rules.memory_bytes", value::size_above_zero)?,
+            memory_bytes: memory::size_or(layers, "rules.memory_bytes", |limit| (limit / 8).min(1 << 30))?,
             alertmanagers: layers.read("alerting.alertmanagers", |text| value::list(text, AlertmanagerAddress::parse))?,
             alertmanager_http_config: layers.read("alerting.http_config", value::optional_path)?,
         })

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use percent_encoding::percent_decode_str;
 
 use super::layers::Layers;
-use super::{ConfigError, value};
+use super::{ConfigError, memory, value};
 
 #[derive(Clone, Debug)]
 pub struct ScrapeSettings {
@@ -26,7 +26,7 @@ impl ScrapeSettings {
             prometheus_config: layers.read("prometheus_config", value::optional_path)?,
             targets: layers.read("scrape", addresses)?,
             bytes_in_flight_max: layers.read("scraping.bytes_in_flight_max", value::size_above_zero)?,
-            discovery_bytes_max: layers.read("scraping.discovery_bytes_max", value::size_above_zero)?,
+            discovery_bytes_max: memory::size_or(layers, "scraping.discovery_bytes_max", |limit| (limit / 32).min(256 << 20))?,
         })
     }
 }

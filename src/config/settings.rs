@@ -370,15 +370,15 @@ fn read_influx(layers: &Layers) -> Result<InfluxSettings, ConfigError> {
 }
 
 fn read_query(layers: &Layers) -> Result<QuerySettings, ConfigError> {
-    let concurrency = layers.read("query.concurrency", value::count)?;
+    let (concurrency, for_memory) = (layers.read("query.concurrency", value::count)?, (memory::limit(layers)? >> 28).max(4));
     Ok(QuerySettings {
         consistency: layers.read("query.consistency", Consistency::parse)?,
         timeout: layers.read("query.timeout", value::duration_above_zero)?,
         barrier_timeout: layers.read("query.barrier_timeout", value::duration_above_zero)?,
-        concurrency: if concurrency == 0 { cores() * 2 } else { concurrency },
+        concurrency: if concurrency == 0 { (cores() * 2).min(for_memory) } else { concurrency },
         samples_max: layers.read("query.samples_max", value::count_above_zero)?,
         memory_bytes: layers.read("query.memory_bytes", value::size_above_zero)?,
-        bytes_in_flight_max: layers.read("query.bytes_in_flight_max", value::size_above_zero)?,
+        bytes_in_flight_max: memory::size_or(layers, "query.bytes_in_flight_max", |limit| (limit / 16).min(256 << 20))?,
         points_max: layers.read("query.points_max", value::count_above_zero)?,
         lookback: layers.read("query.lookback", value::duration_above_zero)?,
         text_bytes: layers.read("query.text_bytes", value::size_above_zero)?,

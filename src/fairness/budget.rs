@@ -104,7 +104,7 @@ impl FairBudget {
     /// For what is not asked for again soon after a refusal. It ignores how much memory is free, and has at most a quarter of
     /// `memory_limit` instead.
     pub fn lasting(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
-        Arc::new(FairBudget { bytes_max: bytes_max.min(memory_limiter::limit() / 4), setting, is_lasting: true, ..FairBudget::default() })
+        Arc::new(FairBudget { bytes_max: memory_limiter::capped(bytes_max, 4), setting, is_lasting: true, ..FairBudget::default() })
     }
 
     /// Releases the largest idle lease of the heaviest group that holds more than `bytes`. False if there is none.

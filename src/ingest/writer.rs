@@ -34,6 +34,7 @@ use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavai
 use crate::self_metrics::SelfMetrics;
 use crate::system::cpu_time::CpuTimer;
 use crate::system::inline_pause::InlinePause;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 use crate::system::priority::as_batch;
 use crate::system::uncancellable::Uncancellable;
@@ -387,8 +388,8 @@ impl Writer {
 
     fn keep(&self, mut columns: SampleColumns) {
         columns.clear();
-        let mut pool = self.columns.lock();
-        if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= POOLED_BYTES_MAX {
+        let (mut pool, bytes_max) = (self.columns.lock(), memory_limiter::capped(POOLED_BYTES_MAX, 64));
+        if pool.len() < POOLED_MAX && pool.iter().chain([&columns]).map(SampleColumns::capacity_bytes).sum::<usize>() <= bytes_max {
             pool.push(columns);
         }
     }

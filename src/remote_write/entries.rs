@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};
 use super::endpoint::{OutgoingSample, RequestSize};
+use crate::system::memory_limiter;
 
 /// The size of the label cache. Strings of the index count too: the cache may outlive their series.
 const KNOWN_BYTES_MAX: usize = 256 << 20;
@@ -118,7 +119,7 @@ impl EntryReader {
                 if !skipped.is_some_and(Skipped::is_all) {
                     self.read_batch(batch, skipped, &mut next, &mut bytes)?;
                 }
-                if bytes >= READ_BYTES_MAX {
+                if bytes >= memory_limiter::capped(READ_BYTES_MAX, 64) {
                     self.read = next;
                     return Ok(());
                 }
@@ -156,7 +157,7 @@ impl EntryReader {
                     *bytes += label_bytes(&sample.labels);
                 }
                 self.queue.push_back((position, hash, sample));
-                if *bytes >= READ_BYTES_MAX {
+                if *bytes >= memory_limiter::capped(READ_BYTES_MAX, 64) {
                     break;
                 }
             }
@@ -170,7 +171,7 @@ impl EntryReader {
         }
         let outgoing = self.shard.labels(series).and_then(|stored| self.relabeling.apply_to_stored(&stored));
         let bytes = KNOWN_ENTRY_BYTES + outgoing.as_ref().map_or(0, |(labels, _)| label_bytes(labels));
-        if self.known_bytes + bytes > KNOWN_BYTES_MAX {
+        if self.known_bytes + bytes > memory_limiter::capped(KNOWN_BYTES_MAX, 32) {
             self.misses += 1;
             if self.misses <= MISSES_PER_ENTRY * self.known.len() {
                 return outgoing;

@@ -14,6 +14,8 @@ use model::heap;
 
 /// Enough for an ordinary write, scrape or query.
 const HOLDER_BYTES_MIN: usize = 4 << 20;
+/// What is kept free above the soft limit, unless that is over a third of the memory.
+const SPIKE_BYTES_MIN: usize = 384 << 20;
 /// The next measurement is due before the process can reach the soft limit at this rate.
 const GROWTH_BYTES_PER_MS: usize = 16 << 20;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -23,6 +25,11 @@ static LIMIT: OnceLock<usize> = OnceLock::new();
 /// `memory_limit` in bytes; unlimited before [`start`].
 pub fn limit() -> usize {
     LIMIT.get().copied().unwrap_or(usize::MAX)
+}
+
+/// Lowers a buffer's or cache's limit of `bytes` to `memory_limit / divisor`, for small nodes.
+pub fn capped(bytes: usize, divisor: usize) -> usize {
+    bytes.min(limit() / divisor)
 }
 
 /// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
@@ -39,7 +46,7 @@ pub fn start(limit: usize) -> io::Result<()> {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
-            if used > limit / 8 * 5 {
+            if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
             }
             if used > soft_limit(limit) && warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL) {
@@ -53,8 +60,9 @@ pub fn start(limit: usize) -> io::Result<()> {
     std::thread::Builder::new().name("tern-memory".to_owned()).spawn(measure).map(drop)
 }
 
+/// Work that is under way when the soft limit is reached takes its memory however small the node is, so a small one keeps more free.
 fn soft_limit(limit: usize) -> usize {
-    limit / 16 * 13
+    limit - (limit / 16 * 3).max(SPIKE_BYTES_MIN.min(limit / 3))
 }
 
 /// Three times what is free below the soft limit. Beyond that, light holders share what is left; the last sixteenth is for the kernel.
@@ -97,5 +105,6 @@ mod tests {
     fn the_heaviest_holders_are_refused_first() {
         let allowed_mib = [1024, 3072, 3328, 3712, 5000].map(|used_mib| holder_bytes_max(4 << 30, used_mib << 20) >> 20);
         assert_eq!(allowed_mib, [6912, 768, 64, 16, 4]);
+        assert_eq!([768, 1536, 4096].map(|limit_mib| soft_limit(limit_mib << 20) >> 20), [512, 1152, 3328]);
     }
 }
