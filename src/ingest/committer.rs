@@ -22,6 +22,7 @@ use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// How far writes in progress may exceed `ingest.series_bytes_max`.
@@ -150,7 +151,7 @@ impl Committer {
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
     async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let (is_large, weight, ShardBatch { shard, samples, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
+        let (is_large, weight, ShardBatch { shard, samples, label_bytes, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all light jobs are one client, so their small writes are exempt.
         let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
@@ -174,9 +175,11 @@ impl Committer {
                 let failure = if commit.client.is_remote() { WriteFailure::Unavailable } else { WriteFailure::Internal };
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }
-            let turn = self.turn(shard, &queue, weight, is_large || is_slow, commit).await?;
+            // New series count against their limit only once they are applied, so few may be under way.
+            let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow, commit).await?;
             // On retry, new series are rejected and reported, and existing ones are stored.
-            if is_large && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(SERIES_EXCESS_BYTES_MAX) {
+            let excess_max = memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64);
+            if label_bytes > 0 && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(excess_max) {
                 return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
             }
             let written = match has_dry_run {

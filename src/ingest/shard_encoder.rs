@@ -12,7 +12,7 @@ use crate::system::mutex::Mutex;
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
 const BATCH_SAMPLES_MAX: usize = 64 << 10;
 
-/// The same for label sets of new series, in bytes. In the index they may take forty times as much memory.
+/// The same for label sets of new series, in bytes. In the index they may take a hundred times as much memory.
 const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
 
 /// The same for exemplars and metadata, in bytes.
@@ -40,6 +40,8 @@ pub struct ShardBatch {
     pub histograms: u64,
     /// The part of [`Self::weight`] that is due to exemplars.
     pub exemplar_weight: u64,
+    /// The size of the label sets of new series.
+    pub label_bytes: usize,
     pub payload: Bytes,
 }
 
@@ -53,6 +55,7 @@ impl ShardBatch {
     pub fn is_large(&self) -> bool {
         (self.samples + self.exemplar_weight) as usize > BATCH_SAMPLES_MAX / 16
             || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
+            || self.label_bytes > BATCH_LABEL_BYTES_MAX / 32
             || self.histograms >= BATCH_HISTOGRAMS_MAX
     }
 }
@@ -216,9 +219,9 @@ impl<'m> ShardEncoder<'m> {
     fn take_batch(&mut self) -> ShardBatch {
         let (payload, samples) = (Bytes::from(self.builder.encode()), self.builder.len() as u64);
         self.builder.clear();
-        self.label_bytes = 0;
+        let label_bytes = std::mem::take(&mut self.label_bytes);
         let (histograms, exemplar_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.exemplar_weight));
-        ShardBatch { shard: self.shard, samples, histograms, exemplar_weight, payload }
+        ShardBatch { shard: self.shard, samples, histograms, exemplar_weight, label_bytes, payload }
     }
 
     /// Errors: the write was refused memory.
@@ -288,7 +291,8 @@ mod tests {
 
     #[test]
     fn batches_of_one_shard_stay_together_and_in_order() {
-        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, exemplar_weight: 0, payload: Bytes::new() };
+        let batch =
+            |shard, samples| ShardBatch { shard, samples, histograms: 0, exemplar_weight: 0, label_bytes: 0, payload: Bytes::new() };
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
         let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
         assert_eq!(shown, [vec![1, 2], vec![3]]);
