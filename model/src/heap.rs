@@ -2,10 +2,10 @@
 //!
 //! Until the program calls [`measure_with`], every thread reports 0 bytes.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Deref;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// One holder may have this multiple of the process's free memory.
 pub const FREE_MULTIPLE: usize = 3;
@@ -15,6 +15,7 @@ static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 thread_local! {
     static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
+    static REQUEST: RefCell<Option<Request>> = const { RefCell::new(None) };
 }
 
 /// `read` returns the bytes that the calling thread has allocated, less those that it has freed. Only the first call has an effect.
@@ -75,6 +76,47 @@ impl Drop for ReadMemory {
     fn drop(&mut self) {
         self.set(0);
     }
+}
+
+/// The read request that a thread serves.
+struct Request {
+    memory: Arc<ReadMemory>,
+    held_before: isize,
+    /// See [`request_allocates_later`].
+    later_bytes: usize,
+    is_refused: bool,
+}
+
+/// Runs the handler of a read request, whose parsers count in `memory` by [`request_may_allocate`]. `None` if one was refused:
+/// whatever error the handler has made of that, the client should try again.
+pub fn serve_request<T>(memory: Arc<ReadMemory>, handler: impl FnOnce() -> T) -> Option<T> {
+    struct EndsRequest;
+    impl Drop for EndsRequest {
+        fn drop(&mut self) {
+            REQUEST.set(None);
+        }
+    }
+    REQUEST.set(Some(Request { memory, held_before: held_by_thread(), later_bytes: 0, is_refused: false }));
+    let _also_after_a_panic = EndsRequest;
+    let result = handler();
+    REQUEST.with_borrow(|request| request.as_ref().is_some_and(|request| !request.is_refused)).then_some(result)
+}
+
+/// Whether there is room for what this thread has allocated for its request, and `more` bytes. They stay reserved until the next call.
+/// Always true outside [`serve_request`]: rules and log entries must parse alike on every node.
+pub fn request_may_allocate(more: usize) -> bool {
+    REQUEST.with_borrow_mut(|request| {
+        let Some(request) = request else { return true };
+        let held = usize::try_from(held_by_thread().wrapping_sub(request.held_before)).unwrap_or(0);
+        let reserved = more.saturating_add(request.later_bytes).saturating_mul(FREE_MULTIPLE);
+        request.is_refused = request.is_refused || !request.memory.resize(held.saturating_add(reserved));
+        !request.is_refused
+    })
+}
+
+/// Adds to each further [`request_may_allocate`] bytes that the request will allocate where it cannot be refused.
+pub fn request_allocates_later(bytes: usize) {
+    REQUEST.with_borrow_mut(|request| request.iter_mut().for_each(|request| request.later_bytes += bytes));
 }
 
 /// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use model::heap::{self, ReadMemory};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -309,7 +310,7 @@ impl Call {
         let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());
-        let client = delivery.client.clone();
+        let (client, memory) = (delivery.client.clone(), Arc::clone(&admitted.parsed_memory));
         let answer = async move {
             let response = next.run(Request::from_parts(parts, Body::empty())).await;
             drop(body);
@@ -323,10 +324,12 @@ impl Call {
         let (runtime, starting) = (Handle::current(), app.lanes.starting.acquire((client, lane)).await);
         let job = spawn_blocking(move || {
             drop(starting);
-            runtime.block_on(gone.run_until_cancelled(answer))
+            let handler = || runtime.block_on(gone.run_until_cancelled(answer));
+            if matches!(lane, Lane::Change | Lane::Alerts | Lane::Admin) { Some(handler()) } else { heap::serve_request(memory, handler) }
         });
         match job.await {
-            Ok(response) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
+            Ok(None) => Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL)),
+            Ok(Some(response)) => response.ok_or_else(|| Failure::new(Kind::Canceled, "the client has gone")),
             // An outer middleware reports panics.
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(error) => Err(Failure::internal(error)),

@@ -8,8 +8,9 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use formats::time_text::{parse_duration, parse_time};
+use model::heap::{self, ReadMemory};
 
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::transport::body::Received;
 use crate::http::transport::long_target::QueryInBody;
 
@@ -52,6 +53,10 @@ impl Params {
         let fields = [form, query].into_iter().map(|encoded| encoded.iter().filter(|&&byte| byte == b'&').count()).sum::<usize>();
         if fields > FIELDS_MAX {
             return Err(Failure::bad_data(format!("more than {FIELDS_MAX} parameters")));
+        }
+        // A byte that is not UTF-8 becomes three, and an error keeps a copy of its query.
+        if !heap::request_may_allocate(7 * (form.len() + query.len())) {
+            return Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL));
         }
         let params = Params::read(form, query);
         let is_promql = |name: &str| matches!(name, "query" | "expr") || name.starts_with("match") || name.starts_with("extra_filters");

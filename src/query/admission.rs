@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use model::heap::ReadMemory;
 use model::matcher::{Matcher, RegexDeadline};
 use promql::source::SourceError;
 use tokio::sync::oneshot;
@@ -74,6 +75,8 @@ pub struct Admitted {
     queue: &'static str,
     /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
     pub large_reads: Arc<FairSemaphore<u64>>,
+    /// What its parsed parameters take, above all their regular expressions.
+    pub parsed_memory: Arc<ReadMemory>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
@@ -119,6 +122,7 @@ impl Admission {
                 watched: None,
                 queue: self.name,
                 large_reads: Arc::clone(&self.large_reads),
+                parsed_memory: Arc::default(),
                 began,
                 waited: began.elapsed(),
                 timeout: self.timeout,

@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 
 use go_regex::AnchoredRegex;
+use model::heap::{self, ReadMemory};
+use model::matcher::compile_for_request;
 use promql::function_signatures::Function;
 use promql::lexer::{Language, Lexer};
 use promql::literal::unquote;
@@ -23,6 +25,8 @@ const PATTERNS_MAX: usize = 4096;
 /// Token limits for one expression, and for all expressions of a request.
 const TOKENS_MAX: usize = 64 << 10;
 const REQUEST_TOKENS_MAX: usize = 512 << 10;
+/// What a token may take in the parsed tree.
+const TOKEN_BYTES: usize = 128;
 
 /// The total memory of one request's patterns.
 #[derive(Default)]
@@ -86,7 +90,10 @@ impl PatternBudget {
             follows_operator = matches!(token.kind, TokenKind::EqualRegex | TokenKind::NotEqualRegex);
             follows_label_replace = token.text == Function::LabelReplace.name();
         }
-        Ok(())
+        match heap::request_may_allocate((self.tokens - tokens_before) * TOKEN_BYTES + text.len()) {
+            true => Ok(()),
+            false => Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())),
+        }
     }
 
     fn count(&mut self, literal: &str) -> Result<(), QueryFailure> {
@@ -100,9 +107,8 @@ impl PatternBudget {
         self.bytes += match self.known.get(literal) {
             Some(&bytes) => bytes,
             None => {
-                let pattern = unquote(literal)
-                    .ok()
-                    .and_then(|pattern| AnchoredRegex::new(&pattern).or_else(|_| AnchoredRegex::for_matching(&pattern)).ok());
+                let compile = |pattern: &str| AnchoredRegex::new(pattern).or_else(|_| AnchoredRegex::for_matching(pattern));
+                let pattern = unquote(literal).ok().and_then(|pattern| compile_for_request(&pattern, compile).ok());
                 // Rejecting a pattern can take as long as compiling the largest one.
                 let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.cost_bytes());
                 self.known.insert(literal.to_owned(), bytes);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use futures::future::try_join_all;
 use serde_json::json;
 use tern_jepsen::cluster::Cluster;
+use tern_jepsen::process::Signal;
 use tern_jepsen::wait;
 
 use super::attention::peak_mib;
@@ -71,4 +72,61 @@ async fn long_series_are_decoded_only_if_there_is_memory() -> TestResult {
     let answers = try_join_all((0..32).map(|_| client.get("/api/v1/query", &[("query", "quantile_over_time(0.5, m[2h])")]))).await?;
     assert!(answers.iter().all(|answer| answer.status == 200 || answer.text().contains("memory_limit")));
     finish(cluster)
+}
+
+/// Sends `form` 16 times at once, and expects `status` or a refusal for lack of memory.
+async fn ask_with_large_form(form: Vec<u8>, status: u16) -> TestResult {
+    let cluster = limited_node(&["--bulk-read-concurrency", "16", "--query-bytes-in-flight-max", "256MiB"]).await?;
+    let client = cluster.client(1);
+    expect_status(&client.post("/api/v1/import/prometheus", &[], "m{z=\"abc\"} 1\n").await?, 204);
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    for answer in try_join_all((0..16).map(|_| client.post("/api/v1/export", &headers, form.clone()))).await? {
+        assert!(answer.status == status || answer.status == 503 && answer.text().contains("memory_limit"), "{:.200}", answer.text());
+    }
+    assert_eq!(client.number("count(m{z=~'a.c'})", scraping::now()).await?, Some(1.0));
+    finish(cluster)
+}
+
+#[tokio::test]
+async fn many_patterns_are_compiled_only_if_there_is_memory() -> TestResult {
+    let patterns = String::from_iter((0..4000).map(|number| format!(",z!~'{number}[a-p][a-p]'")));
+    ask_with_large_form(format!("match[]={{__name__='m'{patterns}}}").into_bytes(), 200).await
+}
+
+#[tokio::test]
+async fn large_patterns_are_compiled_only_if_there_is_memory() -> TestResult {
+    let patterns = String::from_iter((0..5).map(|number| format!(r",z!~`\pL{{200}}{number}`")));
+    ask_with_large_form(format!("match[]={{__name__='m'{patterns}}}").into_bytes(), 200).await
+}
+
+#[tokio::test]
+async fn large_forms_are_decoded_only_if_there_is_memory() -> TestResult {
+    ask_with_large_form([&b"match[]="[..], &vec![0xff; 10_000_000]].concat(), 400).await
+}
+
+#[tokio::test]
+async fn small_writes_that_wait_for_a_majority_keep_to_the_memory_for_series() -> TestResult {
+    let patient = ["--raft-quorum-wait", "1m", "--ingest-timeout", "1m"];
+    let limits = ["--memory-limit", "768MiB", "--ingest-series-bytes-max", "8MiB"];
+    let cluster = Cluster::start_with(TERN, 3, &[&patient[..], &limits].concat()).await?;
+    let client = cluster.client(1);
+    // Each new label name takes hundreds of bytes in the index.
+    let line = |series: usize| format!("m{{{}}} 1\n", String::from_iter((0..250).map(|name| format!("l{:x}=\"1\",", series * 250 + name))));
+    let bodies = (0..60).map(|write| String::from_iter((0..40).map(|series| line(write * 40 + series))));
+    let signal_others = |signal| [2, 3].into_iter().try_for_each(|node| cluster.signal(node, signal));
+    signal_others(Signal::Pause)?;
+    let writing = try_join_all(bodies.map(|body| client.post("/api/v1/import/prometheus", &[], body)));
+    let routed = || async {
+        let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?;
+        page.text().contains("tern_ingest_series_cache_misses_total 2400").then_some(()).ok_or_else(String::new)
+    };
+    let resuming = async {
+        wait::until("all series to be looked up", LIMIT, routed).await?;
+        signal_others(Signal::Resume)
+    };
+    let (written, resumed) = tokio::join!(writing, resuming);
+    resumed.and(Ok(written?))?;
+    let stored = client.number("count(m)", scraping::now()).await?;
+    assert!(stored.is_some_and(|series| series < 800.0), "{stored:?}");
+    cluster.finish()
 }

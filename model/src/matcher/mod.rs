@@ -10,8 +10,9 @@ use std::fmt;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
-use go_regex::{AnchoredRegex, RegexError};
+use go_regex::{AnchoredRegex, COMPILED_BYTES_MAX, RegexError};
 
+use crate::heap::{self, ReadMemory};
 use crate::labels::write_label_name;
 use crate::quote::quote;
 pub use cost::{PREFIX_BYTES_MAX, PatternCost};
@@ -88,10 +89,28 @@ impl PartialEq for Matcher {
     }
 }
 
+/// Calls `compile` if the request that this thread serves has the memory for it; see [`heap::request_may_allocate`].
+pub fn compile_for_request(
+    pattern: &str,
+    compile: impl FnOnce(&str) -> Result<AnchoredRegex, RegexError>,
+) -> Result<AnchoredRegex, RegexError> {
+    /// Only counted repetitions and Unicode classes compile to more.
+    const BYTES_PER_BYTE: usize = 1 << 10;
+    let may_be_large = pattern.contains('{') || pattern.contains(r"\p") || pattern.contains(r"\P");
+    let bytes = if may_be_large { usize::MAX } else { pattern.len() * BYTES_PER_BYTE };
+    // An automaton for each direction, and their builder.
+    let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX)).then(|| compile(pattern));
+    regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
+}
+
 impl Matcher {
-    /// Fails only on a bad regular expression.
+    /// Fails only on a bad regular expression, or if a request has no memory for it ([`compile_for_request`]).
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
-        Self::compiled(op, name.into(), value.into(), AnchoredRegex::for_matching)
+        Self::compiled(op, name.into(), value.into(), |pattern| {
+            // For its shape.
+            heap::request_allocates_later(pattern::LITERAL_BYTES);
+            compile_for_request(pattern, AnchoredRegex::for_matching)
+        })
     }
 
     /// Like [`Self::new`], for a matcher in a log entry; see [`AnchoredRegex::of_log`].

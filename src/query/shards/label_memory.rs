@@ -1,4 +1,4 @@
-//! The memory for the labels of reads that list series.
+//! The memory for the labels of reads that list series, and for what reads of whole series have read ahead.
 
 use std::sync::{Arc, LazyLock};
 
@@ -11,7 +11,7 @@ use crate::system::memory_limiter;
 /// write. Like the series limit it scales with the machine, because a backup selects all series.
 pub static LABEL_MEMORY: LazyLock<Arc<FairBudget>> = LazyLock::new(|| {
     let bytes_max = memory_limiter::limit() / 4;
-    FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use for labels")
+    FairBudget::new(bytes_max, "the quarter of a node's memory that reads of whole series may use")
 });
 
 /// Holds `bytes` more. A read that does not fit fails instead of waiting: reads that hold memory on several nodes could deadlock.

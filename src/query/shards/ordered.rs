@@ -28,6 +28,8 @@ use crate::self_metrics::SelfMetrics;
 const AHEAD_BYTES: usize = 4 << 20;
 /// A batch that grows beyond this is dropped and read again in smaller ones.
 const AHEAD_BYTES_MAX: usize = 4 * AHEAD_BYTES;
+/// A batch is counted in steps of this size. Without memory for a step it is read again in smaller ones too.
+const COUNTED_BYTES: usize = 256 << 10;
 /// Series per batch: initially, while their size is unknown, and at most.
 const AHEAD_SERIES_FIRST: usize = 16;
 const AHEAD_SERIES_MAX: usize = 4096;
@@ -54,7 +56,9 @@ pub struct OrderedCursor {
     waiting: VecDeque<u32>,
     /// In disk order.
     selected: LabelTable,
-    _memory: Lease,
+    /// For the labels, which take `label_bytes`, and the current batch.
+    memory: Lease,
+    label_bytes: usize,
     ready: VecDeque<Ready>,
     /// The size of the next batch.
     take: usize,
@@ -117,7 +121,8 @@ impl OrderedCursor {
             end_ms,
             waiting: waiting.into(),
             selected,
-            _memory: memory,
+            label_bytes: memory.bytes(),
+            memory,
             ready: VecDeque::new(),
             take: AHEAD_SERIES_FIRST,
             only_newest: false,
@@ -164,6 +169,8 @@ impl OrderedCursor {
         let (count, range) = (self.take.min(self.waiting.len()), (self.start_ms, self.end_ms));
         let mut disk_order: Vec<usize> = (0..count).collect();
         disk_order.sort_unstable_by_key(|at| self.waiting[*at]);
+        // It shrinks.
+        let _ = self.memory.resize(self.label_bytes);
         let (mut batch, mut bytes) = (vec![Ready::Read(StoredSeries::default()); count], 0);
         for (done, at) in disk_order.into_iter().enumerate() {
             if bytes > AHEAD_BYTES_MAX {
@@ -179,6 +186,13 @@ impl OrderedCursor {
                 read => Ready::Read(read.map_err(read_stopped(&self.deadline))?),
             };
             bytes += if let Ready::Read(series) = &batch[at] { series.bytes() } else { AHEAD_BYTES };
+            let missing = (self.label_bytes + bytes).saturating_sub(self.memory.bytes());
+            if missing >= COUNTED_BYTES
+                && let Err(refusal) = hold_labels(&mut self.memory, missing)
+            {
+                self.take = (done / 2).max(1);
+                return if done == 0 { Err(refusal) } else { Ok(()) };
+            }
         }
         self.take = next_take(count, bytes);
         self.waiting.drain(..count);
@@ -358,6 +372,32 @@ mod tests {
         assert_eq!(budget.used(), bytes);
         drop(first);
         assert!(open().is_ok());
+    }
+
+    #[test]
+    fn the_read_ahead_is_counted_and_shrinks_to_the_memory_that_is_left() {
+        let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (shard, range) = (engine.open_shard(0).unwrap(), (20_029 * DAY_MS, 20_029 * DAY_MS + 39_999));
+        for number in 1..=8 {
+            let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+            storage::labels::canonicalize(&mut vec![("__name__", format!("m{number}").as_str())], &mut labels).unwrap();
+            let series = samples.define(&labels);
+            (range.0..=range.1).for_each(|time_ms| samples.push_defined(series, time_ms, 1.0));
+            shard.apply(number, &batch::join(&[samples.encode().into()])).unwrap();
+        }
+        let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
+        let count_series = |budget_bytes| {
+            let (budget, no_wait) = (FairBudget::new(budget_bytes, "a test"), |_| Ok::<(), SourceError>(()));
+            let mut cursor = OrderedCursor::open_within(&budget, &shard, &[Vec::new()], range, &deadline, Arc::default(), no_wait)?;
+            let mut count = 0;
+            while let Some(series) = cursor.next()? {
+                assert!((1 + cursor.ready.len()) * series.bytes() <= budget.used());
+                count += 1;
+            }
+            Ok(count)
+        };
+        assert!(matches!([64 << 20, 2 << 20, 1 << 19].map(count_series), [Ok(8), Ok(8), Err(SourceError::Unavailable(_))]));
     }
 
     #[test]
