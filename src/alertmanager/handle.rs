@@ -42,6 +42,8 @@ pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 const SMALL_BYTES: usize = 64 << 10;
 /// Larger requests run one at a time, from parsing to commit: each holds a copy of its body, and is applied in many parts.
 const LARGE_BYTES: usize = 512 << 10;
+/// So many silences are between parsing and commit, from all nodes: the patterns of each may take 16 MiB.
+const SILENCE_WRITES_MAX: usize = 8;
 /// How long a call waits for a leader. A failover takes one to two seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// The same on the minority side of a partition, where no leader will be elected.
@@ -68,6 +70,8 @@ pub struct AlertManager {
     listers: Arc<FairSemaphore<String>>,
     /// See [`LARGE_BYTES`].
     large_writes: Arc<FairSemaphore<String>>,
+    /// See [`SILENCE_WRITES_MAX`].
+    silence_writes: Arc<FairSemaphore<String>>,
     started_ms: i64,
     /// Rate-limits the warning that the manager cannot start.
     start_warnings: RateLimitedLog,
@@ -99,6 +103,7 @@ impl AlertManager {
             listings,
             listers,
             large_writes: FairSemaphore::new(1, usize::MAX),
+            silence_writes: FairSemaphore::new(SILENCE_WRITES_MAX, usize::MAX),
             started_ms,
             start_warnings,
         })
@@ -239,7 +244,8 @@ impl AlertManager {
         let reply = if call.method == "GET" {
             self.read_here(leadership, call).await
         } else {
-            write_here(leadership, &self.large_writes, call).await
+            let turns = (call.path == "/silences").then_some(&self.silence_writes);
+            write_here(leadership, (call.body.len() > LARGE_BYTES).then_some(&self.large_writes).or(turns), call).await
         };
         let Reply { status, body, allow } = reply?;
         Ok(wire::ApiAnswer { status: status.into(), body: body.map(Into::into), allow: allow.map(str::to_string) })
@@ -347,13 +353,14 @@ async fn while_leading<T>(call: impl Future<Output = T>, leads: impl Fn() -> boo
     }
 }
 
-async fn write_here(leadership: &Leadership, large_writes: &Arc<FairSemaphore<String>>, call: wire::ApiCall) -> Result<Reply, Status> {
+/// Holds a permit of `turns` from parsing to commit.
+async fn write_here(leadership: &Leadership, turns: Option<&Arc<FairSemaphore<String>>>, call: wire::ApiCall) -> Result<Reply, Status> {
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
     // Silences contain regular expressions, and a large list of alerts takes long to parse.
     let is_silence = path == "/silences";
     let heavy = (is_silence || body.len() > SMALL_BYTES).then(|| Heavy::Write(format!("{is_silence} {sender}")));
-    let turn = if body.len() > LARGE_BYTES { large_writes.acquire(sender.clone()).await.ok() } else { None };
+    let turn = if let Some(turns) = turns { turns.acquire(sender.clone()).await.ok() } else { None };
     let (sender, client) = (AlertSender::client(&sender), sender);
     let read = move || api::Write { method: &method, path: &path, content_type: content_type.as_deref(), body: &body, sender }.read();
     // The parser holds the permit until it ends, even if the call times out.

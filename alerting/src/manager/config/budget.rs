@@ -19,8 +19,6 @@ const COPIES: usize = 4;
 /// An integration with its defaults, and a node of the routing tree.
 const INTEGRATION_BYTES: usize = 4 << 10;
 const ROUTE_BYTES: usize = 512;
-/// About what the simplest pattern takes, most of which the library does not report.
-const PATTERN_BYTES_MIN: usize = 8 << 10;
 
 /// The memory that a configuration has taken so far.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +67,7 @@ impl Budget {
         let matcher = new_matcher(name, operator, value)?;
         let usual_bytes = matcher.regex().map_or(0, |regex| regex.parse_steps() + regex.usual_cache_bytes());
         self.search_bytes += cache_bytes(&matcher).max(usual_bytes);
-        self.matcher_bytes(pattern_bytes(&matcher).max(PATTERN_BYTES_MIN))?;
+        self.matcher_bytes(pattern_bytes(&matcher))?;
         self.compiled.insert(value.to_owned(), matcher.clone());
         Ok(matcher)
     }

@@ -22,6 +22,8 @@ const MATCHER_STEPS: usize = 16;
 
 /// So many steps of parsing a pattern take as long as compiling one byte; see [`compile_bytes`].
 const PARSE_STEPS_PER_BYTE: usize = 4;
+/// About what the simplest pattern takes, most of which the library does not report.
+const PATTERN_BYTES_MIN: usize = 8 << 10;
 /// Memory for the patterns of one request.
 const REQUEST_PATTERN_BYTES_MAX: usize = 16 << 20;
 
@@ -84,7 +86,8 @@ pub fn new_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher
 
 /// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
 pub fn pattern_bytes(matcher: &Matcher) -> usize {
-    matcher.regex().map_or(0, |regex| regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps() / PARSE_STEPS_PER_BYTE))
+    let Some(regex) = matcher.regex() else { return 0 };
+    (regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps() / PARSE_STEPS_PER_BYTE)).max(PATTERN_BYTES_MIN)
 }
 
 /// [`pattern_bytes`], and what its searches may add and keep.
@@ -272,6 +275,8 @@ mod tests {
         );
         assert_eq!(take_all("instance=~(?i)[a-z]+-db"), Ok(()));
         assert_eq!(take_all("instance=~host-(1|2|3)"), Ok(()));
+        let mut budget = PatternBudget::default();
+        assert!((0..3000).any(|_| budget.compile("", || new_matcher("a", MatchOp::Regex, "")).is_err()), "empty ones take memory too");
     }
 
     #[test]
