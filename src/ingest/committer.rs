@@ -34,7 +34,8 @@ const HEAD_SAMPLE_BYTES: u64 = 8;
 const LOOKUP_TOO_SLOW: &str =
     "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
 const SEALS_BEHIND: &str = "this client's samples arrive faster than they are sealed to disk; send fewer, or try again";
-const SERIES_FULL: &str = "new series have filled ingest.series_bytes_max during this write; try again to store the known series";
+const SERIES_FULL: &str =
+    "new series have reached ingest.series_bytes_max or series_max during this write; try again to store the known series";
 
 /// What all batches of one request have in common.
 pub struct Commit<'a> {
@@ -128,7 +129,7 @@ impl Committer {
         let (mut total, mut last) = (PartOutcome::default(), None);
         for batch in batches {
             let shard = batch.shard;
-            let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
+            let Written { outcome, entry } = self.commit_batch(batch, routed.had_room(shard), commit).await?;
             if outcome.unknown_series == 0 {
                 merge(&mut total, outcome);
                 last = Some(ShardEntry { shard, entry });
@@ -136,7 +137,7 @@ impl Committer {
             }
             let mut again = PartOutcome::default();
             for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, commit).await?;
+                let Written { outcome, entry } = self.commit_batch(batch, false, commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -149,8 +150,8 @@ impl Committer {
         Ok((total, last))
     }
 
-    /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part.
-    async fn commit_batch(&self, batch: ShardBatch, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part. See [`Routed::had_room`].
+    async fn commit_batch(&self, batch: ShardBatch, had_room: bool, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
         let (is_large, weight, ShardBatch { shard, samples, label_bytes, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all light jobs are one client, so their small writes are exempt.
@@ -178,8 +179,7 @@ impl Committer {
             // New series count against their limit only once they are applied, so few may be under way.
             let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow, commit).await?;
             // On retry, new series are rejected and reported, and existing ones are stored.
-            let excess_max = memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64);
-            if label_bytes > 0 && commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(excess_max) {
+            if label_bytes > 0 && self.has_become_full(shard, had_room, commit).await {
                 return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
             }
             let written = match has_dry_run {
@@ -204,6 +204,14 @@ impl Committer {
                 None => return Err(unaccounted(shard, &outcome)),
             }
         }
+    }
+
+    /// Whether a limit on series was reached after the request's lookups.
+    async fn has_become_full(&self, shard: ShardId, had_room: bool, commit: &Commit<'_>) -> bool {
+        if self.node.replica_for_lookups(shard).is_none() {
+            return had_room && Box::pin(self.router.is_full_elsewhere(shard)).await;
+        }
+        commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64))
     }
 
     /// The dry run of a batch, on this node if it has a replica.

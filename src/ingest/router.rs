@@ -13,13 +13,13 @@ use formats::columns::SampleColumns;
 use futures::future::join_all;
 use raft::Node;
 use storage::batch::ConflictPolicy;
-use storage::labels::ShardId;
+use storage::labels::{SeriesHash, ShardId};
 
 use crate::clock;
 use crate::config::{BySelector, IngestSettings};
 use crate::ingest::bounds::Bounds;
 use crate::ingest::budget::{OverBudget, WriteMemory};
-use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::series_limit::{OVER_LIMIT, SeriesLimits};
 use crate::ingest::shard_encoder::ShardBatch;
 use crate::ingest::topology::Topology;
 use crate::ingest::write_report::WriteFailure;
@@ -137,6 +137,13 @@ impl Router {
             routed.open_lookups.push(part);
         }
         routed.open_lookups.is_empty()
+    }
+
+    /// Whether another node's replica of the shard says in time that it takes no new series.
+    pub async fn is_full_elsewhere(&self, shard: ShardId) -> bool {
+        const NEW_SERIES: [SeriesHash; 1] = [0];
+        let answer = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await;
+        matches!(answer, Ok(Ok(ids)) if ids == [OVER_LIMIT])
     }
 
     /// Whether [`Self::encode`] may count series in the index, which can take long however small the request is.

@@ -73,6 +73,8 @@ pub struct Routed {
     pub(super) open_lookups: Vec<ShardLookup>,
     /// Whether even series that are exempt from the limits are rejected if they are new.
     pub(super) is_reserve_used_up: bool,
+    /// The shards whose lookup has found a limit on series reached.
+    full_shards: Vec<ShardId>,
     pub refusals: Refusals,
 }
 
@@ -108,6 +110,7 @@ impl Routed {
             topology,
             open_lookups,
             is_reserve_used_up: false,
+            full_shards: Vec::new(),
             refusals,
         };
         routed.look_up_in_cache(cache, hasher);
@@ -278,6 +281,7 @@ impl Routed {
     /// Records the ids that a replica returned, in the order of `part.hashes`.
     pub(super) fn learn(&mut self, cache: &SeriesCache, part: &ShardLookup, ids: &[SeriesId]) {
         let (view, mut learnt) = (cache.view(), Vec::new());
+        self.full_shards.extend(ids.contains(&OVER_LIMIT).then_some(part.shard));
         for (&at, &series_id) in part.at.iter().zip(ids) {
             let series = self.resolved.series[at] as usize;
             match series_id {
@@ -299,6 +303,11 @@ impl Routed {
             }
         }
         cache.insert(learnt);
+    }
+
+    /// Whether the shard's lookup was answered, and has let all new series in.
+    pub fn had_room(&self, shard: ShardId) -> bool {
+        !self.full_shards.contains(&shard) && self.open_lookups.iter().all(|part| part.shard != shard)
     }
 
     /// Rejects new series for which `enter` fails with the limit that was reached. Series of shards whose lookup is still open are
