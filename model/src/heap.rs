@@ -115,8 +115,8 @@ pub fn request_may_allocate(more: usize) -> bool {
 }
 
 /// Adds to each further [`request_may_allocate`] bytes that the request will allocate where it cannot be refused.
-pub fn request_allocates_later(bytes: usize) {
-    REQUEST.with_borrow_mut(|request| request.iter_mut().for_each(|request| request.later_bytes += bytes));
+pub fn request_allocates_later(bytes: impl Fn() -> usize) {
+    REQUEST.with_borrow_mut(|request| request.iter_mut().for_each(|request| request.later_bytes += bytes()));
 }
 
 /// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.

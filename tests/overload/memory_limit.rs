@@ -1,9 +1,11 @@
 //! A node stays within `memory_limit`, although its budgets add up to more.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use serde_json::json;
+use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
 use tern_jepsen::wait;
@@ -77,8 +79,10 @@ async fn long_series_are_decoded_only_if_there_is_memory() -> TestResult {
 /// Sends `form` 16 times at once, and expects `status` or a refusal for lack of memory.
 async fn ask_with_large_form(form: Vec<u8>, status: u16) -> TestResult {
     let cluster = limited_node(&["--bulk-read-concurrency", "16", "--query-bytes-in-flight-max", "256MiB"]).await?;
-    let client = cluster.client(1);
-    expect_status(&client.post("/api/v1/import/prometheus", &[], "m{z=\"abc\"} 1\n").await?, 204);
+    let client = Client::with_timeout(&cluster.node(1)?.http.address(), Duration::from_secs(300));
+    let value = || String::from_iter((0..700).map(|_| if rand::random() { 'a' } else { 'b' }));
+    let series = String::from_iter([0, 15_600].map(|padding| format!("m{{z=\"{}{}\"}} 1\n", value(), "x".repeat(padding))));
+    expect_status(&client.post("/api/v1/import/prometheus", &[], series + "m{z=\"abc\"} 1\n").await?, 204);
     let headers = [("content-type", "application/x-www-form-urlencoded")];
     for answer in try_join_all((0..16).map(|_| client.post("/api/v1/export", &headers, form.clone()))).await? {
         assert!(answer.status == status || answer.status == 503 && answer.text().contains("memory_limit"), "{:.200}", answer.text());
@@ -104,15 +108,18 @@ async fn large_forms_are_decoded_only_if_there_is_memory() -> TestResult {
     ask_with_large_form([&b"match[]="[..], &vec![0xff; 10_000_000]].concat(), 400).await
 }
 
+/// A sample whose series has 250 label names of its own. Each takes hundreds of bytes in the index.
+fn new_label_names(series: usize) -> String {
+    format!("m{{{}}} 1\n", String::from_iter((0..250).map(|name| format!("l{:x}=\"1\",", series * 250 + name))))
+}
+
 #[tokio::test]
 async fn small_writes_that_wait_for_a_majority_keep_to_the_memory_for_series() -> TestResult {
     let patient = ["--raft-quorum-wait", "1m", "--ingest-timeout", "1m"];
     let limits = ["--memory-limit", "768MiB", "--ingest-series-bytes-max", "8MiB"];
     let cluster = Cluster::start_with(TERN, 3, &[&patient[..], &limits].concat()).await?;
     let client = cluster.client(1);
-    // Each new label name takes hundreds of bytes in the index.
-    let line = |series: usize| format!("m{{{}}} 1\n", String::from_iter((0..250).map(|name| format!("l{:x}=\"1\",", series * 250 + name))));
-    let bodies = (0..60).map(|write| String::from_iter((0..40).map(|series| line(write * 40 + series))));
+    let bodies = (0..60).map(|write| String::from_iter((0..40).map(|series| new_label_names(write * 40 + series))));
     let signal_others = |signal| [2, 3].into_iter().try_for_each(|node| cluster.signal(node, signal));
     signal_others(Signal::Pause)?;
     let writing = try_join_all(bodies.map(|body| client.post("/api/v1/import/prometheus", &[], body)));
@@ -129,4 +136,25 @@ async fn small_writes_that_wait_for_a_majority_keep_to_the_memory_for_series() -
     let stored = client.number("count(m)", scraping::now()).await?;
     assert!(stored.is_some_and(|series| series < 800.0), "{stored:?}");
     cluster.finish()
+}
+
+#[tokio::test]
+async fn one_write_keeps_to_the_memory_for_series_of_other_nodes() -> TestResult {
+    let flags = ["--cluster-replication-factor", "1", "--ingest-series-bytes-max", "8MiB"];
+    let cluster = Cluster::start_with(TERN, 3, &flags).await?;
+    let answer = cluster.client(1).post("/api/v1/import/prometheus", &[], String::from_iter((0..2400).map(new_label_names))).await?;
+    assert!(answer.text().contains("series_bytes_max"), "{}", answer.text());
+    for node in [2, 3] {
+        let page = cluster.client(node).get("/metrics", &[]).await?.text();
+        let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
+        let bytes = sizes.map(str::parse::<usize>).sum::<Result<usize, _>>()?;
+        assert!((8 << 20..64 << 20).contains(&bytes), "node {node} has {bytes} bytes");
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn patterns_fill_their_search_caches_only_if_there_is_memory() -> TestResult {
+    let patterns = String::from_iter((0..800).map(|number| format!(",z!~'[ab]*a[ab]{{40}}c{number}'")));
+    ask_with_large_form(format!("match[]={{__name__='m'{patterns}}}").into_bytes(), 200).await
 }

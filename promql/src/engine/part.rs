@@ -5,6 +5,10 @@
 //! merging, in frames (`frame`). Both sides run the same code over the same part, so the result is bit-identical to reading all series in
 //! one place.
 
+use std::sync::Arc;
+
+use model::heap::{self, ReadMemory};
+
 use super::budget::Budget;
 use super::error::QueryError;
 use super::evaluator::Evaluator;
@@ -14,7 +18,7 @@ use super::notes::Notes;
 use super::options::{EngineOptions, QueryOptions};
 use super::plan::{self, EvaluationTimes};
 use crate::parser::parse;
-use crate::source::Source;
+use crate::source::{Source, SourceError};
 use crate::subplan::Subplan;
 
 /// Sends the result frames; the last one has the outcome. `source` has the one part. Fails only if `send` does.
@@ -37,7 +41,9 @@ pub fn evaluate_part(
 
 fn evaluate(own: &EngineOptions, source: &dyn Source, subplan: &Subplan, limits: &QueryOptions, send: Send) -> Result<Notes, QueryError> {
     let invalid = |text: &str| QueryError::Invalid(text.to_owned());
-    let expr = parse(&subplan.query.text, subplan.query.parser).map_err(|errors| QueryError::Invalid(errors.to_string()))?;
+    let parsed = heap::serve_request(Arc::default(), || parse(&subplan.query.text, subplan.query.parser));
+    let parsed = parsed.ok_or_else(|| SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()))?;
+    let expr = parsed.map_err(|errors| QueryError::Invalid(errors.to_string()))?;
     let times = EvaluationTimes {
         start_ms: subplan.run_start_ms,
         end_ms: subplan.run_end_ms,

@@ -3,6 +3,7 @@
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
+use model::heap::{self, ReadMemory};
 use model::labels::{Label, Labels};
 use model::matcher::{MatchOp, Matcher};
 use promql::ParserOptions;
@@ -23,7 +24,8 @@ pub fn selectors_from_wire(sets: &[wire::MatcherSet], deadline: &QueryDeadline) 
             Ok(entry.insert(matcher_from_wire(sent)?).clone())
         }
     };
-    sets.iter().map(|set| set.matchers.iter().map(&mut compile).collect()).collect()
+    let compile_all = || sets.iter().map(|set| set.matchers.iter().map(&mut compile).collect()).collect();
+    heap::serve_request(Arc::default(), compile_all).unwrap_or_else(|| Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned())))
 }
 
 pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<wire::Matcher> {

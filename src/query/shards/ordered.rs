@@ -190,8 +190,14 @@ impl OrderedCursor {
             if missing >= COUNTED_BYTES
                 && let Err(refusal) = hold_labels(&mut self.memory, missing)
             {
-                self.take = (done / 2).max(1);
-                return if done == 0 { Err(refusal) } else { Ok(()) };
+                if count > 1 {
+                    self.take = (done / 2).max(1);
+                    return Ok(());
+                }
+                // A backup that has begun goes on, one series at a time.
+                if self.samples_read == 0 {
+                    return Err(refusal);
+                }
             }
         }
         self.take = next_take(count, bytes);
@@ -387,17 +393,23 @@ mod tests {
             shard.apply(number, &batch::join(&[samples.encode().into()])).unwrap();
         }
         let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
-        let count_series = |budget_bytes| {
+        let count_series = |(budget_bytes, is_filled_later): (usize, bool)| {
             let (budget, no_wait) = (FairBudget::new(budget_bytes, "a test"), |_| Ok::<(), SourceError>(()));
             let mut cursor = OrderedCursor::open_within(&budget, &shard, &[Vec::new()], range, &deadline, Arc::default(), no_wait)?;
-            let mut count = 0;
+            let (mut count, mut others) = (0, Vec::new());
             while let Some(series) = cursor.next()? {
-                assert!((1 + cursor.ready.len()) * series.bytes() <= budget.used());
+                assert!(is_filled_later || (1 + cursor.ready.len()) * series.bytes() <= budget.used());
+                if is_filled_later {
+                    cursor.memory.resize(cursor.label_bytes).unwrap();
+                    let leases = std::iter::repeat_with(|| budget.share().lease());
+                    others.extend(leases.map_while(|mut lease| lease.grow(1 << 10).ok().map(|()| lease)));
+                }
                 count += 1;
             }
             Ok(count)
         };
-        assert!(matches!([64 << 20, 2 << 20, 1 << 19].map(count_series), [Ok(8), Ok(8), Err(SourceError::Unavailable(_))]));
+        let counts = [(64 << 20, false), (2 << 20, false), (2 << 20, true), (1 << 19, false)].map(count_series);
+        assert!(matches!(counts, [Ok(8), Ok(8), Ok(8), Err(SourceError::Unavailable(_))]), "{counts:?}");
     }
 
     #[test]
