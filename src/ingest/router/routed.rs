@@ -29,6 +29,7 @@ use crate::ingest::series_limit::OVER_LIMIT;
 use crate::ingest::shard_encoder::{ShardBatch, ShardEncoder};
 use crate::ingest::topology::Topology;
 use exemplars::Exemplars;
+use outcomes::label_cause;
 
 /// Series whose cache entries are prefetched together, so that hashing hides the memory latency.
 const FETCHED_AT_ONCE: usize = 64;
@@ -305,11 +306,6 @@ impl Routed {
         cache.insert(learnt);
     }
 
-    /// Whether the shard's lookup was answered, and has let all new series in.
-    pub fn had_room(&self, shard: ShardId) -> bool {
-        !self.full_shards.contains(&shard) && self.open_lookups.iter().all(|part| part.shard != shard)
-    }
-
     /// Rejects new series for which `enter` fails with the limit that was reached. Series of shards whose lookup is still open are
     /// skipped: they may already exist.
     pub(super) fn limit_new_series(&mut self, mut enter: impl FnMut(ShardId, SeriesHash, &[u8]) -> Result<(), String>) {
@@ -496,11 +492,4 @@ impl Resolved {
 /// `line 3: reason: name{label="value"} 17 at TIME`
 fn describe(columns: &SampleColumns, body: &[u8], series: usize, sample: usize, reason: &str) -> String {
     format!("{}{reason}: {}", columns.describe_place(body, series), columns.describe_sample(body, series, sample))
-}
-
-fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
-    match problem {
-        formats::label_forms::LabelProblem::Malformed => RefusalCause::Malformed,
-        _ => RefusalCause::InvalidLabels,
-    }
 }

@@ -9,7 +9,19 @@ use crate::ingest::refusals::{RefusalCause, Refusals};
 const DOWNSAMPLED: &str = "they fall into hours of which their series have aggregates already: these stay as they are; to replace them, \
     delete the time range first";
 
+pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> RefusalCause {
+    match problem {
+        formats::label_forms::LabelProblem::Malformed => RefusalCause::Malformed,
+        _ => RefusalCause::InvalidLabels,
+    }
+}
+
 impl Routed {
+    /// Whether the shard's lookup was answered, and has let all new series in.
+    pub fn had_room(&self, shard: ShardId) -> bool {
+        !self.full_shards.contains(&shard) && self.open_lookups.iter().all(|part| part.shard != shard)
+    }
+
     /// Warns of duplicates that may be distinct points. They are indistinguishable from those of a retried request.
     pub fn explain_duplicates(&self, duplicates: u64, refusals: &mut Refusals) {
         if duplicates > 0 && self.columns.has_rounded_times {
