@@ -284,7 +284,8 @@ impl Cluster {
             for id in nodes {
                 let node = &self.nodes[id].node;
                 node.barrier(shard, Instant::now() + PATIENCE).await.unwrap();
-                let replica = node.replica(shard).unwrap();
+                // A barrier can pass on a snapshot a moment before the replica stops counting as behind.
+                let replica = node.replica_for_estimates(shard).unwrap();
                 assert_eq!(replica.series_count(), count, "shard {shard} on node {id}");
                 hashes.push(replica.content_hash(i64::MIN).unwrap());
             }
