@@ -13,8 +13,6 @@ use crate::system::mutex::Mutex;
 const BYTES_MAX: usize = 32 << 20;
 /// A generous estimate of a tree's memory per byte of query text.
 const BYTES_A_LETTER: usize = 64;
-/// A pattern keeps a cache of states for each thread that has searched with it at the same time as others; so many more are charged.
-const MORE_CACHES: usize = 2;
 
 /// The cache; one per node, so all queries are parsed with the same options.
 #[derive(Default)]
@@ -60,8 +58,7 @@ impl ParsedQueries {
 fn bytes_of(text: &str, tree: &Expr) -> usize {
     let selectors = tree.selectors();
     let matchers = selectors.iter().flat_map(|selector| &selector.matchers);
-    let patterns = matchers.filter_map(|matcher| Some(matcher.kept_bytes() + MORE_CACHES * matcher.regex()?.usual_cache_bytes()));
-    text.len() * BYTES_A_LETTER + patterns.sum::<usize>()
+    text.len() * BYTES_A_LETTER + matchers.map(|matcher| matcher.kept_bytes()).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub fn capped(bytes: usize, divisor: usize) -> usize {
 /// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
 pub fn start(limit: usize) -> io::Result<()> {
     let _ = LIMIT.set(limit);
+    go_regex::set_search_cache_bytes_max(limit / 16);
     // It stays open, because the process can run out of file descriptors.
     let Ok(statm) = File::open("/proc/self/statm") else {
         tracing::warn!("memory_limit is not enforced, because /proc/self/statm cannot be read; mount /proc");

@@ -1,11 +1,11 @@
 //! What the library's lazy DFA lacks: a safe lower limit for its cache, and a search that can be stopped.
 
-use std::sync::{Mutex, PoisonError};
-
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{self, NFA, State, WhichCaptures};
 use regex_automata::{Anchored, Input};
 use regex_syntax::hir::{Hir, Look};
+
+use super::cache::Caches;
 
 /// What a cache holds right after it was cleared: a fixed part, and scratch space for each state and each branch of the NFA.
 const FIXED_BYTES: usize = 12 << 10;
@@ -39,8 +39,7 @@ pub(super) fn is_cache_too_small(tree: &Hir, captures: WhichCaptures, compiled_b
 /// Feeds the DFA one byte at a time. The library's searches run to their end, which can take a minute for a large pattern and a long value.
 pub(super) struct InterruptibleSearch {
     dfa: DFA,
-    /// That of the last search.
-    cache: Mutex<Option<Cache>>,
+    caches: Caches<Cache>,
 }
 
 impl InterruptibleSearch {
@@ -48,27 +47,26 @@ impl InterruptibleSearch {
         let without_groups = thompson::Config::new().which_captures(WhichCaptures::None);
         let nfa = thompson::Compiler::new().configure(without_groups).build_from_hir(anchored).ok()?;
         let limits = DFA::config().cache_capacity(cache_bytes_min(&nfa) + cache_bytes);
-        Some(InterruptibleSearch { dfa: DFA::builder().configure(limits).build_from_nfa(nfa).ok()?, cache: Mutex::default() })
+        Some(InterruptibleSearch { dfa: DFA::builder().configure(limits).build_from_nfa(nfa).ok()?, caches: Caches::default() })
     }
 
     /// Calls `check` before every few bytes. `None` if the library gives up, which it is configured not to do.
     pub fn is_match<E>(&self, value: &str, check: impl Fn() -> Result<(), E>) -> Option<Result<bool, E>> {
+        self.caches.with(|| self.dfa.create_cache(), |cache| self.search(cache, value, check))
+    }
+
+    fn search<E>(&self, cache: &mut Cache, value: &str, check: impl Fn() -> Result<(), E>) -> Option<Result<bool, E>> {
         const BYTES_PER_CHECK: usize = 8;
-        let kept = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = kept().take();
-        let mut cache = taken.unwrap_or_else(|| self.dfa.create_cache());
-        let mut state = self.dfa.start_state_forward(&mut cache, &Input::new(value).anchored(Anchored::Yes)).ok()?;
+        let mut state = self.dfa.start_state_forward(cache, &Input::new(value).anchored(Anchored::Yes)).ok()?;
         for bytes in value.as_bytes().chunks(BYTES_PER_CHECK) {
             if let Err(error) = check() {
                 return Some(Err(error));
             }
-            state = bytes.iter().try_fold(state, |state, byte| self.dfa.next_state(&mut cache, state, *byte)).ok()?;
+            state = bytes.iter().try_fold(state, |state, byte| self.dfa.next_state(cache, state, *byte)).ok()?;
             if state.is_dead() {
                 break;
             }
         }
-        let is_match = self.dfa.next_eoi_state(&mut cache, state).ok()?.is_match();
-        *kept() = Some(cache);
-        Some(Ok(is_match))
+        Some(Ok(self.dfa.next_eoi_state(cache, state).ok()?.is_match()))
     }
 }

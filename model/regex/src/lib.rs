@@ -8,6 +8,7 @@
 mod class;
 mod syntax;
 mod template;
+mod cache;
 mod lazy_dfa;
 mod captures;
 mod search;
@@ -21,9 +22,11 @@ use regex_automata::dfa::{StartKind, dense};
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
 use regex_automata::util::captures::Captures;
 use regex_automata::util::primitives::NonMaxUsize;
-use regex_automata::{PatternID, meta};
+use regex_automata::{Input, PatternID, meta};
 use regex_syntax::hir::{Hir, Look};
 
+use cache::Caches;
+pub use cache::set_search_cache_bytes_max;
 use captures::QuickSearch;
 use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
 pub use search::SearchRegex;
@@ -58,6 +61,7 @@ const UNCHECKED_WORK_MAX: usize = 32 << 20;
 pub struct AnchoredRegex {
     pattern: String,
     compiled: meta::Regex,
+    caches: Caches<meta::Cache>,
     /// Built for the first match that may be slow.
     interruptible: OnceLock<Option<Arc<InterruptibleSearch>>>,
     /// Built for the first search for groups that may be slow.
@@ -97,6 +101,7 @@ impl AnchoredRegex {
             compiled_bytes: compiled.memory_usage(),
             parse_steps: parsed.steps,
             compiled,
+            caches: Caches::default(),
             interruptible: OnceLock::new(),
             nfa: OnceLock::new(),
             quick: OnceLock::new(),
@@ -182,7 +187,8 @@ impl AnchoredRegex {
 
     /// Whether the whole of `value` matches.
     pub fn is_match(&self, value: &str) -> bool {
-        self.compiled.is_match(value)
+        let input = Input::new(value).earliest(true);
+        self.caches.with(|| self.compiled.create_cache(), |cache| self.compiled.search_half_with(cache, &input).is_some())
     }
 
     /// Like [`Self::is_match`]. A match that may be slow calls `check` every few milliseconds at least, and ends with its error.
@@ -248,7 +254,10 @@ impl AnchoredRegex {
         };
         match is_match {
             Some(is_match) => groups.set_pattern(is_match.then_some(PatternID::ZERO)),
-            None => self.compiled.captures(value, &mut groups),
+            None => {
+                let search = |cache: &mut _| self.compiled.search_captures_with(cache, &Input::new(value), &mut groups);
+                self.caches.with(|| self.compiled.create_cache(), search);
+            }
         }
         Ok(groups)
     }

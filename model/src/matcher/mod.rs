@@ -106,12 +106,11 @@ pub fn compile_for_request(
 impl Matcher {
     /// Fails only on a bad regular expression, or if a request has no memory for it ([`compile_for_request`]).
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
-        /// A hostile pattern fills its search caches, and a long value gives it a second automaton.
-        const CACHE_FACTOR: usize = 6;
         Self::compiled(op, name.into(), value.into(), |pattern| {
             compile_for_request(pattern, |pattern| {
                 let regex = AnchoredRegex::for_matching(pattern)?;
-                heap::request_allocates_later(|| pattern::LITERAL_BYTES + CACHE_FACTOR * regex.usual_cache_bytes() + regex.memory_bytes());
+                // A long value gives it a second automaton.
+                heap::request_allocates_later(|| pattern::LITERAL_BYTES + regex.memory_bytes());
                 Ok(regex)
             })
         })
