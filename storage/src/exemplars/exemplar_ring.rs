@@ -1,4 +1,4 @@
-//! The newest exemplars of a shard, in log order; when the ring is full the oldest is evicted.
+//! The newest exemplars of a shard, in log order; when the ring is full, by number or by size, the oldest is evicted.
 //!
 //! As in Prometheus, the exemplars of a series are accepted only in time order. A duplicate is accepted silently, so that a retried request
 //! does not fail.
@@ -15,6 +15,11 @@ use crate::error::Result;
 use crate::exemplar::Exemplar;
 use crate::labels::SeriesId;
 use crate::series_set::SeriesSet;
+
+/// What the exemplars of a full ring may take on average: five labels, if they have all the characters allowed.
+const MEAN_BYTES_MAX: usize = 640;
+/// However small a ring is, the largest exemplar fits.
+const RING_BYTES_MIN: usize = 16 << 10;
 
 /// The outcome of adding one exemplar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,10 +40,12 @@ pub(crate) struct ExemplarRing {
     /// The position of the oldest entry.
     first: u64,
     by_series: BTreeMap<SeriesId, VecDeque<u64>>,
+    /// The [`exemplar_bytes`] of all entries.
+    bytes: usize,
 }
 
 impl ExemplarRing {
-    /// Adds one exemplar, keeping at most `most`.
+    /// Adds one exemplar, keeping at most `most`, and fewer if they are large.
     pub fn push(&mut self, series: SeriesId, exemplar: &Exemplar, most: usize) -> ExemplarOutcome {
         let places = self.by_series.entry(series).or_default();
         if let Some(newest) = places.back().map(|place| &self.entries[(place - self.first) as usize].1) {
@@ -50,14 +57,16 @@ impl ExemplarRing {
         }
         places.push_back(self.first + self.entries.len() as u64);
         self.entries.push_back((series, Arc::new(exemplar.clone())));
-        while self.entries.len() > most {
+        self.bytes += exemplar_bytes(exemplar);
+        while self.entries.len() > most || self.bytes > most.saturating_mul(MEAN_BYTES_MAX).max(RING_BYTES_MIN) {
             self.drop_oldest();
         }
         ExemplarOutcome::Kept
     }
 
     fn drop_oldest(&mut self) {
-        let Some((series, _)) = self.entries.pop_front() else { return };
+        let Some((series, oldest)) = self.entries.pop_front() else { return };
+        self.bytes -= exemplar_bytes(&oldest);
         self.first += 1;
         if let Some(places) = self.by_series.get_mut(&series) {
             places.pop_front();
@@ -82,6 +91,7 @@ impl ExemplarRing {
     }
 
     fn number_places(&mut self) {
+        self.bytes = self.entries.iter().map(|(_, exemplar)| exemplar_bytes(exemplar)).sum();
         self.by_series.clear();
         for (place, (series, _)) in (self.first..).zip(&self.entries) {
             self.by_series.entry(*series).or_default().push_back(place);
@@ -127,6 +137,11 @@ impl ExemplarRing {
     }
 }
 
+/// About its memory. In constants, so that replicas on different platforms evict the same exemplars.
+fn exemplar_bytes(exemplar: &Exemplar) -> usize {
+    128 + exemplar.labels.iter().map(|(name, value)| 64 + name.len() + value.len()).sum::<usize>()
+}
+
 /// By time, then value, then labels, as Prometheus orders those of one series.
 fn order(left: &Exemplar, right: &Exemplar) -> std::cmp::Ordering {
     let times = left.timestamp_ms.cmp(&right.timestamp_ms);
@@ -150,6 +165,18 @@ mod tests {
         }
         assert_eq!(ring.by_series[&0].len(), 1);
         assert!(ring.by_series[&0].capacity() <= 4);
+    }
+
+    #[test]
+    fn exemplars_with_many_labels_take_the_room_of_many() {
+        let kept = |labels: usize, value: &str| {
+            let (mut ring, labels) = (ExemplarRing::default(), Vec::from_iter((0..labels).map(|name| (name.to_string(), value.into()))));
+            for timestamp_ms in 0..2000 {
+                ring.push(0, &Exemplar { timestamp_ms, value: 1.0, labels: labels.clone() }, 1000);
+            }
+            ring.len()
+        };
+        assert_eq!([kept(5, &"x".repeat(24)), kept(40, "x")], [1000, 228]);
     }
 
     /// The same rules over a plain list.

@@ -19,7 +19,7 @@ const METRICS_MAX: usize = 100_000;
 /// All entries of one shard.
 const BYTES_MAX: usize = 32 << 20;
 /// The memory of an entry beside its texts. A constant, so that replicas on different platforms refuse the same entries.
-const ENTRY_BYTES: usize = 160;
+const ENTRY_BYTES: usize = 256;
 
 /// Metadata entries by metric name.
 #[derive(Debug, Default)]
@@ -87,7 +87,8 @@ impl MetricMetadata {
 }
 
 fn entry_bytes(metadata: &Metadata) -> usize {
-    ENTRY_BYTES + metadata.metric.len() + metadata.help.len() + metadata.unit.len()
+    // The name is also the key.
+    ENTRY_BYTES + 2 * metadata.metric.len() + metadata.help.len() + metadata.unit.len()
 }
 
 #[cfg(test)]
