@@ -76,9 +76,9 @@ impl<T> Ranked<RwLock<T>> {
         Held { _turn: turn::take(self.rank), guard: self.lock.read() }
     }
 
-    /// Without waiting.
-    pub fn try_read(&self) -> Option<Held<RwLockReadGuard<'_, T>>> {
-        self.lock.try_read().map(|guard| Held { _turn: turn::take(self.rank), guard })
+    /// See [`RwLock::read_noting`].
+    pub fn read_noting(&self, note: impl Fn()) -> Held<RwLockReadGuard<'_, T>> {
+        Held { _turn: turn::take(self.rank), guard: self.lock.read_noting(note) }
     }
 
     pub fn write(&self) -> Held<RwLockWriteGuard<'_, T>> {

@@ -88,10 +88,7 @@ impl ShardSeries {
     }
 
     pub fn index(&self) -> Held<RwLockReadGuard<'_, Index>> {
-        self.index.try_read().unwrap_or_else(|| {
-            self.is_awaited.store(true, Ordering::Relaxed);
-            self.index.read()
-        })
+        self.index.read_noting(|| self.is_awaited.store(true, Ordering::Relaxed))
     }
 
     pub fn index_mut(&self) -> Held<RwLockWriteGuard<'_, Index>> {
