@@ -137,7 +137,7 @@ impl Committer {
             }
             let mut again = PartOutcome::default();
             for batch in self.router.encode_again(routed, shard, commit.conflicts, commit.memory)? {
-                let Written { outcome, entry } = self.commit_batch(batch, false, commit).await?;
+                let Written { outcome, entry } = self.commit_batch(batch, Some(false), commit).await?;
                 if outcome.unknown_series > 0 {
                     return Err(unaccounted(shard, &outcome));
                 }
@@ -151,7 +151,8 @@ impl Committer {
     }
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part. See [`Routed::had_room`].
-    async fn commit_batch(&self, batch: ShardBatch, had_room: bool, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+    async fn commit_batch(&self, batch: ShardBatch, had_room: Option<bool>, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
+        let has_many_labels = batch.has_many_labels();
         let (is_large, weight, ShardBatch { shard, samples, label_bytes, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
         // Rules and all light jobs are one client, so their small writes are exempt.
@@ -178,8 +179,13 @@ impl Committer {
             }
             // New series count against their limit only once they are applied, so few may be under way.
             let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow, commit).await?;
+            let is_full = match label_bytes {
+                0 => false,
+                _ if has_many_labels => Box::pin(self.wait_for_series_limits(shard, had_room, commit, &turn)).await?,
+                _ => self.has_become_full(shard, had_room == Some(true), commit).await == Some(true),
+            };
             // On retry, new series are rejected and reported, and existing ones are stored.
-            if label_bytes > 0 && self.has_become_full(shard, had_room, commit).await {
+            if is_full {
                 return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
             }
             let written = match has_dry_run {
@@ -206,12 +212,38 @@ impl Committer {
         }
     }
 
-    /// Whether a limit on series was reached after the request's lookups.
-    async fn has_become_full(&self, shard: ShardId, had_room: bool, commit: &Commit<'_>) -> bool {
+    /// Whether a limit on series was reached after the request's lookups. `None` if only other nodes can tell, and none does in time.
+    async fn has_become_full(&self, shard: ShardId, had_room: bool, commit: &Commit<'_>) -> Option<bool> {
         if self.node.replica_for_lookups(shard).is_none() {
-            return had_room && Box::pin(self.router.is_full_elsewhere(shard)).await;
+            return if had_room { Box::pin(self.router.is_full_elsewhere(shard)).await } else { Some(false) };
         }
-        commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64))
+        let excess_max = memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64);
+        Some(commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(excess_max))
+    }
+
+    /// [`Self::has_become_full`] for a batch that must not pass unchecked: whoever sends many can also keep lookups from being answered.
+    async fn wait_for_series_limits(
+        &self,
+        shard: ShardId,
+        had_room: Option<bool>,
+        commit: &Commit<'_>,
+        turn: &Turn<'_>,
+    ) -> Result<bool, WriteFailure> {
+        let asking = async {
+            loop {
+                match self.has_become_full(shard, had_room != Some(false), commit).await {
+                    Some(is_full) => return is_full,
+                    None => tokio::time::sleep(Duration::from_millis(100)).await,
+                }
+            }
+        };
+        let unanswered =
+            |_| WriteFailure::Unavailable(format!("no replica of shard {shard} has told in time if new series fit; try again"));
+        tokio::select! {
+            biased;
+            is_full = tokio::time::timeout_at(turn.deadline, asking) => is_full.map_err(unanswered),
+            error = self.node.quorum_lost(shard) => Err(unavailable(error)),
+        }
     }
 
     /// The dry run of a batch, on this node if it has a replica.

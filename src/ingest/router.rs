@@ -139,11 +139,11 @@ impl Router {
         routed.open_lookups.is_empty()
     }
 
-    /// Whether another node's replica of the shard says in time that it takes no new series.
-    pub async fn is_full_elsewhere(&self, shard: ShardId) -> bool {
+    /// Whether another node's replica of the shard takes no new series. `None` if none answers in time.
+    pub async fn is_full_elsewhere(&self, shard: ShardId) -> Option<bool> {
         const NEW_SERIES: [SeriesHash; 1] = [0];
-        let answer = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await;
-        matches!(answer, Ok(Ok(ids)) if ids == [OVER_LIMIT])
+        let ids = tokio::time::timeout(LOOKUP_TIMEOUT, self.peers.lookup(shard, &NEW_SERIES)).await.ok()?.ok()?;
+        Some(ids == [OVER_LIMIT])
     }
 
     /// Whether [`Self::encode`] may count series in the index, which can take long however small the request is.

@@ -55,8 +55,13 @@ impl ShardBatch {
     pub fn is_large(&self) -> bool {
         (self.samples + self.exemplar_weight) as usize > BATCH_SAMPLES_MAX / 16
             || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
-            || self.label_bytes > BATCH_LABEL_BYTES_MAX / 32
+            || self.has_many_labels()
             || self.histograms >= BATCH_HISTOGRAMS_MAX
+    }
+
+    /// Whether its new series may take megabytes in the index.
+    pub fn has_many_labels(&self) -> bool {
+        self.label_bytes > BATCH_LABEL_BYTES_MAX / 32
     }
 }
 

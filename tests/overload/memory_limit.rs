@@ -143,7 +143,33 @@ async fn one_write_keeps_to_the_memory_for_series_of_other_nodes() -> TestResult
     let flags = ["--cluster-replication-factor", "1", "--ingest-series-bytes-max", "8MiB"];
     let cluster = Cluster::start_with(TERN, 3, &flags).await?;
     let answer = cluster.client(1).post("/api/v1/import/prometheus", &[], String::from_iter((0..2400).map(new_label_names))).await?;
-    assert!(answer.text().contains("series_bytes_max"), "{}", answer.text());
+    expect_series_memory_kept(cluster, &answer.text()).await
+}
+
+#[tokio::test]
+async fn a_write_whose_lookups_get_no_answer_keeps_to_the_memory_for_series_of_other_nodes() -> TestResult {
+    let patient = ["--raft-quorum-wait", "1m", "--ingest-timeout", "1m"];
+    let flags = ["--cluster-replication-factor", "1", "--ingest-series-bytes-max", "8MiB"];
+    let cluster = Cluster::start_with(TERN, 3, &[&patient[..], &flags].concat()).await?;
+    let client = Client::with_timeout(&cluster.node(1)?.http.address(), Duration::from_secs(300));
+    let signal_others = |signal| [2, 3].into_iter().try_for_each(|node| cluster.signal(node, signal));
+    signal_others(Signal::Pause)?;
+    let writing = client.post("/api/v1/import/prometheus", &[], String::from_iter((0..2400).map(new_label_names)));
+    let encoded = || async {
+        let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?;
+        page.text().contains("tern_ingest_route_seconds_count 2").then_some(()).ok_or_else(String::new)
+    };
+    let resuming = async {
+        wait::until("the lookups to time out", LIMIT, encoded).await?;
+        signal_others(Signal::Resume)
+    };
+    let (answer, resumed) = tokio::join!(writing, resuming);
+    resumed?;
+    expect_series_memory_kept(cluster, &answer?.text()).await
+}
+
+async fn expect_series_memory_kept(cluster: Cluster, answer: &str) -> TestResult {
+    assert!(answer.contains("series_bytes_max"), "{answer}");
     for node in [2, 3] {
         let page = cluster.client(node).get("/metrics", &[]).await?.text();
         let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());

@@ -17,9 +17,9 @@ pub(super) fn label_cause(problem: &formats::label_forms::LabelProblem) -> Refus
 }
 
 impl Routed {
-    /// Whether the shard's lookup was answered, and has let all new series in.
-    pub fn had_room(&self, shard: ShardId) -> bool {
-        !self.full_shards.contains(&shard) && self.open_lookups.iter().all(|part| part.shard != shard)
+    /// Whether the shard's lookup has let all new series in. `None` if it was not answered.
+    pub fn had_room(&self, shard: ShardId) -> Option<bool> {
+        self.open_lookups.iter().all(|part| part.shard != shard).then(|| !self.full_shards.contains(&shard))
     }
 
     /// Warns of duplicates that may be distinct points. They are indistinguishable from those of a retried request.
