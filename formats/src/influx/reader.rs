@@ -337,6 +337,8 @@ impl<'a> Reader<'a> {
         if !self.is_utf8 && std::str::from_utf8(raw).is_err() {
             self.line.fail(Problem::Labels(LabelProblem::NotUtf8));
         }
+        // Callers copy it before they refuse it. This much is still too long for a series.
+        let raw = &raw[..raw.len().min(4 * SERIES_BYTES_MAX)];
         if escaped { Cow::Owned(unescaped(raw)) } else { Cow::Borrowed(raw) }
     }
 }

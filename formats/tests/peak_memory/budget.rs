@@ -51,6 +51,16 @@ fn text_decoders_stop_at_the_budget() {
 }
 
 #[test]
+fn a_long_word_of_influx_is_not_copied() {
+    let options = influx::Options { precision: influx::Precision::BySize, database: "", separator: "_", now_ms: 0 };
+    for line in ["@ v=1", "m,@=a v=1", "m,a=@ v=1", "m @=1"] {
+        let body = line.replace('@', &format!(r"\,{}", "x".repeat(8 * MIB)));
+        let mut columns = SampleColumns::new();
+        assert!(peak_of(|| drop(influx::decode(body.as_bytes(), options, &mut columns))) < 2 * MIB, "{line}");
+    }
+}
+
+#[test]
 fn protobuf_decoders_stop_at_the_budget() {
     let sample = field(2, &[0x10, 0x80, 0x80, 0x80, 0x80, 0x80, 0x30]);
     let series = field(1, &[field(1, &[field(1, b"__name__"), field(2, b"m")].concat()), sample.clone()].concat());
