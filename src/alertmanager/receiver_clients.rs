@@ -10,7 +10,7 @@ use scraping::prometheus_config::HttpConfig;
 
 use super::secret_files::SecretFiles;
 use crate::system::mutex::Mutex;
-use crate::web_client::answer::{Response, is_redirected, read_beginning};
+use crate::web_client::answer::{self, Response, is_redirected, read_beginning};
 use crate::web_client::destinations::Destinations;
 use crate::web_client::request::{Request, header_map};
 use crate::web_client::{Limits, WebClient};
@@ -92,14 +92,13 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-/// The parts of a request to redact from an error response, which is shown in the history. Longest first. `None` if they are too many.
+/// The parts of a request to redact from an error response, which is shown in the history. `None` if they are too many.
 fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<String>> {
     let target = url.splitn(4, '/').nth(3).unwrap_or_default();
     let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
     let values = headers.filter(|value| value.is_sensitive()).filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
     let all = target.split('?').chain(tokens).chain(values);
-    let mut secrets: Vec<String> = all.filter(|secret| secret.len() >= SECRET_BYTES_MIN).map(str::to_owned).collect();
-    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let secrets: Vec<String> = all.filter(|secret| secret.len() >= SECRET_BYTES_MIN).map(str::to_owned).collect();
     (secrets.len() <= SECRETS_MAX).then_some(secrets)
 }
 
@@ -111,7 +110,10 @@ async fn read(mut response: Response, secrets: Option<Vec<String>>) -> Result<Ht
     let mut body = read_beginning(&mut response, bytes_max).await?;
     if !status.is_success() {
         let text = String::from_utf8_lossy(&body).into_owned();
-        body = secrets.iter().flatten().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
+        // The client adds headers too: for the user of the URL, and for a proxy.
+        let mut secrets = [secrets.unwrap_or_default(), answer::secrets(&response)].concat();
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        body = secrets.iter().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
     }
     Ok(HttpResponse { status: status.as_u16(), headers, body })
 }
@@ -207,6 +209,14 @@ mod tests {
         let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
+    }
+
+    #[tokio::test]
+    async fn an_error_page_does_not_repeat_the_password_of_its_url() {
+        let (address, _served) = serve_once("HTTP/1.1 400 No\r\nContent-Length: 18\r\n\r\nBasic dTpodW50ZXIy").await;
+        let request = Request::new("POST", format!("http://u:hunter2@{address}/"));
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        assert_eq!(answer.shown(), "Basic xxxxx");
     }
 
     #[tokio::test]

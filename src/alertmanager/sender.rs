@@ -1,6 +1,7 @@
 //! Sends one notification: performs the integration's requests one by one until there is an outcome.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,8 @@ const SENT_COPIES: usize = 2;
 const SHARE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A receiver that takes longer than this to fail is taken to hang.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
+/// A small notification that is rendered for longer waits for a secret's file, and lets the next one begin.
+const SMALL_RENDERING_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Sends notifications with bounded concurrency and memory.
 pub struct Sender {
@@ -49,6 +52,8 @@ pub struct Sender {
     holders: Mutex<Vec<MemoryHolder>>,
     /// Large notifications are rendered one at a time for a receiver and two in all, which bounds their memory and CPU time.
     large_rendering: Arc<FairSemaphore<String>>,
+    /// One for each core. Hundreds of notifications may be under way, and their threads would outweigh those of queries.
+    small_rendering: Arc<FairSemaphore<String>>,
     tokens: Mutex<Vec<Token>>,
 }
 
@@ -85,6 +90,7 @@ impl Sender {
             memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
             holders: Mutex::default(),
             large_rendering: FairSemaphore::new(1, usize::MAX),
+            small_rendering: FairSemaphore::new(std::thread::available_parallelism().map_or(2, usize::from), usize::MAX),
             tokens: Mutex::default(),
         }
     }
@@ -98,7 +104,8 @@ impl Sender {
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let turn = if is_large { self.rendering_turn(kind, &notification.receiver, !answers.is_empty()).await } else { None };
-            let Some(next) = next_step(notification, &answers, &files, is_large).await else {
+            let rendering = next_step(notification, &answers, &files, is_large);
+            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(&notification.receiver, rendering).await }) else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
                 is_large = true;
@@ -131,6 +138,17 @@ impl Sender {
             };
             waited = begun.elapsed();
             answers.push(answer);
+        }
+    }
+
+    /// Starts `rendering` once `small_rendering` allows it.
+    async fn in_small_turn<T>(&self, receiver: &str, rendering: impl Future<Output = T>) -> T {
+        let (turn, mut rendering) = (self.small_rendering.acquire(host_or_name(receiver).to_owned()).await, pin!(rendering));
+        let in_time = tokio::time::timeout(SMALL_RENDERING_TIME_MAX, &mut rendering).await;
+        drop(turn);
+        match in_time {
+            Ok(rendered) => rendered,
+            Err(_) => rendering.await,
         }
     }
 
@@ -255,6 +273,22 @@ mod tests {
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_notifications_are_rendered_at_once_unless_they_block() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
+        let (sender, begun) = (Sender { small_rendering: FairSemaphore::new(2, usize::MAX), ..sender }, std::cell::Cell::new(0));
+        let blocking = || async {
+            begun.set(begun.get() + 1);
+            std::future::pending::<()>().await;
+        };
+        let mut all = pin!(futures::future::join_all((0..10).map(|_| sender.in_small_turn("team", blocking()))));
+        for (waited, expected) in [(SMALL_RENDERING_TIME_MAX / 2, 2), (SMALL_RENDERING_TIME_MAX, 4)] {
+            assert!(tokio::time::timeout(waited, &mut all).await.is_err());
+            assert_eq!(begun.get(), expected);
         }
     }
 

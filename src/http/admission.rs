@@ -15,6 +15,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::heap::{self, ReadMemory};
+use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -173,8 +174,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Read {
 
 /// Runs the request through `next`, or rejects it with 503 if the client's share of the queue or of the budget is used up.
 pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next: Next) -> Response {
-    // Everything but silences counts as alerts, so that percent-encoding the path does not change their lane.
-    let is_alerts = |path: &str| path.split_once("/api/v2/").is_some_and(|(_, rest)| !rest.starts_with("silence"));
+    let is_silence = |rest| percent_decode_str(rest).decode_utf8_lossy().trim_start_matches('/').starts_with("silence");
+    let is_alerts = |path| str::split_once(path, "/api/v2/").is_some_and(|(_, rest)| !is_silence(rest));
     let lane = if lane == Lane::Change && is_alerts(request.uri().path()) { Lane::Alerts } else { lane };
     let is_native = is_native(request.uri().path());
     let is_search = request.uri().path().starts_with("/api/v1/search/");

@@ -90,7 +90,11 @@ impl NativeRule {
 
 /// Redacts `notify` for readers. The path of a webhook URL is often its only secret.
 pub fn shown_address(notify: &str) -> String {
-    let Some((scheme, rest)) = notify.split_once("://") else { return notify.to_owned() };
+    let Some((scheme, rest)) = notify.split_once("://") else {
+        // The receivers of the Prometheus Operator have slashes in their names too.
+        let is_mistyped_url = notify.split_once('/').is_some_and(|(first, _)| first.contains([':', '.']));
+        return if is_mistyped_url { "<secret>" } else { notify }.to_owned();
+    };
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     if rest.trim_end_matches('/') == host { notify.to_owned() } else { format!("{scheme}://{host}/<secret>") }
@@ -155,7 +159,10 @@ mod tests {
             ("https://hooks.example/T0/B1/geheim", "https://hooks.example/<secret>"),
             ("http://user:geheim@hooks.example:8080", "http://hooks.example:8080/<secret>"),
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
+            ("http:/hooks.example/geheim", "<secret>"),
+            ("hooks.example/geheim", "<secret>"),
             ("team-a", "team-a"),
+            ("namespace/config/team-a", "namespace/config/team-a"),
             ("ops@example.com", "ops@example.com"),
         ] {
             assert_eq!(shown_address(address), shown);

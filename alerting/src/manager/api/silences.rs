@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::manager::matcher::{PatternBudget, matchers_json, new_matcher};
 use crate::manager::quota::Sender;
-use crate::manager::silence::{Silence, SilenceError, is_uuid};
+use crate::manager::silence::{MATCHERS_MAX, Silence, SilenceError, is_uuid};
 use crate::manager::silencing::PostedSilence;
 use crate::manager::snapshot::Snapshot;
 use crate::manager::state::Manager;
@@ -77,7 +77,8 @@ pub fn read(body: &[u8], sender: Sender) -> Result<Silence, Reply> {
     let body = parse("silence", body)?;
     let given = Object::new("silence", String::new(), &body)?;
     let (mut matchers, mut patterns) = (Vec::new(), PatternBudget::default());
-    for matcher in given.objects("matchers")? {
+    // One too many is enough for the silence to be refused.
+    for matcher in given.objects("matchers")?.into_iter().take(MATCHERS_MAX + 1) {
         let (name, value, is_regex) = (matcher.required_text("name")?, matcher.required_text("value")?, matcher.required_flag("isRegex")?);
         let operator = MatchOp::new(matcher.flag("isEqual")?.unwrap_or(true), is_regex);
         let refuse = |error: String| {

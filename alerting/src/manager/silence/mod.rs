@@ -17,7 +17,7 @@ pub const RETENTION_MS: i64 = 120 * 3_600_000;
 /// Limit on the stored size of a silence.
 const SILENCE_BYTES_MAX: usize = 256 << 10;
 /// Limit on the matchers of a silence: every alert is checked against all of them.
-const MATCHERS_MAX: usize = 100;
+pub const MATCHERS_MAX: usize = 100;
 /// Approximate overhead of a stored matcher.
 const MATCHER_BYTES: usize = 64;
 /// The same for a silence: its key, id, times and field names.
