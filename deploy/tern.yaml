@@ -159,8 +159,8 @@ storage:
   head_age: 15m
   # Raft log of one shard, not sealed yet, from which it is sealed whatever its age: what a restart replays. At most a sixteenth of the disk.
   log_bytes: 1GiB
-  # Exemplars kept per shard; the oldest are dropped first. One with a trace id takes about 200 bytes, one with dozens of labels several
-  # KiB. Use the same value on all nodes. 0: none.
+  # Exemplars kept per shard; the oldest are dropped first. One with a trace id takes about 250 bytes. Fewer are kept if they take over
+  # 640 on average. Use the same value on all nodes. 0: none.
   exemplars_max: 16384
   # A scrub reads all data on disk and verifies its checksums, at no more than this many bytes per second. It runs after startup, and again
   # this long after each scrub ends. Damaged data is fetched from other nodes. 0s: never.
@@ -355,7 +355,7 @@ rules:
   # have as many slots again, at least two, so that they do not delay the others.
   concurrency: 0
   # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
-  # of it. A rule that does not fit reports an error, and its alerts stay unchanged. The API refuses more rules once the parsed rules take
+  # of it. A rule that does not fit reports an error, and leaves out new alerts. The API refuses more rules once the parsed rules take
   # as much again. The alerts that the API shows may take as much a third time. 0: an eighth of memory_limit, at most 1GiB.
   memory_bytes: 0
 

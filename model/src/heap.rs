@@ -124,6 +124,13 @@ pub fn held_by_thread() -> isize {
     READ.get().map_or(0, |read| read()).wrapping_sub(GIVEN_AWAY.get())
 }
 
+/// The result of `make`, and the bytes that it has allocated on this thread and not freed.
+pub fn measured<T>(make: impl FnOnce() -> T) -> (T, usize) {
+    let before = held_by_thread();
+    let made = make();
+    (made, usize::try_from(held_by_thread().wrapping_sub(before)).unwrap_or(0))
+}
+
 /// Stops counting `bytes` that this thread has allocated for another owner.
 pub fn give_away(bytes: isize) {
     GIVEN_AWAY.set(GIVEN_AWAY.get().wrapping_add(bytes));

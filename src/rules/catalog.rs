@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, read_group};
+use model::heap;
 use model::labels::LabelSet;
 use raft::MetaState;
 use raft::meta::kv::KvEntry;
@@ -23,7 +24,7 @@ pub struct RuleGroup {
     /// The definition as YAML.
     pub text: String,
     pub group: Group,
-    /// See [`memory_bytes`].
+    /// Its memory, with what its owner and the store keep of it.
     bytes: usize,
     /// The original request, for a rule of the native API.
     pub native: Option<NativeRule>,
@@ -77,8 +78,7 @@ impl Catalog {
 
     /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.
     pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
-        let (definition, _) = self.parse(id, text)?;
-        let bytes = memory_bytes(&definition, &Group::new(&id.namespace, &definition, &self.defaults)?);
+        let bytes = self.ready(id, 0, text.as_bytes())?.bytes;
         let groups = self.groups(meta);
         let growth = bytes.saturating_sub(groups.iter().find(|group| group.id == *id).map_or(0, |group| group.bytes));
         Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
@@ -87,7 +87,7 @@ impl Catalog {
     /// Parsing can fail here: the node that stored the group has validated it, but possibly with other features or limits.
     fn read(&self, key: &str, entry: &KvEntry) -> Option<Arc<RuleGroup>> {
         let id = RuleGroupId::of_path(key.strip_prefix(RULES)?)?;
-        self.ready(&id, entry).or_else(|error| unreadable(id, entry, &error)).ok().map(Arc::new)
+        self.ready(&id, entry.version, &entry.value).or_else(|error| unreadable(id, entry, &error)).ok().map(Arc::new)
     }
 
     fn parse(&self, id: &RuleGroupId, text: &str) -> Result<(GroupDefinition, Option<NativeRule>), String> {
@@ -100,12 +100,20 @@ impl Catalog {
         read_group(text, &self.options()).map(|definition| (definition, None)).map_err(join_problems)
     }
 
-    fn ready(&self, id: &RuleGroupId, entry: &KvEntry) -> Result<RuleGroup, String> {
-        let (definition, native) = self.parse(id, std::str::from_utf8(&entry.value).map_err(|error| error.to_string())?)?;
-        let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
+    fn ready(&self, id: &RuleGroupId, version: u64, stored: &[u8]) -> Result<RuleGroup, String> {
+        /// Even a group without rules has a task.
+        const TASK_BYTES: usize = 8 << 10;
+        /// Its key in the store, its owner's state, and the stored state.
+        const TEXT_COPIES: usize = 3;
+        let (read, read_bytes) = heap::measured(|| {
+            let (definition, native) = self.parse(id, std::str::from_utf8(stored).map_err(|error| error.to_string())?)?;
+            let text = serde_yaml_ng::to_string(&definition).map_err(|error| error.to_string())?;
+            Ok::<_, String>((definition, native, text))
+        });
+        let (definition, native, text) = read?;
         let group = Group::new(&id.namespace, &definition, &self.defaults)?;
-        let bytes = memory_bytes(&definition, &group);
-        Ok(RuleGroup { id: id.clone(), version: entry.version, definition, text, bytes, group, native, error: None })
+        let bytes = TASK_BYTES + read_bytes + TEXT_COPIES * text.len() + group.memory_bytes();
+        Ok(RuleGroup { id: id.clone(), version, definition, text, bytes, group, native, error: None })
     }
 
     /// Parses the definition that is saved in a group's state.
@@ -113,14 +121,6 @@ impl Catalog {
         let definition = read_group(definition, &self.options()).map_err(join_problems)?;
         Group::new(&id.namespace, &definition, &self.defaults)
     }
-}
-
-/// The memory of a group, roughly. Even one without rules has a task, and its labels in the definition, in the text and in the state.
-fn memory_bytes(definition: &GroupDefinition, group: &Group) -> usize {
-    const TASK_BYTES: usize = 8 << 10;
-    const LABEL_BYTES: usize = 128;
-    let labels: usize = definition.labels.iter().map(|(name, text)| LABEL_BYTES + 3 * (name.len() + text.len())).sum();
-    TASK_BYTES + labels + group.memory_bytes()
 }
 
 /// A placeholder for a group that this node cannot parse. The API shows errors by rule, so it has one, which is never evaluated.
@@ -138,16 +138,4 @@ fn unreadable(id: RuleGroupId, entry: &KvEntry, error: &str) -> Result<RuleGroup
 /// Joins problems into one error message.
 pub fn join_problems(problems: Vec<Problem>) -> String {
     problems.iter().map(Problem::to_string).collect::<Vec<_>>().join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_group_without_rules_costs_its_labels() {
-        let definition = GroupDefinition { labels: LabelSet::from([("a".to_owned(), "x".repeat(50_000))]), ..GroupDefinition::default() };
-        let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
-        assert!(memory_bytes(&definition, &group) > 50_000);
-    }
 }

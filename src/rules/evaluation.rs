@@ -185,9 +185,12 @@ impl Evaluator {
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, running), memory.allow(timeout)).await;
-        if let Some(allowance) = allowance.filter(|_| !step.has_failed) {
-            memory.keep(index, allowance);
+        let allowance = memory.allow(index, timeout);
+        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, running), allowance).await;
+        match allowance {
+            Some(allowance) if step.has_failed => memory.restore(index, allowance),
+            Some(allowance) => memory.keep(index, allowance, step.state_bytes),
+            None => {}
         }
         if let Some(error) = step.state.error.as_ref().filter(|_| !had_error && is_available) {
             tracing::warn!(group = group.id.name, rule = &*rule.definition.name, %error, "a rule has begun to fail");
@@ -322,7 +325,7 @@ impl Evaluator {
                 return false;
             }
             let result = result.map_err(EvalError::text);
-            let allowance = memory.allow(QUERY_TIMEOUT_MIN);
+            let allowance = memory.allow(index, QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) };
             if result.as_ref().map_or(0, |value| copied_bytes(value) + size_in_samples(value) * added_bytes(rule)) <= INLINE_BYTES_MAX {
@@ -330,9 +333,7 @@ impl Evaluator {
             } else {
                 tokio::task::block_in_place(|| rule.restore_series(state, result, &iteration));
             }
-            if state.series.is_some() {
-                memory.keep(index, allowance);
-            }
+            memory.keep(index, allowance, state.series.is_none().then_some(0));
         }
         true
     }

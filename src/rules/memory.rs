@@ -1,6 +1,6 @@
 //! Accounts a group's memory against `rules.memory_bytes`, and limits the time of one evaluation.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,7 +50,10 @@ impl StateTooLarge {
 /// The memory and time budget of one evaluation of one rule.
 pub struct EvaluationBudget {
     share: Arc<Share>,
+    /// It begins as that of the rule's previous state: a rule that fitted once must fit again.
     lease: RefCell<Lease>,
+    previous_bytes: usize,
+    reserved_bytes: Cell<usize>,
     timeout: Duration,
     began: Instant,
 }
@@ -97,15 +100,31 @@ impl GroupMemory {
         self.rules.remove(&ENDED_SERIES);
     }
 
-    /// Starts the budget of an evaluation. The timeout is at least [`TIMEOUT_MIN`].
-    pub fn allow(&self, timeout: Duration) -> EvaluationBudget {
-        let timeout = timeout.max(TIMEOUT_MIN);
-        EvaluationBudget { share: Arc::clone(&self.share), lease: RefCell::new(self.share.lease()), timeout, began: Instant::now() }
+    /// Starts the budget of an evaluation; end it with [`Self::keep`] or [`Self::restore`]. The timeout is at least [`TIMEOUT_MIN`].
+    pub fn allow(&mut self, rule: usize, timeout: Duration) -> EvaluationBudget {
+        let lease = self.rules.remove(&rule).unwrap_or_else(|| self.share.lease());
+        EvaluationBudget {
+            share: Arc::clone(&self.share),
+            previous_bytes: lease.bytes(),
+            lease: RefCell::new(lease),
+            reserved_bytes: Cell::new(0),
+            timeout: timeout.max(TIMEOUT_MIN),
+            began: Instant::now(),
+        }
     }
 
-    /// Replaces a rule's previous reservation with that of its latest evaluation.
-    pub fn keep(&mut self, rule: usize, allowance: EvaluationBudget) {
-        self.rules.insert(rule, allowance.lease.into_inner());
+    /// Keeps the memory of the rule's new state; see [`alerting::rules::Step::state_bytes`].
+    pub fn keep(&mut self, rule: usize, allowance: EvaluationBudget, state_bytes: Option<usize>) {
+        let mut lease = allowance.lease.into_inner();
+        // It can only fail to grow, and the state exists anyway.
+        _ = lease.resize(state_bytes.unwrap_or(allowance.reserved_bytes.get()));
+        self.rules.insert(rule, lease);
+    }
+
+    /// Keeps the memory of the rule's previous state, after an evaluation has failed.
+    pub fn restore(&mut self, rule: usize, allowance: EvaluationBudget) {
+        let bytes = allowance.previous_bytes;
+        self.keep(rule, allowance, Some(bytes));
     }
 }
 
@@ -115,7 +134,12 @@ impl EvaluationBudget {
         if self.began.elapsed() > self.timeout {
             return Err(format!("labels and annotations took longer than {:?}; simplify their templates", self.timeout));
         }
-        self.lease.borrow_mut().grow(bytes).map_err(out_of_memory)
+        let (mut lease, all) = (self.lease.borrow_mut(), self.reserved_bytes.get() + bytes);
+        if all > lease.bytes() {
+            lease.resize(all).map_err(out_of_memory)?;
+        }
+        self.reserved_bytes.set(all);
+        Ok(())
     }
 
     /// An empty lease of the group's share, for memory that the new state does not keep.
@@ -165,7 +189,7 @@ mod tests {
         let definition = read_group(&format!("{{name: g, rules: [{rule}]}}"), &ReadOptions::default()).expect("valid");
         let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
         let (budget, no_labels) = (FairBudget::new(1 << 20, "setting"), LabelSet::new());
-        let allowance = GroupMemory::new(&budget).allow(TIMEOUT_MIN);
+        let allowance = GroupMemory::new(&budget).allow(0, TIMEOUT_MIN);
         let reserve = |bytes| allowance.reserve(bytes);
         let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &no_labels, "") };
         let result = Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value }]);

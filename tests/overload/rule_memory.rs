@@ -6,6 +6,7 @@ use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
 use crate::rules::LIMIT;
+use crate::scraping;
 use crate::support::*;
 
 const YAML: [(&str, &str); 1] = [("content-type", "application/yaml")];
@@ -70,6 +71,21 @@ async fn post_group(client: &Client, name: &str, rules: Vec<Value>) -> TestResul
 }
 
 #[tokio::test]
+async fn alerts_that_take_over_half_of_the_memory_are_evaluated_again_and_resolve() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "16MiB"]).await?;
+    let client = cluster.client(1);
+    let write =
+        |value| client.post("/api/v1/import/prometheus", &[], String::from_iter((0..250).map(|n| format!("m{{n=\"{n}\"}} {value}\n"))));
+    expect_status(&write(1).await?, 204);
+    post_group(&client, "g", vec![json!({"alert": "A", "expr": "m > 0", "annotations": {"a": "x".repeat(10_000)}})]).await?;
+    scraping::expect_now(&client, "count(count_over_time(ALERTS[1m]) >= 3)", Some(250.0)).await?;
+    firing_rule(&client, None).await?;
+    expect_status(&write(0).await?, 204);
+    scraping::expect_now(&client, "count(ALERTS)", None).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn the_variables_of_a_template_count_while_it_runs() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "16MiB"]).await?;
     let client = cluster.client(1);
@@ -104,10 +120,20 @@ async fn slow_templates_do_not_stop_other_groups() -> TestResult {
 }
 
 #[tokio::test]
-async fn tiny_rules_count_with_the_memory_that_they_take() -> TestResult {
+async fn rules_count_with_the_memory_that_they_take() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "3MiB"]).await?;
-    let group = json!({"name": "g", "rules": vec![json!({"record": "a", "expr": "a"}); 3000]});
-    expect_status(&cluster.client(1).post("/config/v1/rules/n", &YAML, group.to_string()).await?, 400);
+    let nested = format!("{{{{{}1{}}}}}", "(".repeat(48), ")".repeat(48));
+    let groups = [
+        json!({"name": "tiny rules", "rules": vec![json!({"record": "a", "expr": "a"}); 3000]}),
+        json!({"name": "many selectors", "rules": vec![json!({"record": "a", "expr": (["a"; 100].join("+"))}); 100]}),
+        json!({"name": "a long link", "rules": [{"alert": "A", "expr": format!("a{{b=`{}`}}", "\u{ad}".repeat(200_000))}]}),
+        json!({"name": "nested templates", "rules": [{"alert": "A", "expr": "a", "annotations": {"a": nested.repeat(200)}}]}),
+        json!({"name": "no rules", "labels": {"a": "x".repeat(700_000)}, "rules": []}),
+    ];
+    for group in groups {
+        let answer = cluster.client(1).post("/config/v1/rules/n", &YAML, group.to_string()).await?;
+        assert!(answer.status == 400 && answer.text().contains("rules.memory_bytes"), "{}: {}", group["name"], answer.text());
+    }
     cluster.finish()
 }
 

@@ -14,7 +14,7 @@ const ERROR_BYTES_MAX: usize = 8 << 10;
 
 impl Rule {
     /// Evaluates the rule at an iteration. `result` is the result of [`Rule::expr`] at [`Iteration::query_time_ms`]. If it is an error,
-    /// only the state's `error` changes.
+    /// the state gets that `error`, and its alerts are sent as before: in Prometheus they expire, and are notified as resolved.
     pub fn step(&self, state: RuleState, result: Result<Value, String>, iteration: &Iteration<'_>) -> Step {
         let outcome = result.and_then(vector).and_then(|vector| match self.definition.kind {
             RuleKind::Record => recording::step(self, &state, vector, iteration),
@@ -24,8 +24,10 @@ impl Rule {
             }
         });
         let outcome = outcome.map_err(|error| error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
-        let mut step =
-            outcome.unwrap_or_else(|error| Step { state: RuleState { error: Some(error), ..state }, has_failed: true, ..Step::default() });
+        let mut step = outcome.unwrap_or_else(|error| {
+            let mut state = RuleState { error: Some(error), ..state };
+            Step { alerts: self.alerts_to_resend(&mut state, iteration), state, has_failed: true, ..Step::default() }
+        });
         step.state.evaluated_ms = Some(iteration.time_ms);
         step
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::heap;
 use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::parser::{ParserOptions, parse};
@@ -40,6 +41,8 @@ pub struct Group {
     /// Limit on the alerts or series of one rule; 0 is no limit.
     pub limit: usize,
     pub rules: Vec<Rule>,
+    /// What parsing has allocated.
+    parsed_bytes: usize,
 }
 
 /// A rule whose expression and templates are parsed.
@@ -61,6 +64,11 @@ type ParsedTemplates = HashMap<(String, String), Result<Template, String>>;
 impl Group {
     /// Builds a group from a validated definition. Fails if the parser options differ.
     pub fn new(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
+        let (group, parsed_bytes) = heap::measured(|| Group::parse(file, definition, defaults));
+        Ok(Group { parsed_bytes, ..group? })
+    }
+
+    fn parse(file: &str, definition: &GroupDefinition, defaults: &GroupDefaults) -> Result<Group, String> {
         let mut parsed = ParsedTemplates::new();
         let of_alerts: LabelSet = definition.labels.iter().map(|(name, text)| (name, template_or_error(name, text))).collect();
         let rule = |rule: &RuleDefinition| {
@@ -76,12 +84,13 @@ impl Group {
             query_offset_ms: definition.query_offset_ms.unwrap_or(defaults.query_offset_ms),
             limit: definition.limit,
             rules: definition.rules.iter().map(rule).collect::<Result<_, String>>()?,
+            parsed_bytes: 0,
         })
     }
 
-    /// Its memory in bytes, roughly.
+    /// Its memory in bytes: what [`heap`] has measured, and an estimate of what evaluating it adds, without alerts and series.
     pub fn memory_bytes(&self) -> usize {
-        self.rules.iter().map(Rule::memory_bytes).sum()
+        self.parsed_bytes + self.rules.iter().map(Rule::evaluated_bytes).sum::<usize>()
     }
 
     /// When the group is evaluated.
@@ -115,23 +124,15 @@ impl Rule {
                 annotations.iter().map(read).collect::<Result<_, String>>()?,
             ),
         };
-        let link = table_link(&expr.to_string());
+        let link = if definition.is_alert() { table_link(&expr.to_string()) } else { String::new() };
         Ok(Rule { definition, expr: expr.into(), labels, annotations, link })
     }
 
-    fn memory_bytes(&self) -> usize {
-        /// A text, or a node of a syntax tree; there is about one node for each separator.
-        const NODE_BYTES: usize = 128;
-        /// What the smallest rule takes: its two definitions, its syntax tree, its state, and its entries in the stored state.
-        const RULE_BYTES: usize = 1536;
-        let RuleDefinition { name, expr, labels, kind, .. } = &self.definition;
-        let annotations = if let RuleKind::Alert { annotations, .. } = kind { Some(annotations) } else { None };
-        let pairs = labels.iter().chain(annotations.into_iter().flat_map(LabelSet::iter));
-        let texts = pairs.flat_map(|(name, text)| [name, text]).chain([name.as_str(), expr.as_str()]);
-        let bytes =
-            |text: &str| text.len() + NODE_BYTES * text.split(|it: char| it.is_ascii() && !it.is_alphanumeric() && it != '_').count();
+    fn evaluated_bytes(&self) -> usize {
+        /// Its state, and its entries in the stored state.
+        const STATE_BYTES: usize = 768;
         let patterns = self.expr.selectors().into_iter().flat_map(|selector| &selector.matchers).map(|matcher| matcher.kept_bytes());
-        RULE_BYTES + texts.map(bytes).chain(patterns).sum::<usize>()
+        STATE_BYTES + patterns.sum::<usize>()
     }
 
     /// At a reload, a rule may take over the state of one with the same identity.

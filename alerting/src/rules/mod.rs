@@ -37,15 +37,16 @@ mod state;
 mod step;
 mod recording;
 mod unscraped;
+mod findings;
 mod alerting;
 mod evaluation;
 mod reload;
 mod view;
 pub mod testing;
 
-pub use alerting::{ALERT_NAME, NOTIFY_LABEL};
 pub use definition::{GroupDefinition, RuleDefinition, RuleKind};
 pub use file::{ReadOptions, RuleFile, read_file, read_group, read_usable};
+pub use findings::{ALERT_NAME, NOTIFY_LABEL};
 pub use group::{Group, GroupDefaults, Rule};
 pub use left_out::{LeftOut, Part};
 pub use problem::{Problem, RuleLocation};

@@ -32,7 +32,8 @@ pub struct Iteration<'a> {
     pub query: Option<&'a Query<'a>>,
     /// For templates. An error becomes the template's text, unless `reserve`, which is called next, fails too.
     pub checkpoint: Option<&'a Checkpoint<'a>>,
-    /// Called to reserve memory for the rule's new state while it is built. An error fails the evaluation.
+    /// Called to reserve memory for the rule's new state while it is built. An error fails a recording rule; an alerting rule leaves
+    /// out new alerts. An error for 0 bytes fails either.
     pub reserve: Option<&'a Reserve<'a>>,
 }
 
@@ -73,6 +74,8 @@ impl<'a> Iteration<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Step {
     pub state: RuleState,
+    /// The memory of `state`, if that may differ from the sum of what was reserved.
+    pub state_bytes: Option<usize>,
     /// Whether the evaluation failed, and `state` is the previous state with an error.
     pub has_failed: bool,
     /// Whether an alert appeared, changed state or was removed. If so, the state must be committed before any alert is sent.

@@ -168,6 +168,19 @@ fn a_failing_query_changes_nothing() {
 }
 
 #[test]
+fn a_firing_alert_does_not_expire_while_its_query_fails() {
+    let mut course = Course::new("rules: [{alert: A, expr: probe > on() group_left() (other > 1 or vector(10))}]");
+    let mut ends_ms = course.step(&UP)[0].ends_ms;
+    for _ in 0..10 {
+        for name in ["x", "y"] {
+            course.world.write(&Labels::from_pairs([("__name__", "other"), ("o", name)]), 5.0);
+        }
+        ends_ms = course.step(&UP).first().map_or(ends_ms, |alert| alert.ends_ms);
+        assert!(course.error().is_some() && ends_ms > course.world.now_ms);
+    }
+}
+
+#[test]
 fn beyond_the_limit_only_new_alerts_are_refused() {
     let mut course = Course::new("limit: 2, rules: [{alert: A, expr: probe > 10}]");
     course.step(&[("b", Some(20.0)), ("c", Some(20.0))]);
@@ -181,10 +194,11 @@ fn beyond_the_limit_only_new_alerts_are_refused() {
 }
 
 #[test]
-fn equal_label_sets_fail_the_rule() {
+fn equal_label_sets_are_an_error_and_one_alert() {
     let mut course = Course::new("rules: [{alert: A, expr: probe > 10, labels: {i: same}}, {record: r, expr: probe, labels: {i: ''}}]");
     course.step(&[("a", Some(20.0)), ("b", Some(20.0))]);
     assert_eq!(course.error(), Some("vector contains metrics with the same labelset after applying alert labels"));
+    assert_eq!(course.states(), [AlertState::Firing]);
     let record = course.world.states[0].rules[1].error.as_deref();
     assert_eq!(record, Some("vector contains metrics with the same labelset after applying rule labels"));
     assert!(course.world.query("r").is_empty());

@@ -11,11 +11,14 @@ use crate::world::groups;
 
 /// Evaluates a rule over so many series, and returns how many bytes it asked for.
 fn evaluate(rule: &str, state: RuleState, series: std::ops::Range<usize>, bytes_max: usize) -> (Step, usize) {
+    evaluate_series(rule, state, series.map(|number| Labels::from_pairs([("n", number.to_string())])), bytes_max)
+}
+
+fn evaluate_series(rule: &str, state: RuleState, series: impl Iterator<Item = Labels>, bytes_max: usize) -> (Step, usize) {
     let group = groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0);
-    let sample =
-        |number: usize| Sample { labels: Labels::from_pairs([("n", number.to_string())]), time_ms: 0, value: SampleValue::Float(1.0) };
+    let sample = |labels| Sample { labels, time_ms: 0, value: SampleValue::Float(1.0) };
     let (external_labels, taken) = (Default::default(), Cell::new(0));
-    let reserve = |bytes: usize| if taken.replace(taken.get() + bytes) > bytes_max { Err("no room".to_owned()) } else { Ok(()) };
+    let reserve = |bytes: usize| (taken.get() + bytes <= bytes_max).then(|| taken.set(taken.get() + bytes)).ok_or("no room".to_owned());
     let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &external_labels, "") };
     (group.rules[0].step(state, Ok(Value::Vector(series.map(sample).collect())), &iteration), taken.get())
 }
@@ -32,10 +35,31 @@ fn what_a_rule_adds_to_every_series_is_asked_for() {
     ] {
         let (small, _) = evaluate(&rule, RuleState::default(), 0..3, 1 << 20);
         assert_eq!(small.state.error, None, "{rule:.50}");
-        let (large, taken) = evaluate(&rule, small.state.clone(), 0..1000, 1 << 20);
-        assert!(large.has_failed && taken < 2 << 20, "{rule:.50}");
-        assert_eq!((large.state.error.as_deref(), large.state.alerts), (Some("no room"), small.state.alerts), "{rule:.50}");
+        let (large, _) = evaluate(&rule, small.state.clone(), 0..1000, 1 << 20);
+        assert!(large.state.error.is_some_and(|error| error.ends_with("no room")), "{rule:.50}");
+        assert_eq!((large.state.alerts, large.state_bytes), (small.state.alerts, small.state_bytes), "{rule:.50}");
     }
+}
+
+#[test]
+fn a_target_with_too_many_alerts_leaves_those_of_others_as_they_would_be() {
+    let rule = "{alert: A, expr: m, labels: {of: '{{ $labels.instance }}'}}";
+    let of_target = |instance: &str, number: usize| Labels::from_pairs([("instance", instance), ("n", &number.to_string())]);
+    let (first, _) = evaluate_series(rule, RuleState::default(), ["ends", "lasts"].into_iter().map(|name| of_target(name, 0)), 1 << 20);
+    let series = (0..5000).map(|number| of_target("heavy", number)).chain(["lasts", "new"].map(|name| of_target(name, 0)));
+    let (second, _) = evaluate_series(rule, first.state, series, 1 << 20);
+    let states = Vec::from_iter(second.state.alerts.iter().map(|alert| (alert.labels.get("of"), alert.is_active())));
+    assert_eq!(states, [("ends", false), ("lasts", true), ("new", true)]);
+    assert_eq!(second.state.error.as_deref(), Some("new alerts are left out: no room"));
+}
+
+#[test]
+fn alerts_last_and_resolve_without_any_memory() {
+    let rule = "{alert: A, expr: m, labels: {of: '{{ $labels.n }}'}, annotations: {a: b}}";
+    let (first, _) = evaluate(rule, RuleState::default(), 0..2, usize::MAX);
+    let (second, _) = evaluate(rule, first.state, 1..3, 0);
+    let states = Vec::from_iter(second.state.alerts.iter().map(|alert| (alert.labels.get("of"), alert.is_active())));
+    assert_eq!(states, [("0", false), ("1", true)]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use promql::parser::{ParserOptions, SequenceValue, parse_metric, parse_series_de
 use promql::value::Sample;
 
 use super::file::{AlertCheck, ExpectedSample};
-use crate::rules::alerting::ALERT_NAME;
+use crate::rules::findings::ALERT_NAME;
 use crate::rules::state::Alert;
 
 /// Compares the firing alerts of a name; the error shows both sides.

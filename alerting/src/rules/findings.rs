@@ -1,0 +1,265 @@
+//! Turns the result of an alerting rule's query into the labels and annotations of its alerts, within the limits on their size.
+//!
+//! One target must not stop a rule for all others. So the alerts that a rule has are always updated, and only new ones are refused.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::{Add, Sub};
+
+use model::labels::{Label, LabelSet, Labels, METRIC_NAME};
+use model::sample::SampleValue;
+use promql::value::Sample;
+
+use super::group::Rule;
+use super::state::Alert;
+use super::step::Iteration;
+use super::templates::templates;
+use crate::template::{Context, Record, Template, Value};
+
+/// The label that holds an alert's name.
+pub const ALERT_NAME: &str = "alertname";
+/// An alert with this label goes to the receiver, webhook URL or email address that it names, bypassing the routing tree. A rule's own
+/// labels can set it, but a series cannot. In an alert posted to the API it can only name a receiver. It is never displayed.
+pub const NOTIFY_LABEL: &str = "__notify__";
+
+/// Limit on the size of one rule's alerts: labels, annotations and links. A larger state could not be read back from the store.
+const ALERTS_BYTES_MAX: usize = 64 << 20;
+/// Overhead of an alert, and of each label or annotation.
+const ALERT_BYTES: usize = 128;
+const PAIR_BYTES: usize = 16;
+/// The number of copies of an alert in memory: in the state, in its series, encoded, and in transit to the alert manager.
+const ALERT_COPIES: usize = 4;
+/// The memory of a label or annotation beside its text, in all copies together: it is two strings in a map.
+const PAIR_MEMORY_BYTES: usize = 256;
+/// Targets with up to so many series in the result get their new alerts first.
+const FEW_SERIES: usize = 100;
+
+/// The query's result for one label set.
+pub(super) struct Finding {
+    pub value: f64,
+    pub annotations: LabelSet,
+}
+
+/// The query's result by the labels of the alerts.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub by_labels: BTreeMap<Labels, Finding>,
+    /// Why something was left out for its size.
+    pub refusal: Option<String>,
+    /// Whether several series have the same alert. The first one counts.
+    pub has_duplicates: bool,
+}
+
+/// The size of alerts, or of a part of one.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    /// Labels and annotations.
+    pairs: usize,
+    bytes: usize,
+}
+
+impl Size {
+    fn of<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Size {
+        pairs.into_iter().map(|(name, text)| Size { pairs: 1, bytes: PAIR_BYTES + name.len() + text.len() }).fold(Size::default(), Add::add)
+    }
+
+    /// What each alert has beside its own labels and annotations: it is sent with its rule's link and the external labels.
+    fn of_base(rule: &Rule, iteration: &Iteration<'_>) -> Size {
+        Size::of(iteration.alert_labels.iter()) + Size { pairs: 0, bytes: ALERT_BYTES + iteration.external_url.len() + rule.link.len() }
+    }
+
+    fn of_alert(self, alert: &Alert) -> Size {
+        self + Size::of(alert.labels.pairs()) + Size::of(alert.annotations.iter())
+    }
+
+    fn memory_bytes(self) -> usize {
+        ALERT_COPIES * self.bytes + PAIR_MEMORY_BYTES * self.pairs
+    }
+}
+
+impl Add for Size {
+    type Output = Size;
+
+    fn add(self, other: Size) -> Size {
+        Size { pairs: self.pairs + other.pairs, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl Sub for Size {
+    type Output = Size;
+
+    fn sub(self, other: Size) -> Size {
+        Size { pairs: self.pairs.saturating_sub(other.pairs), bytes: self.bytes.saturating_sub(other.bytes) }
+    }
+}
+
+/// The memory of these alerts of a rule, in all their copies.
+pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<'_>) -> usize {
+    let base = Size::of_base(rule, iteration);
+    alerts.iter().map(|alert| base.of_alert(alert).memory_bytes()).sum()
+}
+
+/// Expands the templates for each sample. `known` are the rule's alerts, sorted by their labels.
+///
+/// If not all new alerts fit, those of targets with many series are left out, or else all of them: taking as many as fit would leave no
+/// memory for the other rules of the group.
+pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Findings, String> {
+    let mut expansion = Expansion::new(rule, known, iteration)?;
+    for samples in split_by_target_size(vector) {
+        let (mut new, mut new_size, mut is_full) = (BTreeMap::new(), Size::default(), false);
+        for sample in samples {
+            let (data, value) = (expansion.template_data(&sample), sample.value.float().unwrap_or_default());
+            let labels = expansion.labels(&sample, &data)?;
+            let old = labels.as_ref().and_then(|labels| known.binary_search_by(|alert| alert.labels.cmp(labels)).ok()).map(|at| &known[at]);
+            match (labels, old) {
+                (Some(labels), _) if new.contains_key(&labels) || expansion.found.by_labels.contains_key(&labels) => {
+                    expansion.found.has_duplicates = true;
+                }
+                (Some(labels), Some(old)) => {
+                    let annotations = expansion.annotations(&labels, &data, expansion.base.of_alert(old))?;
+                    let annotations = annotations.map_or_else(|| old.annotations.clone(), |(annotations, _)| annotations);
+                    expansion.found.by_labels.insert(labels, Finding { value, annotations });
+                }
+                _ if is_full => {}
+                (Some(labels), None) => match expansion.annotations(&labels, &data, Size::default())? {
+                    Some((annotations, size)) => {
+                        new_size = new_size + size;
+                        new.insert(labels, Finding { value, annotations });
+                    }
+                    None => is_full = true,
+                },
+                (None, _) => is_full = true,
+            }
+            if is_full {
+                new.clear();
+                expansion.used = expansion.used - std::mem::take(&mut new_size);
+            }
+            if is_full && known.is_empty() {
+                break;
+            }
+        }
+        expansion.found.by_labels.append(&mut new);
+    }
+    Ok(expansion.found)
+}
+
+/// The samples of targets that have few, and the rest.
+fn split_by_target_size(vector: Vec<Sample>) -> [Vec<Sample>; 2] {
+    fn target(sample: &Sample) -> (&str, &str) {
+        (sample.labels.get("job"), sample.labels.get("instance"))
+    }
+    if vector.len() <= FEW_SERIES {
+        return [vector, Vec::new()];
+    }
+    let mut counts: HashMap<_, usize> = HashMap::new();
+    vector.iter().for_each(|sample| *counts.entry(target(sample)).or_default() += 1);
+    let mut are_few = Vec::from_iter(vector.iter().map(|sample| counts[&target(sample)] <= FEW_SERIES)).into_iter();
+    vector.into_iter().partition::<Vec<_>, _>(|_| are_few.next() == Some(true)).into()
+}
+
+/// Expands templates, and accounts for their results. An error of a method fails the evaluation; what only does not fit is `None`.
+struct Expansion<'a> {
+    rule: &'a Rule,
+    iteration: &'a Iteration<'a>,
+    context: Context<'a>,
+    external_labels: Value,
+    /// See [`Size::of_base`].
+    base: Size,
+    /// The known alerts, and the new ones so far.
+    used: Size,
+    /// The memory that [`Iteration::reserve`] has granted.
+    reserved_bytes: usize,
+    /// The labels of a known alert have at most so many bytes.
+    known_label_bytes_max: usize,
+    found: Findings,
+}
+
+impl<'a> Expansion<'a> {
+    fn new(rule: &'a Rule, known: &[Alert], iteration: &'a Iteration<'a>) -> Result<Self, String> {
+        let (base, context) = (Size::of_base(rule, iteration), Context::new(iteration.time_ms, iteration.external_url));
+        let used = known.iter().map(|alert| base.of_alert(alert)).fold(Size::default(), Add::add);
+        // They are in memory already, and must be able to resolve.
+        let reserved_bytes = iteration.take_memory(used.memory_bytes()).map_or(0, |()| used.memory_bytes());
+        iteration.take_memory(0)?;
+        Ok(Expansion {
+            rule,
+            iteration,
+            context: Context { query: iteration.query, checkpoint: iteration.checkpoint, ..context },
+            external_labels: Value::TextMap(Labels::keeping_empty(iteration.external_labels)),
+            base,
+            used,
+            reserved_bytes,
+            known_label_bytes_max: known.iter().map(|alert| Size::of(alert.labels.pairs()).bytes).max().unwrap_or(0),
+            found: Findings::default(),
+        })
+    }
+
+    fn template_data(&self, sample: &Sample) -> Value {
+        let value = match &sample.value {
+            SampleValue::Float(value) => Value::Number(*value),
+            SampleValue::Histogram(histogram) => histogram.to_string().into(),
+        };
+        Record::new()
+            .with("Labels", "Labels", Value::TextMap(sample.labels.clone()))
+            .with("ExternalLabels", "ExternalLabels", self.external_labels.clone())
+            .with("ExternalURL", "ExternalURL", self.iteration.external_url)
+            .with("Value", "Value", value)
+            .into()
+    }
+
+    /// Those of a known alert always fit.
+    fn labels(&mut self, sample: &Sample, data: &Value) -> Result<Option<Labels>, String> {
+        self.iteration.take_memory(0)?;
+        // Without `NOTIFY_LABEL`, or any client that writes a series could make the server call an address of its choice.
+        let mut labels: Vec<Label> =
+            sample.labels.iter().filter(|label| ![METRIC_NAME, NOTIFY_LABEL].contains(&&*label.name)).cloned().collect();
+        let (rule, mut size) = (self.rule, Size::default());
+        for (name, template) in rule.labels.iter().filter(|(name, _)| **name != *ALERT_NAME) {
+            let text = self.expand(template, data)?;
+            size = size + Size::of((!text.is_empty()).then_some((&**name, text.as_str())));
+            if size.bytes > self.known_label_bytes_max && !self.fits(size) {
+                return Ok(None);
+            }
+            labels.push(Label::new(name.clone(), text));
+        }
+        labels.push(Label::new(ALERT_NAME, rule.definition.name.as_str()));
+        Ok(Some(Labels::from_vec(labels)))
+    }
+
+    /// Also accounts for the whole alert, of which `paid` is counted already, and returns by how much that has grown.
+    fn annotations(&mut self, labels: &Labels, data: &Value, paid: Size) -> Result<Option<(LabelSet, Size)>, String> {
+        let (rule, mut size, mut annotations) = (self.rule, self.base + Size::of(labels.pairs()), Vec::new());
+        for (name, template) in &rule.annotations {
+            let text = self.expand(template, data)?;
+            size = size + Size::of([(&**name, text.as_str())]);
+            if !self.fits(size - paid) {
+                return Ok(None);
+            }
+            annotations.push((name.to_string(), text));
+        }
+        if !self.fits(size - paid) {
+            return Ok(None);
+        }
+        self.used = self.used + (size - paid);
+        Ok(Some((annotations.into_iter().collect(), size - paid)))
+    }
+
+    /// If the template fails, its error becomes the text, so that the alert is not lost.
+    fn expand(&self, template: &Template, data: &Value) -> Result<String, String> {
+        let text = templates().render(template, data, &self.context).unwrap_or_else(|error| format!("<error expanding template: {error}>"));
+        self.iteration.take_memory(0).map(|()| text)
+    }
+
+    /// Whether there is room for `more`. If so it is reserved, but not counted as used.
+    fn fits(&mut self, more: Size) -> bool {
+        let all = self.used + more;
+        let granted = match all.memory_bytes().saturating_sub(self.reserved_bytes) {
+            _ if more.memory_bytes() == 0 => Ok(()),
+            _ if all.bytes > ALERTS_BYTES_MAX => {
+                let advice = "let the expression give fewer series, or shorten labels and annotations";
+                Err(format!("the alerts of this rule have more than {} MiB; {advice}", ALERTS_BYTES_MAX >> 20))
+            }
+            missing => self.iteration.take_memory(missing).map(|()| self.reserved_bytes += missing),
+        };
+        granted.map_err(|error| _ = self.found.refusal.get_or_insert_with(|| format!("new alerts are left out: {error}"))).is_ok()
+    }
+}
