@@ -142,6 +142,11 @@ impl EvaluationBudget {
         Ok(())
     }
 
+    /// How much of a query's result the previous state has paid for: most of its copies are made only at the end of an evaluation.
+    pub fn result_bytes_paid(&self) -> usize {
+        self.previous_bytes / 2
+    }
+
     /// An empty lease of the group's share, for memory that the new state does not keep.
     pub fn lease(&self) -> Lease {
         self.share.lease()

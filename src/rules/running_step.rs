@@ -200,7 +200,8 @@ impl<'a> RunningStep<'a> {
 
     /// Charges the result of the rule's query until the step ends.
     pub fn hold_result(&self, result: Value) -> Result<Value, String> {
-        self.result.borrow_mut().grow(copied_bytes(&result)).map_err(out_of_memory).map(|()| result)
+        let unpaid = copied_bytes(&result).saturating_sub(self.budget.result_bytes_paid());
+        self.result.borrow_mut().grow(unpaid).map_err(out_of_memory).map(|()| result)
     }
 
     /// Parses a template's query that has regular expressions, and charges them before the next step may compile its own.
@@ -289,7 +290,7 @@ mod tests {
     #[test]
     fn a_step_holds_its_result_and_ends_with_its_group() {
         let (memory, permits, canceled) = (FairBudget::new(1 << 20, "setting"), GroupPermits::new(1), CancellationToken::new());
-        let budget = GroupMemory::new(&memory).allow(Duration::ZERO);
+        let budget = GroupMemory::new(&memory).allow(0, Duration::ZERO);
         let result = || {
             let labels = Labels::from_pairs([("long", "x".repeat(500_000))]);
             Value::Vector(vec![Sample { labels, time_ms: 0, value: model::sample::SampleValue::Float(1.0) }])
@@ -302,6 +303,19 @@ mod tests {
         assert_eq!(step.reserve(0), Err(CANCELED.to_owned()));
         drop(step);
         assert_eq!(memory.used(), 0);
+    }
+
+    #[test]
+    fn a_rule_that_has_all_the_memory_of_its_group_can_be_evaluated_again() {
+        let (mut memory, permits) = (GroupMemory::new(&FairBudget::new(1 << 20, "setting")), GroupPermits::new(1));
+        let first = memory.allow(0, Duration::ZERO);
+        while first.reserve(1000).is_ok() {}
+        memory.keep(0, first, None);
+        let second = memory.allow(0, Duration::ZERO);
+        let labels = Labels::from_pairs([("long", "x".repeat(100_000))]);
+        let result = Value::Vector(vec![Sample { labels, time_ms: 0, value: model::sample::SampleValue::Float(1.0) }]);
+        assert!(RunningStep::new(&second, &permits, Instant::now(), CancellationToken::new()).hold_result(result).is_ok());
+        assert_eq!(second.reserve(700_000), Ok(()));
     }
 
     #[tokio::test]
