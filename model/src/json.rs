@@ -55,6 +55,12 @@ pub fn is_small_tree(text: &[u8]) -> bool {
     tree_bytes(text) <= 8 << 20
 }
 
+/// An upper bound on the length of a string in JSON.
+pub fn json_bytes(text: &str) -> usize {
+    let escaped = |byte: u8| if byte < 0x20 { 5 } else { usize::from(byte == b'"' || byte == b'\\') };
+    text.len() + text.bytes().map(escaped).sum::<usize>()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

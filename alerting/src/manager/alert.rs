@@ -1,9 +1,10 @@
 //! An alert as the manager stores it, and how updates are merged into it.
 
+use model::json::json_bytes;
 use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
-use super::labels::{json_bytes, pairs_bytes};
+use super::labels::pairs_bytes;
 
 /// Limit on the bytes of an alert's labels, annotations and generator URL.
 const TEXT_BYTES_MAX: usize = 64 << 10;

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
+use model::json::json_bytes;
 use model::labels::LabelSet;
 
 use super::hash::{fnv, secure_hash};
@@ -44,12 +45,6 @@ impl Substitutes {
     fn hash(labels: &LabelSet, seed: u64) -> u64 {
         secure_hash(labels.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).chain([&seed.to_le_bytes()[..]]))
     }
-}
-
-/// An upper bound on the length of a string in JSON.
-pub fn json_bytes(text: &str) -> usize {
-    let escaped = |byte: u8| if byte < 0x20 { 5 } else { usize::from(byte == b'"' || byte == b'\\') };
-    text.len() + text.bytes().map(escaped).sum::<usize>()
 }
 
 /// The approximate size of labels or annotations in the store and in memory.

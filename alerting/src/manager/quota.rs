@@ -2,22 +2,25 @@
 //! the most are rejected, and its alerts are evicted in favour of senders that hold less. Silences are never evicted, because nobody
 //! resends them; instead, a sender's new silences are rejected before the quota is full.
 //!
-//! Shares form a tree of four levels: the cluster's own rules or the API; the sender; the remaining duration; the alert name or the
-//! silence's author. So a flood of alerts evicts others only until it holds as much as they do.
+//! Shares form a tree of five levels: the cluster's own rules or the API; the sender; the remaining duration; the alert name or the
+//! silence's author; the alert's target. So a flood of alerts evicts others only until it holds as much as they do.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::hash::fnv;
 
-const LEVELS: usize = 4;
+const LEVELS: usize = 5;
+/// The depth of the shares by name.
+const OF_NAME: usize = 4;
 /// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
 /// Pairs of tree depth and factor: a share may hold at most that factor times the free bytes. The depths are a sender, its items of one
 /// duration, and those of one name.
-const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (4, 3)];
+const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (OF_NAME, 3)];
 
 /// The sender of an alert or a silence. The default is for documents from versions that did not record it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -49,7 +52,13 @@ pub struct Claim {
 impl Claim {
     pub fn new(sender: Sender, name: &str, bytes: usize, updated_ms: i64, ends_ms: i64) -> Claim {
         let duration = DURATIONS_MS.iter().filter(|duration_ms| ends_ms.saturating_sub(updated_ms) > **duration_ms).count();
-        Claim { share: [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()])], bytes, ends_ms }
+        Claim { share: [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()]), 0], bytes, ends_ms }
+    }
+
+    /// For an alert with these values of `job` and `instance`.
+    pub fn of_target(mut self, job: &str, instance: &str) -> Claim {
+        self.share[OF_NAME] = fnv([job.as_bytes(), instance.as_bytes()]);
+        self
     }
 
     pub fn plus(self, bytes: usize) -> Claim {
@@ -61,7 +70,7 @@ impl Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaExceeded;
 
-/// The memory accounting for alerts, or for silences. Invariant: the last three maps follow from `claims`.
+/// The memory accounting for alerts, or for silences. Invariant: the last four collections follow from `claims`.
 pub struct Quota<Id> {
     bytes_max: usize,
     /// How many items [`Self::admit`] has evicted so far, including those that it has put back.
@@ -70,7 +79,10 @@ pub struct Quota<Id> {
     bytes: BTreeMap<Node, usize>,
     /// Parent, bytes of a child, the child.
     by_size: BTreeSet<(Node, usize, u64)>,
-    by_end: BTreeMap<Share, BTreeSet<(i64, Id)>>,
+    /// For each share by name.
+    by_end: BTreeMap<Node, BTreeSet<(i64, Id)>>,
+    /// Leaf, end, and always an item: `None` bounds a range.
+    by_leaf: BTreeSet<(Share, Reverse<i64>, Option<Id>)>,
 }
 
 impl<Id: Clone + Ord> Quota<Id> {
@@ -82,6 +94,7 @@ impl<Id: Clone + Ord> Quota<Id> {
             bytes: BTreeMap::new(),
             by_size: BTreeSet::new(),
             by_end: BTreeMap::new(),
+            by_leaf: BTreeSet::new(),
         }
     }
 
@@ -142,7 +155,8 @@ impl<Id: Clone + Ord> Quota<Id> {
         if let Some(before) = before {
             self.forget_end(id.clone(), before);
         }
-        self.by_end.entry(claim.share).or_default().insert((claim.ends_ms, id));
+        self.by_leaf.insert((claim.share, Reverse(claim.ends_ms), Some(id.clone())));
+        self.by_end.entry(node(claim.share, OF_NAME)).or_default().insert((claim.ends_ms, id));
         if before.is_some_and(|before| (before.share, before.bytes) == (claim.share, claim.bytes)) {
             return;
         }
@@ -160,7 +174,7 @@ impl<Id: Clone + Ord> Quota<Id> {
     }
 
     /// The item to evict for a claim. It comes from the largest share at the first tree level where that share is larger than the claim's
-    /// own. Ended items are evicted first, and only they can be evicted from the claim's own share.
+    /// own. Ended items of a name are evicted first, and only they can be evicted from the claim's own share.
     fn victim(&self, claim: Claim, now_ms: i64) -> Option<Id> {
         let (mut share, mut is_own) = (claim.share, true);
         for depth in 0..LEVELS {
@@ -170,9 +184,11 @@ impl<Id: Clone + Ord> Quota<Id> {
                 (share[depth], is_own) = (largest, false);
             }
         }
-        let items = self.by_end.get(&share)?;
-        let over = items.first().filter(|(ends_ms, _)| *ends_ms <= now_ms);
-        over.or(items.last().filter(|_| !is_own)).map(|(_, id)| id.clone())
+        if let Some((_, ended)) = self.by_end.get(&node(share, OF_NAME))?.first().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
+            return Some(ended.clone());
+        }
+        let latest = self.by_leaf.range((share, Reverse(i64::MAX), None)..).next();
+        latest.filter(|_| !is_own).and_then(|(.., id)| id.clone())
     }
 
     fn bytes_of(&self, node: Node) -> usize {
@@ -195,10 +211,12 @@ impl<Id: Clone + Ord> Quota<Id> {
     }
 
     fn forget_end(&mut self, id: Id, claim: Claim) {
-        let Some(items) = self.by_end.get_mut(&claim.share) else { return };
+        self.by_leaf.remove(&(claim.share, Reverse(claim.ends_ms), Some(id.clone())));
+        let of_name = node(claim.share, OF_NAME);
+        let Some(items) = self.by_end.get_mut(&of_name) else { return };
         items.remove(&(claim.ends_ms, id));
         if items.is_empty() {
-            self.by_end.remove(&claim.share);
+            self.by_end.remove(&of_name);
         }
     }
 }
@@ -237,11 +255,21 @@ mod tests {
     }
 
     #[test]
+    fn a_target_that_fills_the_quota_gives_way_to_another_with_the_same_alert() {
+        let claim = |instance, ends_ms| Claim::new(Sender::RULES, "a", 10, 0, ends_ms).of_target("job", instance);
+        let mut quota = Quota::new(100);
+        quota.set(0, claim("resolved", 0));
+        assert_eq!((1..20).filter(|id| quota.admit(*id, claim("heavy", 1000 + i64::from(*id)), 0).is_ok()).count(), 10);
+        assert_eq!(quota.admit(77, claim("light", 2000), 0), Ok(vec![10]));
+        assert_eq!(quota.admit(10, claim("heavy", 1000), 0), Err(QuotaExceeded));
+    }
+
+    #[test]
     fn a_refusal_drops_nothing_and_an_empty_room_keeps_nothing() {
         let mut quota = Quota::new(100);
         offer(&mut quota, 0..10, |_| Sender::client("a"));
         assert_eq!(quota.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(QuotaExceeded));
         assert_eq!((0..10).filter_map(|id| quota.remove(&id)).count(), 10);
-        assert!(quota.bytes.is_empty() && quota.by_size.is_empty() && quota.by_end.is_empty());
+        assert!(quota.bytes.is_empty() && quota.by_size.is_empty() && quota.by_end.is_empty() && quota.by_leaf.is_empty());
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Add, Sub};
 
+use model::json::json_bytes;
 use model::labels::{Label, LabelSet, Labels, METRIC_NAME};
 use model::sample::SampleValue;
 use promql::value::Sample;
@@ -59,7 +60,10 @@ struct Size {
 
 impl Size {
     fn of<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Size {
-        pairs.into_iter().map(|(name, text)| Size { pairs: 1, bytes: PAIR_BYTES + name.len() + text.len() }).fold(Size::default(), Add::add)
+        pairs
+            .into_iter()
+            .map(|(name, text)| Size { pairs: 1, bytes: PAIR_BYTES + json_bytes(name) + json_bytes(text) })
+            .fold(Size::default(), Add::add)
     }
 
     /// What each alert has beside its own labels and annotations: it is sent with its rule's link and the external labels.

@@ -72,6 +72,13 @@ fn alerts_that_are_over_count_while_they_are_kept() {
 }
 
 #[test]
+fn labels_count_as_they_are_stored() {
+    let series = (0..12).map(|number| Labels::from_pairs([("n", number.to_string()), ("escaped", "\u{1}".repeat(1 << 20))]));
+    let (step, _) = evaluate_series("{alert: A, expr: m}", RuleState::default(), series, usize::MAX);
+    assert!(step.state.error.is_some_and(|error| error.contains("more than 64 MiB")));
+}
+
+#[test]
 fn short_annotations_count_as_much_in_alerts_that_are_kept() {
     let annotations = (0..1000).map(|number| format!("a{number}: a")).collect::<Vec<_>>().join(", ");
     for hold in ["0s", "1h"] {

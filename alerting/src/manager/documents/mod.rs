@@ -7,6 +7,7 @@ mod group_log;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::json::json_bytes;
 use model::labels::LabelSet;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ use super::alert::Alert;
 use super::config::{Config, Receiver};
 use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
-use super::labels::{json_bytes, pairs_bytes};
+use super::labels::pairs_bytes;
 use super::matcher::UNUSABLE;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
@@ -138,6 +139,7 @@ impl AlertRecord {
         let bytes = bytes + self.silences.as_ref().map_or(0, SilenceSet::bytes).saturating_sub(FREE_SILENCES_BYTES);
         let bytes = bytes.max((self.routing_steps / ROUTING_STEPS_PER_BYTE) as usize);
         Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
+            .of_target(alert.labels.get("job"), alert.labels.get("instance"))
     }
 }
 

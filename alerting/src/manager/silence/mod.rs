@@ -2,13 +2,14 @@
 
 mod index;
 
+use model::json::json_bytes;
 use model::labels::LabelSet;
 use model::matcher::Matcher;
 use serde::{Deserialize, Serialize};
 
 pub use self::index::{SilenceSet, Silences};
 
-use super::labels::{json_bytes, pairs_bytes};
+use super::labels::pairs_bytes;
 use super::matcher::{fixed_steps, steps_per_byte, used_pattern_bytes};
 use super::quota::{Claim, Sender};
 
