@@ -30,6 +30,8 @@ pub struct Engine {
     replaced: Mutex<Vec<Arc<ShardState>>>,
     /// Shard contents that are being received: nothing refers to them yet, but they must not be removed as garbage.
     arriving: Mutex<HashSet<Owner>>,
+    /// A shard that is replaced has its index in memory twice, so one is replaced at a time.
+    replacing: Mutex<()>,
 }
 
 /// Sizes of the whole engine.
@@ -59,7 +61,8 @@ impl Engine {
     }
 
     fn over(db: StateDb) -> Arc<Self> {
-        let engine = Self { db: Arc::new(db), shards: Mutex::default(), replaced: Mutex::default(), arriving: Mutex::default() };
+        let (shards, replaced, arriving, replacing) = Default::default();
+        let engine = Self { db: Arc::new(db), shards, replaced, arriving, replacing };
         if let Err(error) = engine.remove_leftovers() {
             // Damage is reported by the first read that finds it, and leftovers only take space.
             tracing::warn!(%error, "failed to remove leftover shard data");
@@ -478,6 +481,7 @@ impl SnapshotImport {
     /// Errors: `Corrupt` when frames are missing.
     pub fn finish(mut self) -> Result<Arc<Shard>> {
         let engine = &self.arrival.engine;
+        let _turn = engine.replacing.lock();
         let installed = self.writer.complete().and_then(|state| engine.install(state, || self.writer.set_installed()));
         installed.inspect_err(|error| engine.db.damages.report_database(error))
     }
