@@ -75,6 +75,8 @@ def write_accounts(binary, path):
 @contextlib.contextmanager
 def cluster(arguments, failures, scrape_configs=None):
     """Starts the nodes, and kills them at the end. Their panics are added to `failures`."""
+    # Or the disk would still be freeing the files of the previous nodes.
+    os.sync()
     with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
         binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), LIMITS | SCRAPE_LIMITS if scrape_configs else LIMITS
         if arguments.memory_limit:
