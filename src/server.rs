@@ -30,7 +30,7 @@ use crate::http::{self, App, Web};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::{Retention, Router};
-use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::series_limit::{self, SeriesLimits};
 use crate::ingest::writer::Writer;
 use crate::logging;
 use crate::maintenance;
@@ -403,6 +403,7 @@ fn raft_settings(settings: &Settings, files: OpenFiles) -> raft::Settings {
         merge_linger: raft.merge_wait,
         merge_bytes_max: raft.merge_bytes,
         in_flight_bytes_max: raft.in_flight_bytes,
+        series_bytes_max: series_limit::leader_bytes_max(&settings.ingest.series_limits),
         quorum_wait: raft.quorum_wait,
         log_retain_bytes: (raft.log_retain_bytes as u64).min(log_part),
         balance_interval: raft.balance_after,

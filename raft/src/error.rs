@@ -27,7 +27,7 @@ pub enum WriteError {
     /// The write was applied, but this node cannot read the leader's answer. Answer 503 with Retry-After.
     #[error("the answer of {what} cannot be read")]
     UnreadableAnswer { what: String },
-    /// The leader cannot decode the batch or command; nothing was written, and a retry will fail too. Answer 400.
+    /// The leader cannot decode the batch or command, or has no memory for its new series. This attempt has written nothing.
     #[error("refused: {reason}")]
     Refused { reason: String },
     /// An internal retry came so late that the group no longer knows whether the write was applied before, so it was not applied again.

@@ -29,6 +29,8 @@ pub struct Settings {
     pub entries_in_flight_max: usize,
     /// Payload bytes accepted by `write` on this node and not yet answered. Further writes wait, and are refused at their deadline.
     pub in_flight_bytes_max: usize,
+    /// While the series of this node's replicas take more memory, it refuses batches with new ones for the shards that it leads.
+    pub series_bytes_max: usize,
     /// A read barrier gives up after this time even when its caller would wait longer: without a majority a strong read
     /// should fail soon.
     pub barrier_timeout: Duration,
@@ -109,6 +111,7 @@ impl Default for Settings {
             merge_bytes_max: 1 << 20,
             entries_in_flight_max: 16,
             in_flight_bytes_max: 64 << 20,
+            series_bytes_max: usize::MAX,
             barrier_timeout: Duration::from_secs(5),
             quorum_wait: Duration::from_millis(1800),
             append_bytes_max: 4 << 20,

@@ -172,6 +172,24 @@ fn a_leader_whose_seals_are_behind_tells_other_nodes_the_rate_for_writes() {
     });
 }
 
+#[test]
+fn a_leader_without_memory_for_series_refuses_only_new_ones() {
+    support::run(async {
+        let cluster = Cluster::found(21_160, 3, Settings { series_bytes_max: 100_000, ..settings() }).await;
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        let write = async |node, tag: &str| cluster.node(node).write(0, support::batch(tag), deadline).await;
+        write(1, "known").await.unwrap();
+        for number in 0..20 {
+            _ = write(1, &format!("{number:010000}")).await;
+        }
+        for node in 1..=3 {
+            assert!(matches!(write(node, "new").await, Err(raft::WriteError::Refused { .. })), "node {node}");
+            assert_eq!(write(node, "known").await.unwrap().outcome.duplicates, 1);
+        }
+        cluster.stop().await;
+    });
+}
+
 /// The leader waits only for its own seals. A follower with a slower disk would otherwise run out of memory.
 #[test]
 fn a_follower_whose_seals_fall_behind_refuses_entries_and_catches_up() {

@@ -16,17 +16,13 @@ use crate::fairness::Client;
 use crate::ingest::budget::WriteMemory;
 use crate::ingest::dry_run::{DryRuns, Part, first_part_elsewhere};
 use crate::ingest::router::{Routed, Router};
-use crate::ingest::series_limit::SeriesLimits;
+use crate::ingest::series_limit::{self, SeriesLimits};
 use crate::ingest::shard_encoder::{ShardBatch, by_shard};
 use crate::ingest::shard_queue::{ShardQueue, Turn};
 use crate::ingest::write_report::{ShardEntry, WriteFailure, WriteReport, is_accounted, merge, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
-use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
-
-/// How far writes in progress may exceed `ingest.series_bytes_max`.
-const SERIES_EXCESS_BYTES_MAX: usize = 64 << 20;
 
 /// What a sample counts against its client's rate while seals are behind, beyond its bytes in the batch.
 const HEAD_SAMPLE_BYTES: u64 = 8;
@@ -217,8 +213,7 @@ impl Committer {
         if self.node.replica_for_lookups(shard).is_none() {
             return if had_room { Box::pin(self.router.is_full_elsewhere(shard)).await } else { Some(false) };
         }
-        let excess_max = memory_limiter::capped(SERIES_EXCESS_BYTES_MAX, 64);
-        Some(commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(excess_max))
+        Some(commit.had_series_memory && self.limits.excess_bytes(&self.node) > Some(series_limit::excess_bytes_max()))
     }
 
     /// [`Self::has_become_full`] for a batch that must not pass unchecked: whoever sends many can also keep lookups from being answered.

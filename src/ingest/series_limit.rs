@@ -12,11 +12,14 @@ use storage::{Shard, UNKNOWN_SERIES};
 use crate::clock;
 use crate::config::{BySelector, SeriesLimitSettings};
 use crate::system::cpu_time::CpuTimer;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// The id that marks a new series beyond the limits. No shard has this many series.
 pub const OVER_LIMIT: SeriesId = UNKNOWN_SERIES - 1;
 
+/// See [`SeriesLimits::is_reserve_used_up`].
+const RESERVE_DIVISOR: usize = 4;
 /// A series with a sample within this time is active. The time is widened to the UTC days that it touches.
 const ACTIVE_WINDOW_MS: i64 = 3_600_000;
 /// A selector's count that takes more CPU time is not repeated for each write.
@@ -112,7 +115,7 @@ impl SeriesLimits {
     /// Whether this node's series exceed `ingest.series_bytes_max` by more than a quarter, which is the reserve for series that are exempt
     /// from the limits.
     pub fn is_reserve_used_up(&self, node: &Node) -> bool {
-        self.excess_bytes(node).is_some_and(|excess| excess > self.settings.series_bytes_max / 4)
+        self.excess_bytes(node).is_some_and(|excess| excess > self.settings.series_bytes_max / RESERVE_DIVISOR)
     }
 
     /// Whether there are limits by selector.
@@ -132,6 +135,16 @@ impl SeriesLimits {
             entered: HashSet::new(),
         }
     }
+}
+
+/// How far writes in progress may exceed `ingest.series_bytes_max`.
+pub fn excess_bytes_max() -> usize {
+    memory_limiter::capped(64 << 20, 64)
+}
+
+/// Where a shard's leader refuses all new series, whatever their sender has checked: beyond the reserve, and the writes in progress.
+pub fn leader_bytes_max(settings: &SeriesLimitSettings) -> usize {
+    settings.series_bytes_max.saturating_add(settings.series_bytes_max / RESERVE_DIVISOR + excess_bytes_max())
 }
 
 /// One shard's share of a cluster-wide limit; at least one.

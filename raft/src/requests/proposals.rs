@@ -32,6 +32,7 @@ const BUDGET_UNIT_BYTES: usize = 1024;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
 /// The pause before retrying a batch whose shard is waiting for a seal.
 const SEAL_WAIT: Duration = Duration::from_millis(200);
+const SERIES_FULL: &str = "the series on the leader have passed ingest.series_bytes_max; try again to store the known series";
 
 /// Routes proposals to leaders and retries them.
 pub struct Proposals {
@@ -75,15 +76,20 @@ impl Proposals {
             }
         }
         // A malformed payload must not enter the log, where every replica would have to handle it.
+        let mut has_labels = false;
         let parsed = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false, false)).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload)
+                .inspect(|batch| has_labels = !batch.definitions().is_empty())
                 .map(|batch| (grows(&batch), !batch.deletions().is_empty(), matches!(batch.command(), Some(Command::RollUp { .. }))))
                 .map_err(|error| error.to_string()),
         };
         let (grows, deletes, rolls_up) = parsed.map_err(Rejected::Refused)?;
         if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
+        }
+        if has_labels && self.lacks_series_memory(group, &proposal.payload).await {
+            return Err(Rejected::Refused(SERIES_FULL.to_owned()));
         }
         if grows && self.is_seal_behind(group, proposal.payload.len()) {
             self.wait_for_seal(group).await;
@@ -103,6 +109,16 @@ impl Proposals {
         let _deleting = if deletes { Some(lock().read_owned().await) } else { None };
         self.check_roll_up(group, &proposal.payload, deletes).await?;
         self.open_groups.propose(group, proposal).await
+    }
+
+    /// Whether the batch has new series beyond [`crate::Settings::series_bytes_max`]. Its sender may lag, and not know that they are.
+    async fn lacks_series_memory(&self, group: GroupId, payload: &Bytes) -> bool {
+        let engine = &self.common.engine;
+        let is_full = engine.shards().iter().map(|replica| replica.series_bytes()).sum::<usize>() > self.common.settings.series_bytes_max;
+        let Some(replica) = shard_of(group).filter(|_| is_full).and_then(|shard| engine.shard(shard)) else { return false };
+        let payload = payload.clone();
+        let has_new = move || Some(replica.find(BatchReader::parse(&payload).ok()?.definitions()).ok()?.contains(&storage::UNKNOWN_SERIES));
+        matches!(runtime::blocking(has_new).await, Ok(Some(true)))
     }
 
     /// Keeps a batch out of the log while a day that it changes is to be rolled up, because all later writes would wait with it: any
