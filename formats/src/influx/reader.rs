@@ -12,6 +12,8 @@ use crate::line_blocks::without_byte_order_mark;
 
 /// Limit on the fields of one line.
 const FIELDS_MAX: usize = 65_536;
+/// The names of all fields of one line.
+const NAMES_BYTES_MAX: usize = 8 << 20;
 /// How much of a field's name or value is quoted in an error.
 const QUOTED_WORD_BYTES_MAX: usize = 64;
 
@@ -38,7 +40,7 @@ pub(super) enum Problem {
     NoFields,
     #[error("expected '=' after a field's name")]
     NoFieldEquals,
-    #[error("more than {FIELDS_MAX} fields; send several lines")]
+    #[error("more than {FIELDS_MAX} fields, or {NAMES_BYTES_MAX} bytes of their names; send several lines")]
     TooManyFields,
     #[error("a field has no name")]
     NoFieldName,
@@ -267,7 +269,7 @@ impl<'a> Reader<'a> {
         if line.prefix.len() + field.len() > SERIES_BYTES_MAX {
             line.fail(Problem::Labels(LabelProblem::SeriesTooLong));
         }
-        if line.fields.len() == FIELDS_MAX {
+        if line.fields.len() == FIELDS_MAX || line.names.len() > NAMES_BYTES_MAX {
             line.bad_values += 1;
             return line.fail(Problem::TooManyFields);
         }

@@ -61,6 +61,14 @@ fn a_long_word_of_influx_is_not_copied() {
 }
 
 #[test]
+fn few_field_names_of_an_influx_line_are_copied() {
+    let options = influx::Options { precision: influx::Precision::BySize, database: "", separator: "_", now_ms: 0 };
+    let body = format!("m {}v=1", format!("{}=1,", "x".repeat(2000)).repeat(25_000));
+    let mut columns = SampleColumns::new();
+    assert!(peak_of(|| drop(influx::decode(body.as_bytes(), options, &mut columns))) < 32 * MIB);
+}
+
+#[test]
 fn protobuf_decoders_stop_at_the_budget() {
     let sample = field(2, &[0x10, 0x80, 0x80, 0x80, 0x80, 0x80, 0x30]);
     let series = field(1, &[field(1, &[field(1, b"__name__"), field(2, b"m")].concat()), sample.clone()].concat());
