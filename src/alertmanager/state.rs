@@ -165,6 +165,11 @@ impl ManagerState {
         let mut refusals = Vec::new();
         let (mut extended, mut names) = (None, BTreeMap::new());
         for alert in &mut alerts {
+            // It may be a mistyped URL, whose secret a reader could guess with filters.
+            let is_mistyped = |name: &str| name.contains('/') && !is_address(name) && self.config.receiver(name).is_none();
+            if is_mistyped(alert.labels.get(NOTIFY_LABEL)) {
+                alert.labels.remove(NOTIFY_LABEL);
+            }
             let Some(address) = alert.labels.find(NOTIFY_LABEL).filter(|name| is_address(name) && self.config.receiver(name).is_none())
             else {
                 continue;
@@ -425,6 +430,13 @@ mod tests {
         }
         assert_eq!(post(&mut state, vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
         assert_eq!(state.direct.len(), 1);
+    }
+
+    #[test]
+    fn a_mistyped_address_is_not_kept() {
+        let mut state = state();
+        post(&mut state, vec![alert("http:/hooks.test/secret")], 1_000);
+        assert_eq!(Vec::from_iter(state.manager.alerts().map(|(_, alert)| alert.labels.contains(NOTIFY_LABEL))), [false]);
     }
 
     #[test]
