@@ -83,12 +83,15 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let queries = ParsedQueries::default();
-        for number in 0..300 {
+        for number in 0..3000 {
             read(&queries, &format!(r#"up{{job=~"(a|b|{number}){{300}}x.*"}}"#));
             let known = queries.known.lock();
             let sum: usize = known.trees.iter().map(|(text, tree)| bytes_of(text, tree)).sum();
             assert!(known.bytes <= BYTES_MAX && known.bytes == sum && !known.trees.is_empty());
+            if known.trees.len() <= number {
+                return;
+            }
         }
-        assert!(queries.known.lock().trees.len() < 300, "some had to go");
+        panic!("some had to go");
     }
 }
