@@ -19,7 +19,7 @@ const METRICS_MAX: usize = 100_000;
 /// All entries of one shard.
 const BYTES_MAX: usize = 32 << 20;
 /// The memory of an entry beside its texts. A constant, so that replicas on different platforms refuse the same entries.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_BYTES: usize = 160;
 
 /// Metadata entries by metric name.
 #[derive(Debug, Default)]
@@ -31,10 +31,10 @@ pub(crate) struct MetricMetadata {
 impl MetricMetadata {
     /// Whether the entry is there already, or fits within the limits.
     pub fn has_capacity_for(&self, metadata: &Metadata) -> bool {
-        let fits = self.bytes + entry_bytes(metadata) <= BYTES_MAX;
+        let fits = |key_bytes| self.bytes + key_bytes + entry_bytes(metadata) <= BYTES_MAX;
         match self.metrics.get(&metadata.metric) {
-            Some(entries) => fits || entries.iter().any(|entry| **entry == *metadata),
-            None => fits && self.metrics.len() < METRICS_MAX,
+            Some(entries) => fits(0) || entries.iter().any(|entry| **entry == *metadata),
+            None => fits(metadata.metric.len()) && self.metrics.len() < METRICS_MAX,
         }
     }
 
@@ -44,6 +44,9 @@ impl MetricMetadata {
             return false;
         }
         let entries = self.metrics.entry(metadata.metric.clone()).or_default();
+        if entries.is_empty() {
+            self.bytes += metadata.metric.len();
+        }
         if entries.first().is_some_and(|entry| **entry == *metadata) {
             return false;
         }
@@ -87,8 +90,7 @@ impl MetricMetadata {
 }
 
 fn entry_bytes(metadata: &Metadata) -> usize {
-    // The name is also the key.
-    ENTRY_BYTES + 2 * metadata.metric.len() + metadata.help.len() + metadata.unit.len()
+    ENTRY_BYTES + metadata.metric.len() + metadata.help.len() + metadata.unit.len()
 }
 
 #[cfg(test)]
@@ -107,6 +109,13 @@ mod tests {
         let mut bytes = Vec::new();
         metadata.encode(&mut bytes);
         assert!(MetricMetadata::decode(&mut Cursor::new(&bytes, "test")).unwrap().metrics == metadata.metrics);
+    }
+
+    #[test]
+    fn a_name_counts_in_its_entry_and_as_its_key() {
+        let mut metadata = MetricMetadata::default();
+        let kept = (0..40_000).filter(|number| metadata.push(&entry(&format!("{number:01000}"), ""))).count();
+        assert_eq!(kept, BYTES_MAX / (ENTRY_BYTES + 2000));
     }
 
     #[test]
