@@ -38,6 +38,7 @@ use crate::maintenance::{consistency_check, expiry, pressure, roll_up, sealing};
 use crate::meta::agreed_time::AgreedTime;
 use crate::meta::{MetaAnswer, MetaCommand, MetaState, ShardMap};
 use crate::node_config::{NodeConfig, establish_identity};
+use crate::requests::series_memory;
 use crate::runtime;
 use crate::service::{AdminService, RaftService};
 use crate::settings::HAND_OVER_TIMEOUT;
@@ -237,6 +238,12 @@ impl Node {
     pub fn replica_for_lookups(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.context.groups.get(group_of(shard)).filter(|group| group.is_verified() && self.shard_map().holds(self.id(), shard))?;
         self.replica(shard)
+    }
+
+    /// The bytes that count against the limit on series: the memory of those on this node, or more if its shards are uneven. This node may
+    /// lack a shard or lag in it, so no shard may have over 8/7 of an equal part on the node with the most replicas.
+    pub fn series_bytes(&self) -> usize {
+        series_memory::series_bytes(&self.context.common)
     }
 
     /// The applied entries of the local replica of a shard.

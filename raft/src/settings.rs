@@ -29,7 +29,7 @@ pub struct Settings {
     pub entries_in_flight_max: usize,
     /// Payload bytes accepted by `write` on this node and not yet answered. Further writes wait, and are refused at their deadline.
     pub in_flight_bytes_max: usize,
-    /// While the series of this node's replicas take more memory, it refuses batches with new ones for the shards that it leads.
+    /// While [`crate::Node::series_bytes`] is above it, this node refuses batches with new series for the shards that it leads.
     pub series_bytes_max: usize,
     /// A read barrier gives up after this time even when its caller would wait longer: without a majority a strong read
     /// should fail soon.

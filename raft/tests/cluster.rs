@@ -190,6 +190,36 @@ fn a_leader_without_memory_for_series_refuses_only_new_ones() {
     });
 }
 
+/// Writes 1 MB of new labels to one of three shards that share 300 kB, `at_once` batches at a time. Returns what the shard then holds.
+async fn series_bytes_after_writes(port: u16, at_once: usize) -> usize {
+    let cluster = Cluster::found(port, 3, Settings { series_bytes_max: 300_000, ..settings() }).await;
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+    let write = async |number: &u64| cluster.node(number % 3 + 1).write(0, support::batch(&format!("{number:010000}")), deadline).await;
+    for numbers in Vec::from_iter(0..100).chunks(at_once) {
+        futures::future::join_all(numbers.iter().map(|number| write(number))).await;
+    }
+    let bytes = (1..=3).filter_map(|node| cluster.node(node).replica(0)).map(|replica| replica.series_bytes()).max();
+    cluster.stop().await;
+    bytes.unwrap()
+}
+
+/// Its leader may lag in the other shards, and not know that they are full.
+#[test]
+fn a_shard_keeps_to_its_part_of_the_memory_for_series() {
+    support::run(async {
+        let bytes = series_bytes_after_writes(21_700, 1).await;
+        assert!((100_000..150_000).contains(&bytes), "{bytes}");
+    });
+}
+
+#[test]
+fn new_series_that_are_not_applied_yet_keep_to_the_memory_for_series() {
+    support::run(async {
+        let bytes = series_bytes_after_writes(21_710, 100).await;
+        assert!((100_000..150_000).contains(&bytes), "{bytes}");
+    });
+}
+
 /// The leader waits only for its own seals. A follower with a slower disk would otherwise run out of memory.
 #[test]
 fn a_follower_whose_seals_fall_behind_refuses_entries_and_catches_up() {

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft::{Node, NodeId};
+use raft::Node;
 use storage::labels::{SeriesHash, SeriesId, ShardId};
 use storage::{Shard, UNKNOWN_SERIES};
 
@@ -100,16 +100,8 @@ impl SeriesLimits {
     }
 
     /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it.
-    ///
-    /// Other nodes must apply what this one lets in, and may have more replicas. So if it lacks a shard, none of its own may have much more
-    /// than an equal part of the limit on the node with the most.
     pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
-        let map = node.shard_map();
-        let local = (0..map.shard_count()).filter_map(|shard| node.replica_for_lookups(shard)).map(|local| local.series_bytes());
-        let (count, sum, largest) = local.fold((0, 0, 0), |(count, sum, largest), bytes| (count + 1, sum + bytes, bytes.max(largest)));
-        let replicas_of = |member: &NodeId| map.shards.iter().filter(|replicas| replicas.contains(member)).count();
-        let replicas_max = if count < map.shard_count() { map.members.keys().map(replicas_of).max().unwrap_or(0) } else { 0 };
-        sum.max(largest / 8 * 7 * replicas_max).checked_sub(self.settings.series_bytes_max)
+        node.series_bytes().checked_sub(self.settings.series_bytes_max)
     }
 
     /// Whether this node's series exceed `ingest.series_bytes_max` by more than a quarter, which is the reserve for series that are exempt

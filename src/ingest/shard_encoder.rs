@@ -12,8 +12,10 @@ use crate::system::mutex::Mutex;
 /// A larger part of a request becomes several batches. A sample that replaces another takes microseconds to apply.
 const BATCH_SAMPLES_MAX: usize = 64 << 10;
 
-/// The same for label sets of new series, in bytes. In the index they may take a hundred times as much memory.
+/// The same for label sets of new series, in bytes.
 const BATCH_LABEL_BYTES_MAX: usize = 512 << 10;
+/// The same for the memory that they may take in the index. For short labels that is over a hundred times their size.
+const BATCH_SERIES_BYTES_MAX: usize = 12 << 20;
 
 /// The same for exemplars and metadata, in bytes.
 const BATCH_EXEMPLAR_BYTES_MAX: usize = 1 << 20;
@@ -88,6 +90,7 @@ pub struct ShardEncoder<'m> {
     memory: &'m WriteMemory,
     builder: BatchBuilder,
     label_bytes: usize,
+    series_bytes: usize,
     histograms: u64,
     exemplar_weight: u64,
     done: Vec<ShardBatch>,
@@ -97,7 +100,7 @@ impl<'m> ShardEncoder<'m> {
     pub fn new(shard: ShardId, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
         let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
         builder.restart(policy);
-        ShardEncoder { shard, memory, builder, label_bytes: 0, histograms: 0, exemplar_weight: 0, done: Vec::new() }
+        ShardEncoder { shard, memory, builder, label_bytes: 0, series_bytes: 0, histograms: 0, exemplar_weight: 0, done: Vec::new() }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -172,6 +175,7 @@ impl<'m> ShardEncoder<'m> {
 
     fn define(&mut self, labels: &[u8]) -> NewSeries {
         self.label_bytes += labels.len();
+        self.series_bytes += storage::new_series_bytes_max(labels);
         self.builder.define(labels)
     }
 
@@ -180,7 +184,8 @@ impl<'m> ShardEncoder<'m> {
             || self.builder.histogram_bytes() >= BATCH_HISTOGRAM_BYTES_MAX
             || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
-            || self.label_bytes >= BATCH_LABEL_BYTES_MAX;
+            || self.label_bytes >= BATCH_LABEL_BYTES_MAX
+            || self.series_bytes >= BATCH_SERIES_BYTES_MAX;
         if is_full {
             self.flush();
         }
@@ -224,6 +229,7 @@ impl<'m> ShardEncoder<'m> {
     fn take_batch(&mut self) -> ShardBatch {
         let (payload, samples) = (Bytes::from(self.builder.encode()), self.builder.len() as u64);
         self.builder.clear();
+        self.series_bytes = 0;
         let label_bytes = std::mem::take(&mut self.label_bytes);
         let (histograms, exemplar_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.exemplar_weight));
         ShardBatch { shard: self.shard, samples, histograms, exemplar_weight, label_bytes, payload }

@@ -132,6 +132,12 @@ pub fn iter(bytes: &[u8]) -> Iter<'_> {
     Iter { cursor: Cursor::new(bytes, "label set") }
 }
 
+/// The number of labels in canonical bytes. Unlike [`iter`], it does not read their text.
+pub(crate) fn count(bytes: &[u8]) -> usize {
+    let mut cursor = Cursor::new(bytes, "label set");
+    std::iter::from_fn(|| cursor.count(VALUE_BYTES_MAX).and_then(|length| cursor.take(length)).ok()).count() / 2
+}
+
 /// See [`iter`].
 #[derive(Clone)]
 pub struct Iter<'a> {

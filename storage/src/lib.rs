@@ -44,7 +44,7 @@ pub use error::Error;
 pub use exemplar::{Exemplar, Metadata, MetricType};
 pub use fault::{Result, StorageError};
 pub use head::HeadExtent;
-pub use index::LabelTable;
+pub use index::{LabelTable, new_series_bytes_max};
 pub use labels::{HashKey, SeriesHash, SeriesId, ShardId};
 pub use log_db::high_water::Mark;
 pub use log_db::{LogBatch, LogDb, LogEntry, LogOptions, ShortenedLog};

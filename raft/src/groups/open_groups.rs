@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::NodeError;
@@ -113,8 +113,8 @@ impl OpenGroups {
     }
 
     /// Proposes to the local replica of a group.
-    pub async fn propose(&self, group: GroupId, proposal: Proposal) -> Result<Applied, Rejected> {
-        self.proposers.propose(group, proposal).await
+    pub async fn propose(&self, group: GroupId, proposal: Proposal, permit: Option<OwnedSemaphorePermit>) -> Result<Applied, Rejected> {
+        self.proposers.propose(group, proposal, permit).await
     }
 
     /// Whether a group's image is being replaced. Its log must not be purged meanwhile: the new image may end where the log now begins.

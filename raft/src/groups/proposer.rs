@@ -13,7 +13,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use storage::batch;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::batch_id::{self, BatchId};
@@ -58,6 +58,7 @@ type ProposalAnswer = Result<Applied, Rejected>;
 struct WaitingProposal {
     proposal: Proposal,
     answer: oneshot::Sender<ProposalAnswer>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The proposers of all groups of a node.
@@ -91,11 +92,12 @@ impl Proposers {
         self.queues.lock().remove(&group);
     }
 
-    /// Proposes on this node and waits for the answer. The caller bounds the time.
-    pub async fn propose(&self, group: GroupId, proposal: Proposal) -> ProposalAnswer {
+    /// Proposes on this node and waits for the answer. The caller bounds the time. `permit` is held until the proposal is
+    /// applied or has failed, even if the caller stops waiting.
+    pub async fn propose(&self, group: GroupId, proposal: Proposal, permit: Option<OwnedSemaphorePermit>) -> ProposalAnswer {
         let queue = self.queues.lock().get(&group).cloned().ok_or(Rejected::NoGroup)?;
         let (answer, answered) = oneshot::channel();
-        queue.send(WaitingProposal { proposal, answer }).await.map_err(|_| Rejected::NoGroup)?;
+        queue.send(WaitingProposal { proposal, answer, _permit: permit }).await.map_err(|_| Rejected::NoGroup)?;
         answered.await.unwrap_or(Err(Rejected::Unknown))
     }
 }

@@ -4,5 +4,6 @@ pub mod forward;
 pub mod barrier_queue;
 pub mod confirmation;
 pub mod leaders;
+pub mod series_memory;
 pub mod proposals;
 pub mod read_barrier;

@@ -23,6 +23,7 @@ use crate::meta::{MetaAnswer, MetaCommand};
 use crate::rate_limited_log::RateLimitedLog;
 use crate::requests::forward::Forwarder;
 use crate::requests::leaders::Leaders;
+use crate::requests::series_memory::UnappliedSeries;
 use crate::runtime;
 use crate::space::Space;
 use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Proposed, ShardId, Written, group_name, group_of, shard_of};
@@ -32,7 +33,6 @@ const BUDGET_UNIT_BYTES: usize = 1024;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
 /// The pause before retrying a batch whose shard is waiting for a seal.
 const SEAL_WAIT: Duration = Duration::from_millis(200);
-const SERIES_FULL: &str = "the series on the leader have passed ingest.series_bytes_max; try again to store the known series";
 
 /// Routes proposals to leaders and retries them.
 pub struct Proposals {
@@ -42,6 +42,7 @@ pub struct Proposals {
     forwarder: Forwarder,
     budget: Semaphore,
     batch_ids: BatchIds,
+    unapplied_series: UnappliedSeries,
     seal_warnings: RateLimitedLog,
     /// [`Self::check_roll_up`] knows only of applied entries. So a deletion reads this lock from its check until it is proposed, and the
     /// order of a rollup writes it until it is applied.
@@ -55,8 +56,8 @@ impl Proposals {
         let forwarder = Forwarder::new(Arc::clone(&common.peers));
         let budget = Semaphore::new(common.settings.in_flight_bytes_max / BUDGET_UNIT_BYTES);
         let batch_ids = BatchIds { session: AtomicU64::new(session), sequences: Mutex::default() };
-        let (seal_warnings, roll_up_locks) = Default::default();
-        Self { common, open_groups, leaders, forwarder, budget, batch_ids, seal_warnings, roll_up_locks, closing }
+        let (unapplied_series, seal_warnings, roll_up_locks) = Default::default();
+        Self { common, open_groups, leaders, forwarder, budget, batch_ids, unapplied_series, seal_warnings, roll_up_locks, closing }
     }
 
     /// Proposes on this node, without forwarding. For `without_lookups` see [`Self::write`].
@@ -76,22 +77,25 @@ impl Proposals {
             }
         }
         // A malformed payload must not enter the log, where every replica would have to handle it.
-        let mut has_labels = false;
+        let mut series_bytes = 0;
         let parsed = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false, false)).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload)
-                .inspect(|batch| has_labels = !batch.definitions().is_empty())
+                .inspect(|batch| series_bytes = batch.definitions().iter().map(|labels| storage::new_series_bytes_max(labels)).sum())
                 .map(|batch| (grows(&batch), !batch.deletions().is_empty(), matches!(batch.command(), Some(Command::RollUp { .. }))))
                 .map_err(|error| error.to_string()),
         };
         let (grows, deletes, rolls_up) = parsed.map_err(Rejected::Refused)?;
+        // Before the other checks, because it may wait.
+        let series = match shard_of(group).filter(|_| series_bytes > 0) {
+            Some(shard) => Some(self.unapplied_series.admit(&self.common, shard, proposal.payload.clone(), series_bytes).await?),
+            None => None,
+        };
         if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
         }
-        if has_labels && self.lacks_series_memory(group, &proposal.payload).await {
-            return Err(Rejected::Refused(SERIES_FULL.to_owned()));
-        }
         if grows && self.is_seal_behind(group, proposal.payload.len()) {
+            drop(series);
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
@@ -103,22 +107,12 @@ impl Proposals {
         if rolls_up {
             let (ordering, open_groups) = (lock().write_owned().await, Arc::clone(&self.open_groups));
             // In a task, because the entry is applied even if its caller gives up.
-            let proposing = tokio::spawn(async move { (open_groups.propose(group, proposal).await, ordering).0 });
+            let proposing = tokio::spawn(async move { (open_groups.propose(group, proposal, series).await, ordering).0 });
             return proposing.await.unwrap_or(Err(Rejected::Unknown));
         }
         let _deleting = if deletes { Some(lock().read_owned().await) } else { None };
         self.check_roll_up(group, &proposal.payload, deletes).await?;
-        self.open_groups.propose(group, proposal).await
-    }
-
-    /// Whether the batch has new series beyond [`crate::Settings::series_bytes_max`]. Its sender may lag, and not know that they are.
-    async fn lacks_series_memory(&self, group: GroupId, payload: &Bytes) -> bool {
-        let engine = &self.common.engine;
-        let is_full = engine.shards().iter().map(|replica| replica.series_bytes()).sum::<usize>() > self.common.settings.series_bytes_max;
-        let Some(replica) = shard_of(group).filter(|_| is_full).and_then(|shard| engine.shard(shard)) else { return false };
-        let payload = payload.clone();
-        let has_new = move || Some(replica.find(BatchReader::parse(&payload).ok()?.definitions()).ok()?.contains(&storage::UNKNOWN_SERIES));
-        matches!(runtime::blocking(has_new).await, Ok(Some(true)))
+        self.open_groups.propose(group, proposal, series).await
     }
 
     /// Keeps a batch out of the log while a day that it changes is to be rolled up, because all later writes would wait with it: any

@@ -50,6 +50,13 @@ pub fn day_of(timestamp_ms: i64) -> i64 {
 /// chunks are sorted by it, so that one metric is one contiguous scan. It is stored with every series.
 pub type MetricId = u32;
 
+/// The most that a new series with these canonical label bytes adds to [`crate::Shard::series_bytes`]: if all its label names are new.
+pub fn new_series_bytes_max(canonical: &[u8]) -> usize {
+    const SERIES_BYTES: usize = 256;
+    const LABEL_BYTES: usize = 640;
+    SERIES_BYTES + LABEL_BYTES * crate::labels::count(canonical) + canonical.len()
+}
+
 /// The inverted index of one shard.
 #[derive(Default)]
 pub(crate) struct Index {

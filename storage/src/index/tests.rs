@@ -441,3 +441,17 @@ fn a_pattern_over_few_series_does_not_visit_the_values_of_all() {
         assert!(locks.get() < 10, "{} steps", locks.get());
     }
 }
+
+#[test]
+fn series_with_only_new_label_names_take_nearly_their_upper_bound() {
+    for label_count in [1, 250] {
+        let (mut index, mut bound) = (Index::default(), 0);
+        for series in 0..100 {
+            let (names, mut canonical) = (Vec::from_iter((0..label_count).map(|label| format!("l{series}_{label}"))), Vec::new());
+            crate::labels::canonicalize(&mut names.iter().map(|name| (name.as_str(), "1")).collect(), &mut canonical).unwrap();
+            index.adder().add(&canonical);
+            bound += super::new_series_bytes_max(&canonical);
+        }
+        assert!((bound / 4 * 3..=bound).contains(&index.series_bytes()), "{} of {bound}", index.series_bytes());
+    }
+}
