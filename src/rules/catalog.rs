@@ -1,6 +1,6 @@
 //! All rule groups of the cluster, read from the store. Each version of a group is parsed once.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use alerting::rules::{Group, GroupDefaults, GroupDefinition, Problem, ReadOptions, RuleDefinition, RuleKind, read_group};
@@ -13,6 +13,9 @@ use super::keys::{RULES, RuleGroupId, Source};
 use super::native_rule::NativeRule;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
+
+/// Replaced groups that responses still have to show may take the limit on all groups divided by this.
+const REPLACED_DIVISOR: usize = 8;
 
 /// A parsed rule group.
 #[derive(Debug)]
@@ -41,11 +44,13 @@ pub struct Catalog {
     /// Limit on all parsed groups, for changes through the API.
     bytes_max: usize,
     known: Mutex<Known>,
+    /// Replaced and deleted groups that are still in use, the oldest first.
+    replaced: Mutex<VecDeque<Arc<RuleGroup>>>,
 }
 
 impl Catalog {
     pub fn new(defaults: GroupDefaults, bytes_max: usize) -> Catalog {
-        Catalog { defaults, bytes_max, known: Mutex::default() }
+        Catalog { defaults, bytes_max, known: Mutex::default(), replaced: Mutex::default() }
     }
 
     /// The parser options of this node.
@@ -55,18 +60,29 @@ impl Catalog {
 
     /// Returns all groups in key order. Parsing takes time, so call it on a blocking thread.
     pub fn groups(&self, meta: &MetaState) -> Vec<Arc<RuleGroup>> {
-        let mut known = self.known.lock();
+        let (mut known, mut replaced) = (self.known.lock(), self.replaced.lock());
+        let is_used = |group: &Arc<RuleGroup>| Arc::strong_count(group) + Arc::weak_count(group) > 1;
         let mut now = Known::with_capacity(known.len());
         let mut groups = Vec::with_capacity(known.len());
         for (key, entry) in meta.kv.list(RULES) {
             let read = match known.remove(key) {
                 Some((version, group)) if version == entry.version => group,
-                _ => self.read(key, entry),
+                previous => {
+                    replaced.extend(previous.and_then(|(_, group)| group).filter(is_used));
+                    self.read(key, entry)
+                }
             };
             groups.extend(read.clone());
             now.insert(key.to_owned(), (entry.version, read));
         }
-        *known = now;
+        replaced.extend(std::mem::replace(&mut *known, now).into_values().filter_map(|(_, group)| group));
+        replaced.retain(is_used);
+        let mut bytes: usize = replaced.iter().map(|group| group.bytes).sum();
+        while bytes > self.bytes_max / REPLACED_DIVISOR
+            && let Some(oldest) = replaced.pop_front()
+        {
+            bytes -= oldest.bytes;
+        }
         groups
     }
 

@@ -1,7 +1,7 @@
 //! Groups with their states, for the API. Each version of a state is decoded once and shared by all requests.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use raft::MetaState;
@@ -12,18 +12,29 @@ use super::keys::{RuleGroupId, STATES};
 use super::memory::state_sizes;
 use super::state::StoredState;
 use crate::fairness::{FairBudget, Lease};
+use crate::query::failure::QueryFailure;
 
 /// An unused state is cached for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// A group with its latest committed state.
 pub struct GroupView {
-    pub group: Arc<RuleGroup>,
+    /// Weak, or each unread response could keep all groups in memory after they were replaced.
+    group: Weak<RuleGroup>,
     pub stored: Arc<StoredState>,
     /// Whether there was no memory for its alerts. Then each rule has an error that says so.
     pub lacks_alerts: bool,
     /// A response can outlive the cache's entry.
     _memory: Arc<Lease>,
+}
+
+impl GroupView {
+    /// Hold one at a time. Errors: `Unavailable` if it was replaced or deleted, along with more groups than the [`Catalog`] keeps.
+    pub fn group(&self) -> Result<Arc<RuleGroup>, QueryFailure> {
+        self.group
+            .upgrade()
+            .ok_or_else(|| QueryFailure::Unavailable("many rule groups have changed during this request; try again".to_owned()))
+    }
 }
 
 /// A cache of decoded states.
@@ -70,7 +81,7 @@ impl Views {
         decoded.used = Instant::now();
         let (stored, memory, lacks_alerts) = (Arc::clone(&decoded.stored), Arc::clone(&decoded.memory), decoded.refused_bytes.is_some());
         self.decoded.insert(group.id.clone(), decoded);
-        GroupView { group, stored, lacks_alerts, _memory: memory }
+        GroupView { group: Arc::downgrade(&group), stored, lacks_alerts, _memory: memory }
     }
 
     /// Charges a state, or replaces its alerts with an error.

@@ -148,6 +148,33 @@ async fn a_filter_of_rules_refuses_a_match_that_might_not_end_in_time() -> TestR
     cluster.finish()
 }
 
+#[tokio::test]
+async fn an_unread_list_keeps_few_deleted_groups_in_memory() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "256MiB", "--web-write-timeout", "5m"]).await?;
+    let (client, address) = (cluster.client(1), cluster.node(1)?.http.address());
+    let rules = [json!({"record": "a", "expr": "absent_metric", "labels": {"long": "a".repeat(800_000)}})];
+    for number in 10..40 {
+        let group = json!({"name": format!("g{number}"), "interval": "1h", "rules": rules});
+        expect_status(&client.post("/config/v1/rules/n", &YAML, group.to_string()).await?, 202);
+    }
+    let is_running = async |group: &str, expected: bool| {
+        let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?;
+        (page.text().contains(group) == expected).then_some(()).ok_or_else(String::new)
+    };
+    wait::until("the groups to start", LIMIT, || is_running("g39", true)).await?;
+    let slow = reqwest::Client::builder().no_proxy().no_gzip().pool_max_idle_per_host(0).build()?;
+    for (deleted, last, is_complete) in [("n/g39", "g39", true), ("n", "g38", false)] {
+        let lists = ["api", "config"].map(|prefix| slow.get(format!("http://{address}/{prefix}/v1/rules")).send());
+        let lists = futures::future::try_join_all(lists).await?;
+        slow.delete(format!("http://{address}/config/v1/rules/{deleted}")).send().await?.error_for_status()?;
+        wait::until("the groups to stop", LIMIT, || is_running(last, false)).await?;
+        for list in lists {
+            assert_eq!(list.error_for_status()?.bytes().await.is_ok(), is_complete, "after deleting {deleted}");
+        }
+    }
+    cluster.finish()
+}
+
 async fn restart(cluster: &mut Cluster, memory_bytes: &str) -> TestResult {
     cluster.terminate(1).await?;
     cluster.set_arguments(&["--rules-memory-bytes", memory_bytes]);

@@ -81,3 +81,17 @@ async fn an_answer_that_was_given_up_is_no_whole_one() -> TestResult {
     cluster.finish()?;
     Ok(())
 }
+
+#[tokio::test]
+async fn an_unread_list_keeps_no_deleted_dashboard_in_memory() -> TestResult {
+    let cluster = one_node().await?;
+    let client = reqwest::Client::builder().no_proxy().no_gzip().build()?;
+    let url = format!("http://{}/api/v1/saved/dashboard", cluster.node(1)?.http.address());
+    for number in 10..40 {
+        client.put(format!("{url}/d{number}")).body(format!("{:?}", "x".repeat(1_000_000))).send().await?.error_for_status()?;
+    }
+    let unread = client.get(&url).send().await?;
+    client.delete(format!("{url}/d39")).send().await?.error_for_status()?;
+    assert_eq!(unread.json::<serde_json::Value>().await?["data"].as_array().map(Vec::len), Some(29));
+    cluster.finish()
+}

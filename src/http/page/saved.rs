@@ -35,9 +35,11 @@ static WRITING: Mutex<()> = Mutex::const_new(());
 pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<String>) -> Result<Response, Failure> {
     let folder = key(&kind, "")?;
     kv::catch_up(&app).await?;
-    let kv = Arc::clone(&app.node.meta().kv);
+    // Only the keys: a slow reader must not keep an old version of the whole store in memory.
+    let keys = Vec::from_iter(app.node.meta().kv.list(&folder).map(|(key, _)| key.to_owned()));
     success(read, ResponseAnnotations::default(), 0, move |out| {
-        let documents = kv.list(&folder).filter_map(|(key, entry)| {
+        let documents = keys.iter().filter_map(|key| {
+            let entry = Arc::clone(app.node.meta().kv.get(key)?);
             let name = decoded(key.strip_prefix(&folder)?)?;
             Some(json!({"key": name, "version": entry.version, "value": std::str::from_utf8(&entry.value).ok()?}))
         });

@@ -52,7 +52,7 @@ pub async fn rules(State(app): State<Arc<App>>, read: Read, params: Params) -> R
 
 /// Writes one alert at a time. `rules` holds the indexes of the rules to include.
 fn write_group(out: &mut dyn Write, view: &GroupView, rules: &[usize], excludes_alerts: bool) -> io::Result<()> {
-    let (group, unevaluated) = (&view.group.group, RuleState::default());
+    let (group, unevaluated) = (&view.group().map_err(io::Error::other)?.group, RuleState::default());
     let fields = json!({
         "name": &*group.name,
         "file": &*group.file,
@@ -124,7 +124,7 @@ impl Filter {
 
     /// The indexes of the group's rules that pass the filter.
     fn rules_of(&self, view: &GroupView, limits: &ListFilter) -> Result<Vec<usize>, Failure> {
-        let group = &view.group.group;
+        let group = &view.group()?.group;
         let is_named = |names: &HashSet<String>, name: &str| names.is_empty() || names.contains(name);
         if !is_named(&self.groups, &group.name) || !is_named(&self.files, &group.file) {
             return Ok(Vec::new());
@@ -168,7 +168,7 @@ impl Page {
     fn cut(&self, groups: Vec<GroupView>, filter: &Filter, admitted: &Admitted) -> Result<Cut, Failure> {
         let start = match &self.token {
             None => 0,
-            Some(token) => groups.iter().position(|view| token_of(view) == *token).ok_or_else(|| {
+            Some(token) => groups.iter().position(|view| token_of(view).is_ok_and(|own| own == *token)).ok_or_else(|| {
                 Failure::parameter("group_next_token", format!("invalid group_next_token '{token}'. were rule groups changed?"))
             })?,
         };
@@ -179,7 +179,7 @@ impl Page {
                 continue;
             }
             if self.limit == Some(shown.len()) {
-                return Ok((shown, Some(token_of(&view))));
+                return Ok((shown, Some(token_of(&view)?)));
             }
             shown.push((view, rules));
         }
@@ -187,8 +187,9 @@ impl Page {
     }
 }
 
-fn token_of(view: &GroupView) -> String {
-    format!("{:032x}", xxh3_128(format!("{};{}", view.group.group.file, view.group.group.name).as_bytes()))
+fn token_of(view: &GroupView) -> Result<String, QueryFailure> {
+    let group = &view.group()?.group;
+    Ok(format!("{:032x}", xxh3_128(format!("{};{}", group.file, group.name).as_bytes())))
 }
 
 fn group_limit(text: &str) -> Result<usize, Failure> {

@@ -15,6 +15,7 @@ use crate::http::failure::native::NativeFailure;
 use crate::http::prometheus::envelope;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
+use crate::rules::catalog::RuleGroup;
 use crate::rules::native_rule::{NativeRule, shown_address};
 use crate::rules::{EditError, GroupView};
 
@@ -32,18 +33,27 @@ pub async fn create(State(app): State<Arc<App>>, body: Received) -> Result<Respo
 pub async fn list(State(app): State<Arc<App>>, read: Read) -> Result<Response, NativeFailure> {
     let groups = shown::native_groups(&app).await?;
     let written = envelope::respond(read, envelope::head(), groups.len(), move |out| {
-        out.write_all(b"{\"rules\":")?;
-        envelope::write_array(out, groups.iter().filter_map(rule_json))?;
-        out.write_all(b"}")
+        out.write_all(b"{\"rules\":[")?;
+        for (index, view) in groups.iter().enumerate() {
+            out.write_all(if index > 0 { b"," } else { b"" })?;
+            envelope::write_json(out, &rule_json(&*view.group().map_err(std::io::Error::other)?, view))?;
+        }
+        out.write_all(b"]}")
     });
     Ok(written.await?)
 }
 
 /// `GET /alerts/rules/{id}`
 pub async fn one(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, NativeFailure> {
-    let groups = shown::native_groups(&app).await?;
-    let found = groups.iter().filter(|view| view.group.id.name == id).find_map(rule_json);
-    Ok(answer::json(found.ok_or_else(|| failure(EditError::Missing))?))
+    for view in shown::native_groups(&app).await? {
+        let group = view.group().map_err(Failure::from)?;
+        if group.id.name == id
+            && let Some(rule) = rule_json(&group, &view)
+        {
+            return Ok(answer::json(rule));
+        }
+    }
+    Err(failure(EditError::Missing))
 }
 
 /// `PUT /alerts/rules/{id}`
@@ -80,12 +90,12 @@ fn failure(error: EditError) -> NativeFailure {
 }
 
 /// A native rule as it was submitted, with its id and state. `None` for groups from files or the ruler API.
-fn rule_json(view: &GroupView) -> Option<Value> {
-    let mut rule = view.group.native.clone()?;
+fn rule_json(group: &RuleGroup, view: &GroupView) -> Option<Value> {
+    let mut rule = group.native.clone()?;
     rule.notify = rule.notify.as_deref().map(shown_address);
     let mut shown = serde_json::to_value(&rule).ok()?;
     let state = view.stored.state.rules.first();
-    shown["ruleId"] = view.group.id.name.as_str().into();
+    shown["ruleId"] = group.id.name.as_str().into();
     shown["state"] = match state.filter(|state| state.evaluated_ms.is_some()) {
         Some(state) => state.alert_state().name().into(),
         None => "unknown".into(),

@@ -18,8 +18,8 @@ use crate::http::failure::plain::PlainFailure;
 use crate::http::prometheus::envelope;
 use crate::http::transport::answer;
 use crate::http::transport::body::Received;
-use crate::rules::EditError;
 use crate::rules::catalog::RuleGroup;
+use crate::rules::{EditError, GroupView};
 
 /// Grafana looks for this exact message to detect whether rules can be edited.
 const NO_GROUP: &str = "group does not exist";
@@ -31,7 +31,7 @@ pub async fn all(State(app): State<Arc<App>>, read: Read) -> Result<Response, Pl
 
 /// `GET /config/v1/rules/{namespace}`
 pub async fn namespace(State(app): State<Arc<App>>, read: Read, Path(namespace): Path<String>) -> Result<Response, PlainFailure> {
-    let namespaces = namespaces(&app, |name| name == namespace).await?;
+    let namespaces = namespaces(&app, |group| group.id.namespace == namespace).await?;
     yaml(read, namespaces).await
 }
 
@@ -41,31 +41,31 @@ pub async fn group(
     read: Read,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<Response, PlainFailure> {
-    let groups = namespaces(&app, |known| known == namespace).await?.remove(&namespace).unwrap_or_default();
-    let group = groups.into_iter().find(|group| group.0.definition.name == name);
+    let found = namespaces(&app, |group| group.id.namespace == namespace && group.definition.name == name).await?;
+    let group = found.into_values().flatten().next();
     let group = group.ok_or_else(|| PlainFailure::new(StatusCode::NOT_FOUND, NO_GROUP))?;
     yaml(read, group).await
 }
 
 /// Serializes to a group's definition without its secrets. Only the group that is being written is copied.
-struct RedactedGroup(Arc<RuleGroup>);
+struct RedactedGroup(GroupView);
 
 impl Serialize for RedactedGroup {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut definition = self.0.definition.clone();
+        let mut definition = self.0.group().map_err(serde::ser::Error::custom)?.definition.clone();
         shown::hide_address(&mut definition.labels);
         definition.rules.iter_mut().for_each(|rule| shown::hide_address(&mut rule.labels));
         definition.serialize(serializer)
     }
 }
 
-async fn namespaces(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<RedactedGroup>>, Failure> {
+async fn namespaces(app: &App, is_wanted: impl Fn(&RuleGroup) -> bool) -> Result<BTreeMap<String, Vec<RedactedGroup>>, Failure> {
     let mut namespaces: BTreeMap<String, Vec<RedactedGroup>> = BTreeMap::new();
     for view in shown::groups(app).await? {
-        let group = view.group;
+        let group = view.group()?;
         // A placeholder for a group that this node cannot parse must not be exported and posted back.
-        if is_wanted(&group.id.namespace) && group.error.is_none() {
-            namespaces.entry(group.id.namespace.clone()).or_default().push(RedactedGroup(group));
+        if is_wanted(&group) && group.error.is_none() {
+            namespaces.entry(group.id.namespace.clone()).or_default().push(RedactedGroup(view));
         }
     }
     Ok(namespaces)
