@@ -1,6 +1,6 @@
 //! Character classes with names.
 
-use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 /// `\d`, `\s`, `\w` in their ASCII meaning; the upper-case letter is the complement.
 pub(super) fn perl(letter: char) -> Option<ClassUnicode> {
@@ -66,4 +66,9 @@ pub(super) fn complement_if(mut class: ClassUnicode, complement: bool) -> ClassU
         class.negate();
     }
     class
+}
+
+/// A node of the tree. It gets a copy, because case folding leaves spare capacity for every character that it has visited.
+pub(super) fn node(class: &ClassUnicode) -> Hir {
+    Hir::class(Class::Unicode(class.clone()))
 }

@@ -147,8 +147,7 @@ impl AnchoredRegex {
 
     /// Whether it is a plain list of values, as Grafana's variables make them. An index looks those up, and never searches with them.
     pub fn is_list(&self) -> bool {
-        let unescaped = self.pattern.replace(r"\\", "").replace(r"\.", "").replace(r"\-", "").replace(r"\/", "");
-        !unescaped.contains(['.', '[', '*', '+', '?', '{', '^', '$', '\\']) && unescaped.matches('(').count() <= 1
+        is_list(&self.pattern)
     }
 
     /// About the memory of one state of the lazy DFA: a transition for each range of bytes that the pattern tells apart.
@@ -283,6 +282,20 @@ impl RegexError {
 /// A pattern that matches exactly `text`, like Go's `regexp.QuoteMeta`.
 pub fn quote_meta(text: &str) -> String {
     regex_syntax::escape(text)
+}
+
+/// About the most memory that the syntax tree of `pattern` takes while it is built: when it is compiled, and by [`AnchoredRegex::tree`].
+pub fn parse_bytes_max(pattern: &str) -> usize {
+    const NODE_BYTES: usize = 320;
+    let pattern = &pattern[..pattern.floor_char_boundary(PATTERN_BYTES_MAX)];
+    // Each character is a node, until its alternative ends and they are joined to one literal.
+    let lengths = pattern.split('|').map(str::len);
+    NODE_BYTES * if is_list(pattern) { lengths.clone().count() + lengths.max().unwrap_or(0) } else { pattern.len() }
+}
+
+fn is_list(pattern: &str) -> bool {
+    let unescaped = pattern.replace(r"\\", "").replace(r"\.", "").replace(r"\-", "").replace(r"\/", "");
+    !unescaped.contains(['.', '[', '*', '+', '?', '{', '^', '$', '\\']) && unescaped.matches('(').count() <= 1
 }
 
 fn anchored(tree: Hir) -> Hir {

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
-use go_regex::{AnchoredRegex, COMPILED_BYTES_MAX, RegexError};
+use go_regex::{AnchoredRegex, COMPILED_BYTES_MAX, RegexError, parse_bytes_max};
 
 use crate::heap::{self, ReadMemory};
 use crate::labels::write_label_name;
@@ -98,8 +98,8 @@ pub fn compile_for_request(
     const BYTES_PER_BYTE: usize = 1 << 10;
     let may_be_large = pattern.contains('{') || pattern.contains(r"\p") || pattern.contains(r"\P");
     let bytes = if may_be_large { usize::MAX } else { pattern.len() * BYTES_PER_BYTE };
-    // An automaton for each direction, and their builder.
-    let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX)).then(|| compile(pattern));
+    // An automaton for each direction, their builder, and the syntax tree.
+    let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX + parse_bytes_max(pattern))).then(|| compile(pattern));
     regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
 }
 
@@ -109,8 +109,8 @@ impl Matcher {
         Self::compiled(op, name.into(), value.into(), |pattern| {
             compile_for_request(pattern, |pattern| {
                 let regex = AnchoredRegex::for_matching(pattern)?;
-                // A long value gives it a second automaton.
-                heap::request_allocates_later(|| pattern::LITERAL_BYTES + regex.memory_bytes());
+                // A long value gives it a second automaton, and its shape needs the syntax tree again.
+                heap::request_allocates_later(|| pattern::LITERAL_BYTES + regex.memory_bytes() + parse_bytes_max(pattern));
                 Ok(regex)
             })
         })

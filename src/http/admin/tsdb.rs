@@ -10,6 +10,8 @@ use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use formats::time_text::{EARLIEST_MS, LATEST_MS};
+use model::heap::{self, ReadMemory};
+use model::matcher::Matcher;
 use model::time_text::rfc3339;
 use serde_json::json;
 use storage::Deletion;
@@ -48,16 +50,23 @@ pub async fn delete_series(
     if end_ms < start_ms {
         return Err(Failure::bad_data("end timestamp must not be before start time"));
     }
-    let mut selectors = request::any_selectors(&app, &params)?;
+    let memory = Arc::default();
+    let parsed = heap::serve_request(Arc::clone(&memory), || selectors_to_delete(&app, &params));
+    let selectors = parsed.ok_or_else(|| Failure::new(Kind::Unavailable, ReadMemory::REFUSAL))??;
+    deletion::delete(&app, &read.admitted, selectors, start_ms, end_ms).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn selectors_to_delete(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, Failure> {
+    let mut selectors = request::any_selectors(app, params)?;
     if selectors.iter().any(Vec::is_empty) {
         return Err(Failure::parameter("match[]", "a selector needs at least one matcher; {__name__=~\".*\"} selects everything"));
     }
-    enforce(&mut selectors, &app, &params)?;
+    enforce(&mut selectors, app, params)?;
     if selectors.iter().any(|selector| selector.len() > Deletion::MATCHERS_MAX) {
         return Err(Failure::bad_data(format!("a selector of a deletion may have at most {} matchers", Deletion::MATCHERS_MAX)));
     }
-    deletion::delete(&app, &read.admitted, selectors, start_ms, end_ms).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    Ok(selectors)
 }
 
 /// `POST`, `PUT /api/v1/admin/tsdb/clean_tombstones`: removes deleted data from this node's disk.

@@ -5,7 +5,7 @@ mod merging;
 
 use std::cell::Cell;
 
-use regex_syntax::hir::{Capture, Class, ClassUnicode, Hir, Look, Repetition};
+use regex_syntax::hir::{Capture, ClassUnicode, Hir, Look, Repetition};
 
 use super::{PATTERN_BYTES_MAX, RegexError, class};
 
@@ -204,8 +204,8 @@ impl<'a> Parser<'a> {
                 pieces.extend(self.group(start)?);
                 return Ok(());
             }
-            '[' => Hir::class(Class::Unicode(self.class(start)?)),
-            '.' => Hir::class(Class::Unicode(class::dot(self.flags.dot_newline))),
+            '[' => class::node(&self.class(start)?),
+            '.' => class::node(&class::dot(self.flags.dot_newline)),
             '^' if self.flags.multi_line => Hir::look(Look::StartLF),
             '^' => Hir::look(Look::Start),
             '$' if self.flags.multi_line => Hir::look(Look::EndLF),
@@ -233,7 +233,7 @@ impl<'a> Parser<'a> {
         if !self.flags.fold_case {
             return Hir::literal(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
-        Hir::class(Class::Unicode(self.folded(class::of(&[(character, character)]))))
+        class::node(&self.folded(class::of(&[(character, character)])))
     }
 
     fn spend(&self, steps: usize) -> Result<(), RegexError> {
@@ -263,7 +263,7 @@ impl<'a> Parser<'a> {
             return Ok(Hir::look(look));
         }
         match self.named_class(start)? {
-            Some(class) => Ok(Hir::class(Class::Unicode(class))),
+            Some(class) => Ok(class::node(&class)),
             None => self.escaped_character(start).map(|character| self.literal(character)),
         }
     }
