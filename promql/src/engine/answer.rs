@@ -17,13 +17,17 @@ pub fn samples(columns: Vec<Column>, time_ms: i64) -> Vec<Sample> {
 
 /// A matrix, sorted by labels.
 pub fn matrix(columns: Vec<Column>, grid: &Grid, budget: &Budget) -> Result<Vec<Series>, QueryError> {
-    let mut matrix: Vec<Series> = columns.into_iter().map(|column| series_of_column(column, grid)).collect();
+    let mut matrix = series(columns, grid, budget)?;
     budget.sort(&mut matrix, |left, right| Ok(left.labels.cmp(&right.labels)))?;
     Ok(matrix)
 }
 
-/// The values of one series with their times.
-pub fn series_of_column(column: Column, grid: &Grid) -> Series {
+/// The values of each column with their times, which doubles their memory.
+pub fn series(columns: Vec<Column>, grid: &Grid, budget: &Budget) -> Result<Vec<Series>, QueryError> {
+    columns.into_iter().map(|column| budget.check_column(&column).map(|()| series_of_column(column, grid))).collect()
+}
+
+fn series_of_column(column: Column, grid: &Grid) -> Series {
     let present = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
     // Counted first: a list that grows by doubling may take twice the memory.
     let mut floats = Vec::with_capacity(present.clone().count());

@@ -2,6 +2,7 @@
 //!
 //! Memory is limited twice. Operators reserve what they are about to hold, by an estimate, which fails early and in the same way on every
 //! node. And at every check, what the query's threads have really allocated is measured, which covers whatever an operator has left out.
+//! Between two checks, an operator may work on one series at all steps. The node must have room for that beforehand ([`Budget::keep_free`]).
 //! The measure is too low by what a query has received from other nodes: it frees those frames, but other threads allocated them.
 
 use std::cell::Cell;
@@ -26,6 +27,8 @@ const EXECUTION: &str = QueryError::EXECUTION;
 const ALLOCATED_FACTOR: usize = 2;
 /// And this much more, for what does not depend on the budget: automata of regular expressions, buffers of the source.
 const ALLOCATED_EXTRA_BYTES: usize = 32 << 20;
+/// A rule does not compete with other reads for memory, unless it needs more than this kept free: half a million steps.
+const RULE_KEPT_FREE_MAX: usize = 32 << 20;
 /// A thread reports only changes of at least this size, so that threads do not contend for the counter.
 const REPORT_BYTES_MIN: usize = 64 << 10;
 
@@ -49,8 +52,10 @@ pub struct Budget {
     bytes: AtomicUsize,
     /// Measured bytes, of all threads.
     allocated: AtomicIsize,
-    /// `None` for a rule.
-    read_memory: Option<ReadMemory>,
+    /// See [`Self::keep_free`].
+    kept_free: AtomicUsize,
+    read_memory: ReadMemory,
+    is_rule: bool,
 }
 
 /// The memory that a thread needs per step, regardless of the number of series: counts of samples, the column of the present series, its
@@ -127,7 +132,9 @@ impl Budget {
             samples_peak: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             allocated: AtomicIsize::new(0),
-            read_memory: None,
+            kept_free: AtomicUsize::new(0),
+            read_memory: ReadMemory::default(),
+            is_rule: false,
         }
     }
 
@@ -135,8 +142,7 @@ impl Budget {
     pub fn of(engine: &EngineOptions, query: &QueryOptions) -> Budget {
         let timeout = Instant::now().checked_add(engine.timeout);
         let deadline = query.deadline.into_iter().chain(timeout).min();
-        let read_memory = (!query.is_rule).then(ReadMemory::default);
-        Budget { deadline, read_memory, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
+        Budget { deadline, is_rule: query.is_rule, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
     }
 
     pub fn samples_max(&self) -> usize {
@@ -163,12 +169,32 @@ impl Budget {
         add(self.allocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(add(total))).unwrap_or_else(|total| total))
     }
 
+    /// Fails unless the node has room for `bytes` that may be allocated between two checks. Until the query ends, other reads must
+    /// leave the largest such amount free.
+    pub fn keep_free(&self, bytes: usize) -> Result<(), QueryError> {
+        if bytes > self.kept_free.load(Ordering::Relaxed) {
+            self.check_allocated_with(bytes)?;
+            self.kept_free.fetch_max(bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     fn check_allocated(&self) -> Result<(), QueryError> {
+        self.check_allocated_with(self.kept_free.load(Ordering::Relaxed))
+    }
+
+    fn check_allocated_with(&self, kept_free: usize) -> Result<(), QueryError> {
+        let reserved = kept_free.saturating_mul(heap::FREE_MULTIPLE);
         let allocated_max = self.bytes_max.saturating_mul(ALLOCATED_FACTOR).saturating_add(ALLOCATED_EXTRA_BYTES);
-        let fits = |bytes| self.read_memory.as_ref().map_or_else(|| heap::may_hold(bytes, 0), |memory| memory.resize(bytes));
+        let fits = |bytes| match self.is_rule && kept_free <= RULE_KEPT_FREE_MAX {
+            true => heap::may_hold(bytes, 0),
+            false => self.read_memory.resize(bytes),
+        };
         match usize::try_from(self.report_allocated(REPORT_BYTES_MIN)) {
             Ok(allocated) if allocated > allocated_max => Err(QueryError::TooMuchMemory(EXECUTION)),
-            Ok(allocated) if !fits(allocated) => Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()).into()),
+            Ok(allocated) if !fits(allocated.saturating_add(reserved)) => {
+                Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()).into())
+            }
             _ => Ok(()),
         }
     }
@@ -229,6 +255,7 @@ impl Budget {
         }
         let mut charge = self.charge();
         charge.add_bytes(steps.saturating_mul(STEP_BYTES * threads))?;
+        self.keep_free(charge.bytes)?;
         Ok(charge)
     }
 
@@ -270,8 +297,12 @@ impl Budget {
     /// Fails when a series could not have a copy of its largest histogram at every step. Functions and operators make such copies of a
     /// whole series before it is charged.
     pub fn check_histograms<'h>(&self, histograms: impl Iterator<Item = &'h Arc<FloatHistogram>>, steps: usize) -> Result<(), QueryError> {
-        let largest = histograms.map(|histogram| histogram.size_in_samples()).max();
-        largest.map_or(Ok(()), |samples| self.check_bytes(steps.saturating_mul(samples * SAMPLE_BYTES)))
+        /// A changed histogram, the sum that it is added to, and the Kahan compensation of that.
+        const COPIES: usize = 3;
+        let Some(largest) = histograms.map(|histogram| histogram.size_in_samples()).max() else { return Ok(()) };
+        let bytes = steps.saturating_mul(largest * SAMPLE_BYTES);
+        self.check_bytes(bytes)?;
+        self.keep_free(bytes.saturating_mul(COPIES))
     }
 
     pub fn samples_peak(&self) -> usize {

@@ -115,7 +115,7 @@ impl<'a> Evaluator<'a> {
                 let vector = self.evaluate_subquery(subquery, &inner, &mut inner_notes)?;
                 notes.merge_invariant(inner_notes);
                 let columns = self.remove_names(vector.columns)?;
-                Ok(columns.into_iter().map(|column| super::super::answer::series_of_column(column, &inner)).collect())
+                super::super::answer::series(columns, &inner, self.budget)
             }
         }
     }
