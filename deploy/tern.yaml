@@ -180,8 +180,8 @@ ingest:
   body_bytes: 32MiB
   decompressed_bytes: 128MiB
   # Memory for all write requests in progress: bodies, decompressed bodies and parsed samples. One client may use three quarters of it.
-  # Further writes get 503 with Retry-After.
-  bytes_in_flight_max: 1GiB
+  # Further writes get 503 with Retry-After. 0: a quarter of memory_limit, at most 1GiB.
+  bytes_in_flight_max: 0
   # How long a write may wait to begin, and then for each commit of a shard, before it gets 503 with Retry-After (without a leader, only
   # raft.quorum_wait). A write that is only slow goes on: its retry would cost more.
   timeout: 10s
@@ -201,7 +201,7 @@ ingest:
   # Maximum memory for the series of a node and their labels, including those that get no more samples. Beyond it new series are rejected
   # in the same way, until series expire or are deleted. 0: a third of memory_limit. Scrape caches may take
   # half as much again, or scraping.bytes_in_flight_max if that is more. `up` and ALERTS have a reserve of a quarter more. A series that
-  # has expired or was deleted still counts 20 bytes. With more nodes than replicas, a shard may have 8/7 of an equal part.
+  # has expired or was deleted still counts 20 bytes. A shard may have 8/7 of an equal part.
   series_bytes_max: 0
   # Maximum number of series with samples today that match a selector. Series that were created today with older samples count too,
   # so raise it for a backfill or a restore. A count that takes over 5 ms is reused for 50 times as long, so such a limit is approximate.

@@ -344,7 +344,7 @@ fn read_ingest(layers: &Layers) -> Result<IngestSettings, ConfigError> {
     Ok(IngestSettings {
         body_bytes: layers.read("ingest.body_bytes", value::size_above_zero)?,
         decompressed_bytes: layers.read("ingest.decompressed_bytes", value::size_above_zero)?,
-        bytes_in_flight_max: layers.read("ingest.bytes_in_flight_max", value::size_above_zero)?,
+        bytes_in_flight_max: memory::size_or(layers, "ingest.bytes_in_flight_max", |limit| (limit / 4).min(1 << 30))?,
         timeout: layers.read("ingest.timeout", value::duration_above_zero)?,
         concurrency: layers.read("ingest.concurrency", value::count_above_zero)?,
         future_limit: layers.read("ingest.future_limit", value::duration)?,

@@ -47,7 +47,8 @@ impl Shares {
         *client == Client::Node || client_bytes <= free.saturating_mul(multiple).max(self.minimum())
     }
 
-    fn minimum(&self) -> usize {
+    /// The bytes that each client is guaranteed.
+    pub fn minimum(&self) -> usize {
         self.capacity / MINIMUM_DIVISOR / (self.by_client.len() + 1)
     }
 

@@ -11,6 +11,9 @@ use model::heap;
 use crate::fairness::{Client, Shares};
 use crate::system::mutex::Mutex;
 
+/// Near `memory_limit`, all clients together may hold this multiple of what one may, beyond their minimums.
+const HOLDERS_MAX: usize = 8;
+
 #[derive(Debug)]
 pub struct ByteBudget {
     shares: Mutex<Shares>,
@@ -57,7 +60,8 @@ impl Reservation {
         }
         // One write of the node's own always goes on, because it frees the samples that wait for it.
         let held = shares.of(&self.client);
-        if !heap::may_hold(held, bytes) && (self.client.is_remote() || held > self.bytes) {
+        let of_all = if held.saturating_add(bytes) > shares.minimum() { shares.used() / HOLDERS_MAX } else { 0 };
+        if !heap::may_hold(held.max(of_all), bytes) && (self.client.is_remote() || held > self.bytes) {
             return Err(OverBudget::MemoryLimit);
         }
         shares.add(&self.client, bytes);
