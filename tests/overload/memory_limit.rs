@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use serde_json::json;
-use tern_jepsen::client::Client;
+use tern_jepsen::client::{Client, RemoteWriteVersion};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
+use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram};
 use tern_jepsen::wait;
+use tokio::io::AsyncWriteExt;
 
 use super::attention::peak_mib;
 use super::neighbours::job;
+use crate::protocols::native_histograms::request_v1;
 use crate::rules::LIMIT;
 use crate::scraping::{self, Configuration, Target};
 use crate::support::*;
@@ -174,7 +177,7 @@ async fn expect_series_memory_kept(cluster: Cluster, answer: &str) -> TestResult
         let page = cluster.client(node).get("/metrics", &[]).await?.text();
         let sizes = page.lines().filter(|line| line.starts_with("tern_storage_index_bytes{")).filter_map(|line| line.rsplit(' ').next());
         let bytes = sizes.map(str::parse::<usize>).sum::<Result<usize, _>>()?;
-        assert!((8 << 20..64 << 20).contains(&bytes), "node {node} has {bytes} bytes");
+        assert!((8 << 20..24 << 20).contains(&bytes), "node {node} has {bytes} bytes");
     }
     cluster.finish()
 }
@@ -183,4 +186,90 @@ async fn expect_series_memory_kept(cluster: Cluster, answer: &str) -> TestResult
 async fn patterns_fill_their_search_caches_only_if_there_is_memory() -> TestResult {
     let patterns = String::from_iter((0..800).map(|number| format!(",z!~'[ab]*a[ab]{{40}}c{number}'")));
     ask_with_large_form(format!("match[]={{__name__='m'{patterns}}}").into_bytes(), 200).await
+}
+
+/// Posts `form` so many times at once. The node may answer or refuse, but must stay within its limit.
+async fn ask_at_once(cluster: Cluster, times: usize, path: &str, form: &str) -> TestResult {
+    let client = Client::with_timeout(&cluster.node(1)?.http.address(), Duration::from_secs(300));
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    let answers = try_join_all((0..times).map(|_| client.post(path, &headers, form.to_owned()))).await?;
+    finish(cluster)?;
+    assert!(answers.iter().any(|answer| answer.status == 503 && answer.text().contains("memory_limit")), "{:.200}", answers[0].text());
+    Ok(())
+}
+
+async fn write_histograms(cluster: &Cluster, second: i64) -> TestResult {
+    for (name, length) in [("small", 1), ("usual", 160)] {
+        let histogram = Histogram {
+            count: Some(Count::Integer(length.into())),
+            positive_spans: vec![BucketSpan { offset: 0, length }],
+            positive_deltas: (0..length).map(|bucket| i64::from(bucket == 0)).collect(),
+            timestamp: second * 1000,
+            ..Histogram::default()
+        };
+        expect_status(
+            &cluster.client(1).remote_write(RemoteWriteVersion::V1, request_v1(name, length.into(), vec![histogram])).await?,
+            204,
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn rules_that_copy_histograms_for_many_steps_share_the_memory() -> TestResult {
+    let (cluster, second) = (limited_node(&["--rules-concurrency", "16"]).await?, now_ms() / 1000 - 280);
+    write_histograms(&cluster, second).await?;
+    let (client, expr) = (cluster.client(1), format!("count_over_time(sum(small or usual)[30s:1ms] @ {})", second + 200));
+    for number in 0..32 {
+        let group = json!({"name": format!("g{number}"), "interval": "1s", "rules": [{"record": format!("r{number}"), "expr": expr}]});
+        expect_status(&client.post("/config/v1/rules/n", &[("content-type", "application/yaml")], group.to_string()).await?, 202);
+    }
+    scraping::expect_now(&client, "max({__name__=~'r.+'})", Some(30_000.0)).await?;
+    finish(cluster)
+}
+
+#[tokio::test]
+async fn a_histogram_is_copied_for_all_steps_only_if_there_is_memory() -> TestResult {
+    for operation in ["sum(small or usual)", "(-usual)"] {
+        let (cluster, second) = (limited_node(&["--query-concurrency", "8"]).await?, now_ms() / 1000 - 280);
+        write_histograms(&cluster, second).await?;
+        let query = |range| format!("count_over_time({operation}[{range}:1ms] @ {})", second + 200);
+        assert_eq!(cluster.client(1).number(&query("11s"), scraping::now()).await?, Some(11_000.0));
+        ask_at_once(cluster, 8, "/api/v1/query", &format!("query={}", query("160s"))).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn patterns_that_ignore_case_are_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("match[]=m{{z=~`(?i){}`}}", r"\p{Cyrl}".repeat(32_000));
+    ask_at_once(limited_node(&["--bulk-read-concurrency", "16"]).await?, 16, "/api/v1/export", &form).await
+}
+
+#[tokio::test]
+async fn the_pattern_of_label_replace_is_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("query=label_replace(vector(1),'a','b','c','{}')", ".".repeat(262_000));
+    ask_at_once(limited_node(&["--query-concurrency", "32"]).await?, 32, "/api/v1/query", &form).await
+}
+
+#[tokio::test]
+async fn the_pattern_of_a_deletion_is_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("match[]=m{{z=~'{}'}}", ".".repeat(262_000));
+    ask_at_once(limited_node(&["--web-enable-admin-api", "true"]).await?, 32, "/api/v1/admin/tsdb/delete_series", &form).await
+}
+
+#[tokio::test]
+async fn stalled_uploads_of_many_addresses_leave_room_for_a_small_write() -> TestResult {
+    let (cluster, mut stalled) = (limited_node(&["--ingest-bytes-in-flight-max", "1GiB"]).await?, Vec::new());
+    let begun = format!("POST /write HTTP/1.1\r\nhost: localhost\r\ncontent-length: 30000000\r\n\r\n{}", "a".repeat(3_200_000));
+    for number in 1..=400 {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind((std::net::Ipv4Addr::from_bits(0x7f01_0000 + number), 0).into())?;
+        let mut connection = socket.connect(cluster.node(1)?.http.address().parse()?).await?;
+        // A refused upload may be reset.
+        _ = connection.write_all(begun.as_bytes()).await;
+        stalled.push(connection);
+        expect_status(&cluster.client(1).post("/api/v1/import/prometheus", &[], "m 1\n").await?, 204);
+    }
+    finish(cluster)
 }
