@@ -2,7 +2,7 @@
 //!
 //! Memory is limited twice. Operators reserve what they are about to hold, by an estimate, which fails early and in the same way on every
 //! node. And at every check, what the query's threads have really allocated is measured, which covers whatever an operator has left out.
-//! Between two checks, an operator may work on one series at all steps. The node must have room for that beforehand ([`Budget::keep_free`]).
+//! Between two checks, an operator may make a few histograms, or the floats of one series at all steps ([`Budget::keep_free`]).
 //! The measure is too low by what a query has received from other nodes: it frees those frames, but other threads allocated them.
 
 use std::cell::Cell;
@@ -297,12 +297,8 @@ impl Budget {
     /// Fails when a series could not have a copy of its largest histogram at every step. Functions and operators make such copies of a
     /// whole series before it is charged.
     pub fn check_histograms<'h>(&self, histograms: impl Iterator<Item = &'h Arc<FloatHistogram>>, steps: usize) -> Result<(), QueryError> {
-        /// A changed histogram, the sum that it is added to, and the Kahan compensation of that.
-        const COPIES: usize = 3;
-        let Some(largest) = histograms.map(|histogram| histogram.size_in_samples()).max() else { return Ok(()) };
-        let bytes = steps.saturating_mul(largest * SAMPLE_BYTES);
-        self.check_bytes(bytes)?;
-        self.keep_free(bytes.saturating_mul(COPIES))
+        let largest = histograms.map(|histogram| histogram.size_in_samples()).max();
+        largest.map_or(Ok(()), |samples| self.check_bytes(steps.saturating_mul(samples * SAMPLE_BYTES)))
     }
 
     pub fn samples_peak(&self) -> usize {

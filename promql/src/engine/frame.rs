@@ -176,7 +176,8 @@ mod tests {
         for (steps, fits) in [(500, true), (3000, false)] {
             let (mut column, mut sum) = (Column::empty(Labels::empty(), steps), Accumulator::new(site.op, steps));
             (0..steps).for_each(|step| column.set(step, Some(SampleValue::Histogram(wide.clone()))));
-            sum.add(&column, site, &mut Notes::default());
+            let budget = crate::engine::budget::Budget::new(&Default::default());
+            sum.add(&column, site, &mut budget.ticker(), &mut Notes::default()).unwrap();
             assert_eq!(FrameWriter::groups(&|_| Ok(())).group(&Labels::empty(), &sum).is_ok(), fits);
         }
     }

@@ -6,7 +6,9 @@ use model::histogram::CounterResetHint;
 use model::rollup::DownsampledRange;
 use model::sample::{SampleValue, is_stale};
 
+use super::budget::Ticker;
 use super::column::Column;
+use super::error::QueryError;
 use super::functions::window::{Bounds, EvenSearch, SplitSeries, Subject};
 use super::functions::{Monotonicity, interpolate, interpolate_histograms, monotonicity_of};
 use super::grid::Grid;
@@ -109,12 +111,12 @@ pub fn for_each_holding_bucket(
 pub fn smoothed_values(
     selector: &Selector,
     series: &SplitSeries,
-    grid: &Grid,
-    lookback_ms: i64,
+    (grid, lookback_ms): (&Grid, i64),
     column: &mut Column,
     subject: Subject,
+    mut ticker: Ticker,
     notes: &mut Notes,
-) {
+) -> Result<(), QueryError> {
     let (mut float_bounds, mut histogram_bounds) = (Bounds::default(), Bounds::default());
     for step in 0..grid.steps {
         let time = selector.reference_ms(grid.time_ms(step));
@@ -153,9 +155,11 @@ pub fn smoothed_values(
                     interpolate_histograms((first_time, first), (second_time, second), time, monotonicity, subject, notes)
                 }
             };
+            ticker.tick(value.as_ref().map_or(0, |histogram| histogram.size_in_samples()))?;
             column.set(step, value.map(|histogram| SampleValue::Histogram(Arc::new(histogram))));
         }
     }
+    Ok(())
 }
 
 /// Where a time lies among samples.

@@ -210,7 +210,7 @@ fn the_end_of_aggregations() {
         let groups = |notes: &mut Notes| {
             let mut groups = Groups::new(site, &grouping, STEPS);
             for column in &columns {
-                groups.add(column, notes);
+                groups.add(column, &mut Budget::new(&EngineOptions::default()).ticker(), notes).unwrap();
             }
             groups
         };

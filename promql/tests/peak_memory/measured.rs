@@ -1,9 +1,12 @@
 //! Memory that no operator has reserved is limited too, by what the allocator reports.
 
+use std::cell::Cell;
 use std::sync::Mutex;
 
 use model::heap;
+use model::histogram::{CounterResetHint, FloatHistogram, Span};
 use model::labels::Labels;
+use model::sample::SampleValue;
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions};
 use promql::source::{SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
 use promql::{ParserOptions, parse};
@@ -61,7 +64,7 @@ impl SeriesCursor for WastefulCursor<'_> {
 
 /// The outcome of `query`, and the mebibytes that were allocated for good.
 fn run(query: &str, until: Until, threads_max: usize) -> (Result<(), QueryError>, usize) {
-    heap::measure_with(allocator::used);
+    heap::measure_with(measure);
     let engine = Engine::new(EngineOptions { memory_bytes_max: BUDGET_BYTES, threads_max, ..EngineOptions::default() });
     let (source, query) = (Wasteful { until, kept: Mutex::default() }, parse(query, ParserOptions::default()).expect("valid"));
     let outcome = engine.instant(&source, &query, 0, &QueryOptions::default()).map(drop);
@@ -83,4 +86,35 @@ fn what_was_freed_or_cached_does_not_count() {
         assert_eq!(run(&["count(a)"; 30].join(" + "), Until::EndOfPart, threads), (Ok(()), 0));
         assert_eq!(run("count(a)", Until::Eviction, threads), (Ok(()), PARTS * SERIES_A_PART));
     }
+}
+
+thread_local! {
+    /// The last measurement, and the largest growth from one to the next.
+    static MEASURED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+}
+
+fn measure() -> isize {
+    let ((last, growth), now) = (MEASURED.get(), allocator::used());
+    MEASURED.set((now, growth.max(now - last)));
+    now
+}
+
+/// Concurrent queries keep to the node's memory only if each asks often. A copy of an operand for all steps takes 3 MB or more here.
+#[test]
+fn no_call_allocates_much_between_two_measurements() {
+    heap::measure_with(measure);
+    let (engine, mut source) = (Engine::new(EngineOptions { threads_max: 1, ..EngineOptions::default() }), super::source());
+    let (positive_spans, counter_reset_hint) = (vec![Span { offset: 0, length: 4000 }], CounterResetHint::NotReset);
+    let hinted = FloatHistogram { counter_reset_hint, positive_spans, positive_buckets: vec![1.0; 4000], ..FloatHistogram::default() };
+    source.push_sample(&Labels::from_pairs([("__name__", "hinted")]), 0, 0, SampleValue::Histogram(hinted.into()));
+    let calls = super::calls("a").into_iter().map(|call| call.replace(super::HOLE, "hinted"));
+    let others = ["large smoothed", "last_over_time(hinted[2s:2s])", "sum(sum_over_time(moving[5m]))"];
+    let breaches = Vec::from_iter(calls.chain(others.map(String::from)).filter(|query| {
+        let expr = parse(query, ParserOptions::experimental()).unwrap();
+        MEASURED.set((allocator::used(), 0));
+        let _output = engine.range(&source, &expr, 1000, super::END_MS, 2000, &QueryOptions::default());
+        measure();
+        MEASURED.get().1 > 1 << 20
+    }));
+    assert!(breaches.is_empty(), "{breaches:#?}");
 }

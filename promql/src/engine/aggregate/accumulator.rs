@@ -124,10 +124,10 @@ impl Accumulator {
     }
 
     /// Adds one series.
-    pub fn add(&mut self, column: &Column, site: AggregationSite, notes: &mut Notes) {
+    pub fn add(&mut self, column: &Column, site: AggregationSite, ticker: &mut Ticker, notes: &mut Notes) -> Result<(), QueryError> {
         self.drop_name |= column.drop_name;
         if column.has_histograms() {
-            self.add_histograms(column, site, notes);
+            self.add_histograms(column, site, ticker, notes)?;
         }
         let present = column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
         match &mut self.floats {
@@ -143,28 +143,29 @@ impl Accumulator {
                 self.values_held += 1;
             }),
         }
+        Ok(())
     }
 
-    fn add_histograms(&mut self, column: &Column, site: AggregationSite, notes: &mut Notes) {
+    fn add_histograms(&mut self, column: &Column, site: AggregationSite, ticker: &mut Ticker, notes: &mut Notes) -> Result<(), QueryError> {
         let present = column.histograms.iter().enumerate().filter_map(|(step, histogram)| Some((step, histogram.as_ref()?)));
         match &mut self.floats {
-            Floats::Count(counts) => return present.for_each(|(step, _)| counts[step] += 1.0),
-            Floats::Group(groups) => return present.for_each(|(step, _)| groups[step] = 1.0),
-            Floats::Sum(..) | Floats::Mean(_) => {}
-            _ => {
-                let aggregation = site.op.as_str().to_owned();
-                return notes.push(AnnotationKind::HistogramIgnoredInAggregation { aggregation }, site.position);
+            Floats::Count(counts) => present.for_each(|(step, _)| counts[step] += 1.0),
+            Floats::Group(groups) => present.for_each(|(step, _)| groups[step] = 1.0),
+            Floats::Sum(..) | Floats::Mean(_) => {
+                self.histograms.resize(column.steps(), None);
+                for (step, histogram) in present {
+                    ticker.tick(histogram.size_in_samples() + self.histogram_bytes / SAMPLE_BYTES)?;
+                    match &mut self.histograms[step] {
+                        Some(total) => total.add(histogram, column.labels.metric_name(), site.position, notes),
+                        empty if site.op == AggregateOp::Sum => *empty = Some(Box::new(HistogramTotal::Sum(HistogramSum::new(histogram)))),
+                        empty => *empty = Some(Box::new(HistogramTotal::Mean(HistogramMean::new(histogram)))),
+                    }
+                }
+                self.measure_histograms();
             }
+            _ => notes.push(AnnotationKind::HistogramIgnoredInAggregation { aggregation: site.op.as_str().to_owned() }, site.position),
         }
-        self.histograms.resize(column.steps(), None);
-        for (step, histogram) in present {
-            match &mut self.histograms[step] {
-                Some(total) => total.add(histogram, column.labels.metric_name(), site.position, notes),
-                empty if site.op == AggregateOp::Sum => *empty = Some(Box::new(HistogramTotal::Sum(HistogramSum::new(histogram)))),
-                empty => *empty = Some(Box::new(HistogramTotal::Mean(HistogramMean::new(histogram)))),
-            }
-        }
-        self.measure_histograms();
+        Ok(())
     }
 
     /// Call after the totals have changed. A total has the buckets of all its histograms, so it can be far larger than any of them.

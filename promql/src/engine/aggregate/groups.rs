@@ -25,9 +25,10 @@ impl Groups {
     }
 
     /// Adds one series, and returns by how many bytes the state grew.
-    pub fn add(&mut self, column: &Column, notes: &mut Notes) -> usize {
-        let site = self.site;
-        self.change(&column.labels, |accumulator| accumulator.add(column, site, notes))
+    pub fn add(&mut self, column: &Column, ticker: &mut Ticker, notes: &mut Notes) -> Result<usize, QueryError> {
+        let (site, mut added) = (self.site, Ok(()));
+        let bytes = self.change(&column.labels, |accumulator| added = accumulator.add(column, site, ticker, notes));
+        added.map(|()| bytes)
     }
 
     /// Changes the group of these labels, and returns by how many bytes the state grew.

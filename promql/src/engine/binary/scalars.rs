@@ -30,7 +30,7 @@ pub fn apply(
     let element = Operation { op: operation.op, position: operation.position };
     for (step, scalar) in scalars.iter().enumerate() {
         let Some(value) = column.value(step) else { continue };
-        ticker.tick(1)?;
+        ticker.tick(value.histogram().map_or(1, |histogram| histogram.size_in_samples()))?;
         let scalar = SampleValue::Float(*scalar);
         let outcome = match operation.side {
             ScalarSide::Left => element.of_values(&scalar, &value, notes),

@@ -73,7 +73,7 @@ impl<'a> Evaluator<'a> {
             self.budget.check_column(column)?;
             self.budget.check_work(aggregate.grouping.labels.len() * column.labels.len())?;
             let before = groups.len();
-            let bytes = groups.add(column, notes);
+            let bytes = groups.add(column, &mut charge.ticker(), notes)?;
             charge.add((groups.len() - before) * grid.steps)?;
             charge.add_bytes(bytes)
         };

@@ -6,6 +6,7 @@ use model::labels::{METRIC_NAME, TYPE_LABEL};
 use model::matcher::MatchOp;
 use model::sample::SampleValue;
 
+use super::super::budget::Ticker;
 use super::super::column::Column;
 use super::super::error::QueryError;
 use super::super::functions::downsampled::add_ends;
@@ -79,7 +80,7 @@ impl Evaluator<'_> {
             Node::Negate(inner) => {
                 let negate = |state: &mut S, column: &mut Column, notes: &mut Notes| {
                     self.budget.check_column(column)?;
-                    negate(column);
+                    negate(column, self.budget.ticker())?;
                     self.drop_name(column);
                     (sink.push)(state, column, notes)
                 };
@@ -146,7 +147,7 @@ impl Evaluator<'_> {
                         if !scratch.split.buckets.is_empty() && scratch.split.histograms.times.is_empty() {
                             scratch.split = add_ends(&scratch.split);
                         }
-                        smoothed_values(selector, &scratch.split, grid, self.lookback_ms, column, subject, notes);
+                        smoothed_values(selector, &scratch.split, (grid, self.lookback_ms), column, subject, self.budget.ticker(), notes)?;
                         // See `Subject::is_within_deadline`.
                         self.budget.check()?;
                     } else {
@@ -304,15 +305,17 @@ impl Evaluator<'_> {
 }
 
 /// Changes the sign of all values.
-fn negate(column: &mut Column) {
+fn negate(column: &mut Column, mut ticker: Ticker) -> Result<(), QueryError> {
     for value in column.floats.iter_mut().filter(|value| !column::is_absent(**value)) {
         *value = -*value;
     }
     for step in 0..column.histograms.len() {
         if let Some(histogram) = column.histograms[step].take() {
+            ticker.tick(histogram.size_in_samples())?;
             let mut histogram = Arc::unwrap_or_clone(histogram);
             histogram.mul(-1.0);
             column.set(step, Some(SampleValue::Histogram(Arc::new(histogram))));
         }
     }
+    Ok(())
 }

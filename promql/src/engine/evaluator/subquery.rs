@@ -49,6 +49,7 @@ impl<'a> Evaluator<'a> {
             } else {
                 for step in (0..inner.steps).filter(|step| column.is_present(*step)) {
                     if let Some(histogram) = column.histogram(step) {
+                        self.budget.check_work(histogram.size_in_samples())?;
                         buffer.histograms.push((buffer.timestamps.len() as u32, without_reset_hint(histogram)));
                     }
                     buffer.timestamps.push(inner.time_ms(step));
