@@ -245,7 +245,9 @@ impl AlertManager {
             self.read_here(leadership, call).await
         } else {
             let turns = (call.path == "/silences").then_some(&self.silence_writes);
-            write_here(leadership, (call.body.len() > LARGE_BYTES).then_some(&self.large_writes).or(turns), call).await
+            // Parsing a pattern takes hundreds of times its length.
+            let is_large = call.body.len() > if turns.is_some() { SMALL_BYTES } else { LARGE_BYTES };
+            write_here(leadership, is_large.then_some(&self.large_writes).or(turns), call).await
         };
         let Reply { status, body, allow } = reply?;
         Ok(wire::ApiAnswer { status: status.into(), body: body.map(Into::into), allow: allow.map(str::to_string) })

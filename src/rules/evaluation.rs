@@ -281,7 +281,7 @@ impl Evaluator {
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),
-                checkpoint: Some(&|| running.measure()),
+                checkpoint: Some(&|more| running.measure(more)),
                 reserve: Some(&|bytes| running.reserve(bytes)),
                 ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)
             };

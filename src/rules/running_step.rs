@@ -212,13 +212,13 @@ impl<'a> RunningStep<'a> {
         }
         let _turn = Handle::current().block_on(self.canceled.run_until_cancelled(self.permits.compilations.acquire())).ok_or(CANCELED)?;
         let parsed = parse()?;
-        self.measure().map(|()| parsed)
+        self.measure(0).map(|()| parsed)
     }
 
     /// Runs a template's query, and charges its result until the template ends.
     pub fn query(&self, query: impl Future<Output = Result<Value, String>>) -> Result<Value, String> {
         self.check(0)?;
-        self.measure()?;
+        self.measure(0)?;
         let answer = Handle::current().block_on(self.canceled.run_until_cancelled(query)).ok_or(CANCELED)??;
         self.queries_bytes.set(self.queries_bytes.get() + copied_bytes(&answer));
         if self.queries_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
@@ -227,13 +227,13 @@ impl<'a> RunningStep<'a> {
                 TEMPLATE_QUERIES_BYTES_MAX >> 20
             ));
         }
-        self.measure().map(|()| answer)
+        self.measure(0).map(|()| answer)
     }
 
-    /// Charges what the current template holds; see [`alerting::rules::Iteration::checkpoint`].
-    pub fn measure(&self) -> Result<(), String> {
+    /// Charges what the current template holds, and `more` bytes; see [`alerting::rules::Iteration::checkpoint`].
+    pub fn measure(&self, more: usize) -> Result<(), String> {
         let allocated = usize::try_from(heap::held_by_thread().wrapping_sub(self.heap_before.get())).unwrap_or(0);
-        let bytes = allocated + self.queries_bytes.get();
+        let bytes = allocated + self.queries_bytes.get() + more;
         if bytes < CHARGED_AT_ONCE {
             return Ok(());
         }

@@ -11,8 +11,9 @@ use super::value::{TemplateSample, Value};
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
 
-/// Called whenever a template has made a value, so that the caller can count its memory. An error ends the rendering.
-pub type Checkpoint<'a> = dyn Fn() -> Result<(), String> + 'a;
+/// Lets the caller count a template's memory: with 0 whenever it has made a value, and before a function runs with the bytes that it may
+/// allocate. An error ends the rendering.
+pub type Checkpoint<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
 /// The environment of a rendering.
 #[derive(Clone, Copy)]
@@ -235,6 +236,13 @@ impl Work {
             return Err(format!("{TOO_MANY_STEPS} {} steps", self.limits.steps_max));
         }
         Ok(())
+    }
+
+    /// Runs `charge` for the arguments of a function, and returns about the most that the function may allocate: a copy of what it reads,
+    /// or sixteen times what it scans. Escapes take up to six bytes for one, and the result is copied.
+    pub fn bytes_for(&self, charge: impl FnOnce() -> Result<(), String>) -> Result<usize, String> {
+        let before = self.steps.get();
+        charge().map(|()| (self.steps.get() - before) * COPIED_BYTES_PER_STEP)
     }
 
     /// Charges for reading or copying so many bytes.

@@ -329,10 +329,9 @@ impl<'a> Evaluator<'a> {
         let function = self.templates.functions.get(name).ok_or_else(|| format!("function \"{name}\" not defined"))?;
         let is_shallow = SHALLOW_FUNCTIONS.contains(&name);
         let charge = if is_shallow || COPYING_FUNCTIONS.contains(&name) { Work::read } else { Work::scan };
-        arguments
-            .iter()
-            .filter(|argument| argument.as_text().is_some() || !is_shallow)
-            .try_for_each(|argument| charge(self.work, argument))?;
+        let mut charged = arguments.iter().filter(|argument| argument.as_text().is_some() || !is_shallow);
+        let bytes = self.work.bytes_for(|| charged.try_for_each(|argument| charge(self.work, argument)))?;
+        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(bytes))?;
         let expand = |text: &str| self.expand(text);
         let call = Call { name, arguments, context: self.context, data: self.data, work: self.work, expand: &expand };
         self.counted(function(&call).map_err(|why| format!("error calling {name}: {why}"))?)
@@ -357,7 +356,7 @@ impl<'a> Evaluator<'a> {
             return Err(self.work.too_long());
         }
         self.work.spend_bytes(value.own_bytes())?;
-        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint())?;
+        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(0))?;
         Ok(value)
     }
 

@@ -1,6 +1,6 @@
 //! Expressions that may match anywhere in a text, as the functions of templates use them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -18,6 +18,10 @@ const SIMPLE_WIDTH: usize = 12;
 const USUAL_EXPRESSION_BYTES: usize = 4 << 10;
 /// The cost of a match, apart from the bytes that it reads.
 const MATCH_COST: usize = 16;
+/// Compiling a pattern of up to so many bytes, and so many steps of parsing, takes a few megabytes at most.
+const SMALL_SIZE_MAX: usize = 4 << 10;
+/// What a class like `\pL` counts for in that.
+const UNICODE_CLASS_SIZE: usize = 256;
 
 /// A regular expression that matches parts of a text; the dot matches no newline unless the pattern says so, as in Go.
 #[derive(Clone)]
@@ -36,8 +40,13 @@ pub struct SearchRegex {
 }
 
 impl SearchRegex {
+    /// Large patterns are compiled one at a time: a hundred templates may run at once, and their memory is counted only afterwards.
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
+        static LARGE: Mutex<()> = Mutex::new(());
+        let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
+        let turn = (pattern.len() + UNICODE_CLASS_SIZE * unicode_classes > SMALL_SIZE_MAX).then(|| LARGE.lock());
         let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
+        let _turn = turn.or_else(|| (parsed.steps > SMALL_SIZE_MAX).then(|| LARGE.lock()));
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len(), parsed.steps)?,
             parse_steps: parsed.steps,
