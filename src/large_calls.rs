@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::{Request, Response};
+use model::heap::{FREE_MULTIPLE, ReadMemory};
 use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::body::Body;
@@ -21,6 +22,8 @@ use crate::system::blocking::run_in_slot;
 
 /// A message up to this size is decoded in a millisecond or two. It is never refused, so that large ones cannot keep it out.
 const SMALL_BYTES: usize = 256 << 10;
+/// An answer, and the buffer that grows while it is encoded.
+const ENCODING_COPIES: usize = 3;
 static DECODERS: Semaphore = Semaphore::const_new(4);
 static ENCODERS: Semaphore = Semaphore::const_new(4);
 /// Enough for two answers of the largest size, or many smaller ones.
@@ -38,7 +41,12 @@ fn answer_within<T>(budget: &Arc<FairBudget>, bytes: usize, copy: impl FnOnce() 
     }
     let mut memory = budget.share().lease();
     memory.grow(bytes).map_err(|full| Status::unavailable(format!("{full}; select less, or try again later")))?;
+    let copies = ReadMemory::default();
+    if !copies.resize(FREE_MULTIPLE * ENCODING_COPIES * bytes) {
+        return Err(Status::unavailable(ReadMemory::REFUSAL));
+    }
     let mut response = tonic::Response::new(copy());
+    response.extensions_mut().insert(Arc::new(copies));
     response.extensions_mut().insert(Arc::new(memory));
     Ok(response)
 }
@@ -59,7 +67,9 @@ impl AsRef<[u8]> for CountedBytes {
 async fn encode_large(mut response: Response<Body>) -> Result<Response<Body>, Status> {
     let Some(memory) = response.extensions_mut().remove::<Arc<Lease>>() else { return Ok(response) };
     let counted = move |bytes| Bytes::from_owner(CountedBytes { bytes, _memory: Arc::clone(&memory) });
+    let copies = response.extensions_mut().remove::<Arc<ReadMemory>>();
     let encode = move |body: Body| {
+        let _until_encoded = copies;
         let mut frames = StreamExt::fuse(BodyStream::new(body.map_frame(move |frame| frame.map_data(&counted))));
         // The first poll encodes the message, and frees it.
         let first = frames.next().now_or_never().flatten();

@@ -128,8 +128,6 @@ pub struct LabelLookup<'a> {
 /// Unites the names or values of several shards. Those of local replicas belong to the index; those that peers sent are limited.
 struct Union<T, M> {
     items: LabelList<T>,
-    /// The most items that there were; memory is held for them.
-    longest: usize,
     text_of: fn(&T) -> &Arc<str>,
     /// Sorts the items and joins those of the same text.
     merge: M,
@@ -142,24 +140,24 @@ struct Union<T, M> {
 impl<T, M: Fn(&mut Vec<T>)> Union<T, M> {
     fn new(budget: &Arc<FairBudget>, bytes_max: usize, text_of: fn(&T) -> &Arc<str>, merge: M) -> Self {
         let items = LabelList { items: Vec::new(), memory: budget.share().lease() };
-        Union { items, longest: 0, text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
+        Union { items, text_of, merge, merged: 0, copied_bytes: 0, bytes_max }
     }
 
     fn add(&mut self, items: Vec<T>, is_remote: bool) -> Result<(), SourceError> {
-        let more = (self.items.len() + items.len()).saturating_sub(self.longest);
-        hold_labels(&mut self.items.memory, more * LIST_COPIES * size_of::<T>())?;
-        self.longest += more;
         if is_remote {
             self.copied_bytes += self.unshared_bytes(&items);
         }
+        let bytes = (self.items.len() + items.len()) * LIST_COPIES * size_of::<T>() + self.copied_bytes;
+        let more = bytes.saturating_sub(self.items.memory.bytes());
+        hold_labels(&mut self.items.memory, more)?;
         self.items.extend(items);
         // Merge each time the size has doubled, so that the total cost is little more than one sort.
         if self.items.len() > UNITED_FROM.max(2 * self.merged) || self.copied_bytes > self.bytes_max {
             (self.merge)(&mut self.items);
             self.merged = self.items.len();
-        }
-        if self.copied_bytes > self.bytes_max {
-            self.copied_bytes = self.unshared_bytes(&self.items);
+            if self.copied_bytes > 0 {
+                self.copied_bytes = self.unshared_bytes(&self.items);
+            }
         }
         if self.copied_bytes > self.bytes_max {
             let text = "the labels from other nodes take more than query.memory_bytes; use a narrower match[] or a limit";
@@ -349,6 +347,12 @@ mod tests {
         assert!(matches!(list(), Err(SourceError::Unavailable(_))));
         drop(first);
         assert!(list().is_ok());
+    }
+
+    #[test]
+    fn texts_of_peers_count_against_the_shared_budget() {
+        let mut union = Union::new(&FairBudget::new(100_000, "test"), usize::MAX, |text| text, |_: &mut Vec<Arc<str>>| {});
+        assert!(matches!(union.add(vec!["a".repeat(100_000).into()], true), Err(SourceError::Unavailable(_))));
     }
 
     #[test]

@@ -77,6 +77,9 @@ pub fn encode(
 
 /// Merges time-ordered histograms into the floats of a series.
 pub fn put_in(samples: Vec<HistogramSample>, buffer: &mut SeriesBuffer) {
+    if samples.is_empty() {
+        return;
+    }
     let (timestamps, values) = (std::mem::take(&mut buffer.timestamps), std::mem::take(&mut buffer.values));
     let mut floats = timestamps.into_iter().zip(values).peekable();
     let mut placed = Vec::with_capacity(samples.len());

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::heap::{FREE_MULTIPLE, ReadMemory};
 use model::histogram::Histogram;
 use model::labels::{Label, Labels};
 use model::matcher::Matcher;
@@ -15,7 +14,7 @@ use storage::rollup::Resolution;
 use storage::{IsCanceled, NextSeries, Reader, Shard, StorageError, SummaryReader};
 
 use crate::query::admission::QueryDeadline;
-use crate::query::shards::histograms;
+use crate::query::shards::{growing_limit, histograms};
 use crate::self_metrics::SelfMetrics;
 
 /// For ranges of at least this length (or steps, without a range), downsampled data is read from the one-hour aggregates.
@@ -45,7 +44,7 @@ pub struct LocalCursor {
     /// The part of `selected` that this cursor has yet to read.
     left: Range<usize>,
     samples_read: u64,
-    /// What sufficed for every series so far; see [`Self::read_samples`].
+    /// What sufficed for every series so far; see [`growing_limit::decode`].
     series_bytes: usize,
     metrics: Arc<SelfMetrics>,
 }
@@ -115,7 +114,7 @@ impl LocalCursor {
             selected,
             left,
             samples_read: 0,
-            series_bytes: ReadMemory::SMALL_BYTES,
+            series_bytes: 0,
             metrics,
         };
         cursor.read_ahead();
@@ -155,20 +154,11 @@ impl LocalCursor {
         Ok(())
     }
 
-    /// A series' size is not known beforehand. So it is read with a growing limit, and the node's memory is asked before each large attempt.
     fn read_samples(&mut self, id: SeriesId, bytes_max: usize, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Result<(), SourceError> {
-        loop {
-            let (bytes, memory) = (self.series_bytes.min(bytes_max), ReadMemory::default());
-            // The free memory does not show these bytes yet, nor the copy that a function may make.
-            if bytes > ReadMemory::SMALL_BYTES && !memory.resize(2 * FREE_MULTIPLE * bytes) {
-                return Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()));
-            }
+        growing_limit::decode(&mut self.series_bytes, bytes_max, |bytes| {
             self.reader.set_bytes_max(bytes);
-            match self.reader.read(id, self.options.range.0, self.options.range.1, times, values) {
-                Err(StorageError::SeriesTooLarge(_)) if bytes < bytes_max => self.series_bytes *= 6,
-                read => return read.map_err(read_stopped(&self.options.deadline)),
-            }
-        }
+            self.reader.read(id, self.options.range.0, self.options.range.1, times, values).map_err(read_stopped(&self.options.deadline))
+        })
     }
 
     /// The next series that has samples or rollups in the range; its samples replace those in the two columns.

@@ -3,6 +3,7 @@
 pub mod convert;
 pub mod histograms;
 pub mod label_memory;
+mod growing_limit;
 pub mod local;
 pub mod ordered;
 pub mod remote;

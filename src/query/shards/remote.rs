@@ -20,8 +20,8 @@ use tonic::{Code, Response, Status, Streaming};
 use crate::peers::{Peers, code_of};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_canonical;
-use crate::query::shards::histograms;
 use crate::query::shards::local::SERIES_BYTES_MAX;
+use crate::query::shards::{growing_limit, histograms};
 
 /// Frames of about 256 KiB each that wait for the engine.
 const FRAMES_WAITING: usize = 4;
@@ -43,6 +43,8 @@ pub struct RemoteCursor {
     is_complete: bool,
     /// The memory that one series may take.
     bytes_max: usize,
+    /// What sufficed for every series so far; see [`growing_limit::decode`].
+    series_bytes: usize,
 }
 
 impl RemoteCursor {
@@ -101,6 +103,7 @@ impl RemoteCursor {
             downsampled: Vec::new(),
             is_complete: false,
             bytes_max: SERIES_BYTES_MAX,
+            series_bytes: 0,
         }
     }
 
@@ -114,14 +117,34 @@ impl RemoteCursor {
     pub fn next_stored(&mut self) -> Result<Option<StoredSeries>, SourceError> {
         let Some(series) = self.receive()? else { return Ok(None) };
         let mut floats = SeriesBuffer::default();
-        let histograms = self.decode(&series, &mut floats)?;
+        let histograms = self.decode(&series, &mut floats, |histograms, _| histograms)?;
         let SeriesBuffer { labels, timestamps, values, .. } = floats;
         Ok(Some(StoredSeries { labels, timestamps, values, histograms }))
     }
 
+    /// Replaces the floats in `buffer`, and passes the histograms to `finish` while the memory is still reserved.
+    fn decode<T>(
+        &mut self,
+        series: &wire::SeriesSamples,
+        buffer: &mut SeriesBuffer,
+        finish: fn(Vec<HistogramSample>, &mut SeriesBuffer) -> T,
+    ) -> Result<T, SourceError> {
+        let (bytes_max, mut sufficed) = (buffer.bytes_max.unwrap_or(usize::MAX).min(self.bytes_max), self.series_bytes);
+        let decoded = growing_limit::decode(&mut sufficed, bytes_max, |bytes| {
+            buffer.clear();
+            Ok(finish(self.decode_within(series, buffer, bytes)?, buffer))
+        });
+        self.series_bytes = sufficed;
+        decoded
+    }
+
     /// Fills in the floats, and returns the histograms. The limit is that of a local series, without the reader's overhead per histogram.
-    fn decode(&self, series: &wire::SeriesSamples, buffer: &mut SeriesBuffer) -> Result<Vec<HistogramSample>, SourceError> {
-        let bytes_max = buffer.bytes_max.unwrap_or(usize::MAX).min(self.bytes_max);
+    fn decode_within(
+        &self,
+        series: &wire::SeriesSamples,
+        buffer: &mut SeriesBuffer,
+        bytes_max: usize,
+    ) -> Result<Vec<HistogramSample>, SourceError> {
         let too_large = || SourceError::TooLarge(format!("shard {}: {}", self.shard, StorageError::SeriesTooLarge(bytes_max)));
         let room = |buffer: &SeriesBuffer| {
             let taken = buffer.timestamps.len() * size_of::<(i64, f64)>() + buffer.buckets.len() * size_of::<RollupBucket>();
@@ -176,11 +199,8 @@ impl SeriesCursor for RemoteCursor {
     fn next(&mut self, buffer: &mut SeriesBuffer) -> Result<bool, SourceError> {
         buffer.clear();
         let Some(series) = self.receive()? else { return Ok(false) };
+        self.decode(&series, buffer, histograms::put_in)?;
         buffer.downsampled.extend_from_slice(&self.downsampled);
-        let histograms = self.decode(&series, buffer)?;
-        if !histograms.is_empty() {
-            histograms::put_in(histograms, buffer);
-        }
         Ok(true)
     }
 }
@@ -339,14 +359,28 @@ mod tests {
     }
 
     #[test]
+    fn a_series_that_is_decoded_again_with_more_memory_has_each_sample_once() {
+        let timestamps = Vec::from_iter(0..1_000_000);
+        let encode = |times: &[i64]| {
+            let mut chunk = Vec::new();
+            storage::chunk::Encoder::new().encode(0, times, &vec![1.0; times.len()], &mut Default::default(), &mut chunk);
+            chunk.into()
+        };
+        let series = wire::SeriesSamples { chunks: timestamps.chunks(8000).map(encode).collect(), ..Default::default() };
+        let (mut cursor, mut buffer) = (RemoteCursor::over(0, 0, mpsc::channel(1).1), SeriesBuffer::default());
+        assert_eq!(cursor.decode(&series, &mut buffer, histograms::put_in), Ok(()));
+        assert!(cursor.series_bytes > 0 && buffer.timestamps == timestamps);
+    }
+
+    #[test]
     fn a_peers_histograms_count_against_the_limit_of_a_series() {
         let samples: Vec<HistogramSample> = (0..1000).map(|time_ms| (time_ms, model::histogram::Histogram::stale())).collect();
         let mut encoded = Vec::new();
         storage::histogram::chunk::encode(&mut storage::chunk::Encoder::new(), 0, &samples, &mut encoded);
         let series = wire::SeriesSamples { histograms: encoded.into(), ..Default::default() };
         let decode = |of_cursor: usize, of_buffer: Option<usize>| {
-            let cursor = RemoteCursor::over(0, 0, mpsc::channel(1).1).at_most(of_cursor);
-            cursor.decode(&series, &mut SeriesBuffer { bytes_max: of_buffer, ..SeriesBuffer::default() }).map(|samples| samples.len())
+            let mut cursor = RemoteCursor::over(0, 0, mpsc::channel(1).1).at_most(of_cursor);
+            cursor.decode(&series, &mut SeriesBuffer { bytes_max: of_buffer, ..SeriesBuffer::default() }, |samples, _| samples.len())
         };
         assert_eq!(decode(usize::MAX, None), Ok(1000));
         assert!(matches!(decode(50_000, None), Err(SourceError::TooLarge(_))));
