@@ -196,7 +196,7 @@ async fn series_bytes_after_writes(port: u16, at_once: usize) -> usize {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     let write = async |number: &u64| cluster.node(number % 3 + 1).write(0, support::batch(&format!("{number:010000}")), deadline).await;
     for numbers in Vec::from_iter(0..100).chunks(at_once) {
-        futures::future::join_all(numbers.iter().map(|number| write(number))).await;
+        futures::future::join_all(numbers.iter().map(&write)).await;
     }
     let bytes = (1..=3).filter_map(|node| cluster.node(node).replica(0)).map(|replica| replica.series_bytes()).max();
     cluster.stop().await;

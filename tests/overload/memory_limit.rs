@@ -215,17 +215,34 @@ async fn write_histograms(cluster: &Cluster, second: i64) -> TestResult {
     Ok(())
 }
 
-#[tokio::test]
-async fn rules_that_copy_histograms_for_many_steps_share_the_memory() -> TestResult {
-    let (cluster, second) = (limited_node(&["--rules-concurrency", "16"]).await?, now_ms() / 1000 - 280);
-    write_histograms(&cluster, second).await?;
-    let (client, expr) = (cluster.client(1), format!("count_over_time(sum(small or usual)[30s:1ms] @ {})", second + 200));
-    for number in 0..32 {
-        let group = json!({"name": format!("g{number}"), "interval": "1s", "rules": [{"record": format!("r{number}"), "expr": expr}]});
+/// Posts so many groups with `rule`, and waits until each was evaluated, with or without an error.
+async fn evaluate_groups(cluster: Cluster, count: usize, rule: serde_json::Value) -> TestResult {
+    let client = cluster.client(1);
+    for number in 0..count {
+        let group = json!({"name": format!("g{number}"), "interval": "1s", "rules": [rule]});
         expect_status(&client.post("/config/v1/rules/n", &[("content-type", "application/yaml")], group.to_string()).await?, 202);
     }
-    scraping::expect_now(&client, "max({__name__=~'r.+'})", Some(30_000.0)).await?;
+    let evaluated = || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        (rules.status == 200 && !rules.text().contains(r#""health":"unknown""#)).then_some(()).ok_or_else(String::new)
+    };
+    wait::until("all groups to be evaluated", 4 * LIMIT, evaluated).await?;
     finish(cluster)
+}
+
+#[tokio::test]
+async fn rules_copy_histograms_for_all_steps_only_if_there_is_memory() -> TestResult {
+    let (cluster, second) = (limited_node(&["--rules-concurrency", "4"]).await?, now_ms() / 1000 - 280);
+    write_histograms(&cluster, second).await?;
+    let expr = format!("count_over_time(sum(small or usual)[160s:1ms] @ {})", second + 200);
+    evaluate_groups(cluster, 8, json!({"record": "r", "expr": expr})).await
+}
+
+#[tokio::test]
+async fn few_templates_compile_a_large_pattern_at_once() -> TestResult {
+    let template = format!("{{{{ match `{}` `a` }}}}", ".".repeat(98_000));
+    let rule = json!({"alert": "A", "expr": "vector(1)", "annotations": {"a": template}});
+    evaluate_groups(limited_node(&["--rules-concurrency", "4", "--rules-memory-bytes", "256MiB"]).await?, 60, rule).await
 }
 
 #[tokio::test]
@@ -235,6 +252,8 @@ async fn a_histogram_is_copied_for_all_steps_only_if_there_is_memory() -> TestRe
         write_histograms(&cluster, second).await?;
         let query = |range| format!("count_over_time({operation}[{range}:1ms] @ {})", second + 200);
         assert_eq!(cluster.client(1).number(&query("11s"), scraping::now()).await?, Some(11_000.0));
+        let few_copies = format!("count_over_time(count_over_time(usual[5m])[160s:1ms] @ {})", second + 200);
+        assert_eq!(cluster.client(1).number(&few_copies, scraping::now()).await?, Some(160_000.0));
         ask_at_once(cluster, 8, "/api/v1/query", &format!("query={}", query("160s"))).await?;
     }
     Ok(())
@@ -271,5 +290,22 @@ async fn stalled_uploads_of_many_addresses_leave_room_for_a_small_write() -> Tes
         stalled.push(connection);
         expect_status(&cluster.client(1).post("/api/v1/import/prometheus", &[], "m 1\n").await?, 204);
     }
+    finish(cluster)
+}
+
+#[tokio::test]
+async fn label_values_of_other_nodes_are_fetched_only_if_there_is_memory() -> TestResult {
+    let flags = ["--memory-limit", "768MiB", "--cluster-replication-factor", "1", "--query-concurrency", "16"];
+    let cluster = Cluster::start_with(TERN, 3, &flags).await?;
+    let (client, padding) = (cluster.client(1), "x".repeat(16_000));
+    for part in 0..18 {
+        let lines = String::from_iter((0..500).map(|series| format!("m{{v=\"{part} {series} {padding}\"}} 1\n")));
+        expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    }
+    let some = client.get("/api/v1/label/v/values", &[("limit", "600")]).await?.data()?;
+    assert_eq!(some.as_array().map(Vec::len), Some(600), "10 MB from each node");
+    let (unread, url) = (reqwest::Client::builder().no_proxy().no_gzip().build()?, cluster.node(1)?.http.address());
+    let answers = try_join_all((0..16).map(|_| unread.get(format!("http://{url}/api/v1/label/v/values")).send())).await?;
+    assert!(answers.iter().all(|answer| [200, 503].contains(&answer.status().as_u16())));
     finish(cluster)
 }

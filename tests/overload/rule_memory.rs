@@ -103,6 +103,19 @@ async fn the_variables_of_a_template_count_while_it_runs() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_function_of_a_template_asks_for_memory_before_it_runs() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "16MiB"]).await?;
+    let client = cluster.client(1);
+    for (doublings, error) in [(16, None), (21, Some("rules.memory_bytes"))] {
+        let template = "{{ $text := `<` }}{{ range N }}{{ $text = print $text $text }}{{ end }}{{ len (js $text) }}";
+        let annotations = json!({"a": template.replace('N', &doublings.to_string())});
+        post_group(&client, "g", vec![json!({"alert": "A", "expr": "vector(1)", "annotations": annotations})]).await?;
+        firing_rule(&client, error).await?;
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn slow_templates_do_not_stop_other_groups() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-concurrency", "1"]).await?;
     let client = cluster.client(1);
