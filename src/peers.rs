@@ -98,8 +98,6 @@ impl Peers {
                     self.silent.lock().remove(&id);
                     return Ok(answer);
                 }
-                // Beyond the size that the caller accepts. The others would send the same.
-                Some((_, Err(status))) if status.code() == Code::OutOfRange => return Err(status),
                 Some((_, Err(_))) if failure.code() == Code::Unimplemented => {}
                 Some((_, Err(status))) => failure = status,
                 None if is_last => return Err(failure),

@@ -2,10 +2,13 @@
 //!
 //! A frame is its version, its kind, and entries up to its end. See `wire` for how entries look.
 
+use std::cell::Cell;
+
 use model::heap;
 use model::labels::Labels;
 
 use super::aggregate::groups::Accumulator;
+use super::budget::Budget;
 use super::column::{Column, SAMPLE_BYTES};
 use super::error::QueryError;
 use super::notes::Notes;
@@ -46,8 +49,14 @@ impl From<Malformed> for QueryError {
 
 impl Frame {
     /// Reads a frame about a grid of `steps` steps. Groups are those of `op`.
-    pub fn read(bytes: &[u8], steps: usize, op: Option<AggregateOp>) -> Result<Frame, Malformed> {
-        let mut from = Reader::new(bytes);
+    pub fn read(bytes: &[u8], steps: usize, op: Option<AggregateOp>, budget: &Budget) -> Result<Frame, QueryError> {
+        let refusal = Cell::new(None);
+        let may_decode = |floats| budget.check_work(floats + 1).map_err(|error| refusal.set(Some(error))).is_ok();
+        Frame::take(Reader::new(bytes).asking(&may_decode), steps, op)
+            .map_err(|malformed| refusal.take().unwrap_or_else(|| malformed.into()))
+    }
+
+    fn take(mut from: Reader, steps: usize, op: Option<AggregateOp>) -> Result<Frame, Malformed> {
         if from.byte()? != VERSION {
             return Err(Malformed("another version"));
         }
@@ -104,7 +113,7 @@ impl<'s> FrameWriter<'s> {
     pub fn group(&mut self, labels: &Labels, state: &Accumulator) -> Result<(), QueryError> {
         self.begin();
         labels.put(&mut self.out);
-        state.put(&mut self.out);
+        state.put(&mut self.out, GROUP_BYTES_MAX);
         if self.out.bytes.len() > GROUP_BYTES_MAX {
             let limit = GROUP_BYTES_MAX >> 20;
             return Err(QueryError::execution(format!("one group from another node would take more than {limit} MiB; use fewer steps")));
@@ -176,10 +185,19 @@ mod tests {
         for (steps, fits) in [(500, true), (3000, false)] {
             let (mut column, mut sum) = (Column::empty(Labels::empty(), steps), Accumulator::new(site.op, steps));
             (0..steps).for_each(|step| column.set(step, Some(SampleValue::Histogram(wide.clone()))));
-            let budget = crate::engine::budget::Budget::new(&Default::default());
+            let budget = Budget::new(&Default::default());
             sum.add(&column, site, &mut budget.ticker(), &mut Notes::default()).unwrap();
             assert_eq!(FrameWriter::groups(&|_| Ok(())).group(&Labels::empty(), &sum).is_ok(), fits);
         }
+    }
+
+    #[test]
+    fn a_frame_is_not_decoded_beyond_the_memory_of_its_query() {
+        let (mut out, steps, budget) = (frame(COLUMNS), 20_000, Budget::new(&Default::default()));
+        Column::empty(Labels::empty(), steps).put(&mut out);
+        assert!(Frame::read(&out.bytes, steps, None, &budget).is_ok());
+        heap::give_away(-(1 << 40));
+        assert!(matches!(Frame::read(&out.bytes, steps, None, &budget), Err(QueryError::TooMuchMemory(_))));
     }
 
     #[test]
@@ -195,11 +213,11 @@ mod tests {
         writer.column(&column).unwrap();
         writer.finish().unwrap();
         let frames = frames.into_inner().unwrap();
-        let Ok(Frame::Columns(back)) = Frame::read(&frames[0], 3, None) else { panic!("columns") };
+        let Ok(Frame::Columns(back)) = Frame::take(Reader::new(&frames[0]), 3, None) else { panic!("columns") };
         assert_eq!((back[0].labels.clone(), back[0].floats[1]), (column.labels, 2.5));
-        assert_eq!(Frame::read(&frames[0], 4, None).unwrap_err(), Malformed("cut short"));
+        assert_eq!(Frame::take(Reader::new(&frames[0]), 4, None).unwrap_err(), Malformed("cut short"));
         let failure = QueryError::execution("no");
-        let Ok(Frame::Failed(back)) = Frame::read(&last(&Err(failure.clone())), 3, None) else { panic!("failure") };
+        let Ok(Frame::Failed(back)) = Frame::take(Reader::new(&last(&Err(failure.clone()))), 3, None) else { panic!("failure") };
         assert_eq!(back, failure);
     }
 }

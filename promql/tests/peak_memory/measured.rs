@@ -107,8 +107,11 @@ fn no_call_allocates_much_between_two_measurements() {
     let (positive_spans, counter_reset_hint) = (vec![Span { offset: 0, length: 4000 }], CounterResetHint::NotReset);
     let hinted = FloatHistogram { counter_reset_hint, positive_spans, positive_buckets: vec![1.0; 4000], ..FloatHistogram::default() };
     source.push_sample(&Labels::from_pairs([("__name__", "hinted")]), 0, 0, SampleValue::Histogram(hinted.into()));
+    for number in 0..100 {
+        source.push(&Labels::from_pairs([("__name__", "long_jobs"), ("job", &format!("{number:.<16000}"))]), 0, 1.0);
+    }
     let calls = super::calls("a").into_iter().map(|call| call.replace(super::HOLE, "hinted"));
-    let others = ["large smoothed", "last_over_time(hinted[2s:2s])", "sum(sum_over_time(moving[5m]))"];
+    let others = ["info(long_jobs)", "large smoothed", "last_over_time(hinted[2s:2s])", "sum(sum_over_time(moving[5m]))"];
     let breaches = Vec::from_iter(calls.chain(others.map(String::from)).filter(|query| {
         let expr = parse(query, ParserOptions::experimental()).unwrap();
         MEASURED.set((allocator::used(), 0));

@@ -11,15 +11,14 @@ use promql::subplan::Subplan;
 use proto::query as wire;
 use storage::labels::ShardId;
 use tokio::runtime::Handle;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::config::Consistency;
-use crate::peers::{MESSAGE_BYTES_MAX, PeerClient, Peers};
+use crate::peers::{PeerClient, Peers};
 use crate::query::admission::QueryDeadline;
 use crate::query::progress::{Counted, Progress};
 use crate::query::replicas::Replicas;
 use crate::query::shards::convert::{matchers_to_wire, subplan_to_wire};
-use crate::query::shards::growing_limit;
 use crate::query::shards::local::LocalCursor;
 use crate::query::shards::remote::{RemoteCursor, RemoteFrames, WAITING_FOR_PEER, deadline_ms, source_error};
 use crate::self_metrics::SelfMetrics;
@@ -91,21 +90,13 @@ impl ClusterSource {
         Box::new(RemoteCursor::open(&self.peers, &self.runtime, &self.deadline, selection, &request.hints).at_most(self.series_bytes_max))
     }
 
-    /// Calls [`Peers::ask`], and blocks until the answer arrives or the read must stop. A large answer is asked for again once memory
-    /// is reserved for it.
+    /// Calls [`Peers::ask`], and blocks until the answer arrives or the read must stop.
     pub fn ask_peers<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, SourceError>
     where
         F: Future<Output = Result<A, Status>>,
     {
-        /// Several nodes may answer at once.
-        const COPIES: usize = 2;
-        growing_limit::decode(&mut 0, COPIES * MESSAGE_BYTES_MAX, |bytes| {
-            let asking = self.peers.ask(shard, |client| question(client.max_decoding_message_size(bytes / COPIES)));
-            self.runtime.block_on(self.deadline.wait_for(WAITING_FOR_PEER, asking))?.map_err(|status| match status.code() {
-                Code::OutOfRange => SourceError::TooLarge(format!("shard {shard}: {}; select less", status.message())),
-                _ => source_error(shard, &status),
-            })
-        })
+        let answer = self.runtime.block_on(self.deadline.wait_for(WAITING_FOR_PEER, self.peers.ask(shard, question)))?;
+        answer.map_err(|status| source_error(shard, &status))
     }
 
     /// The request to a peer about one shard.

@@ -16,7 +16,8 @@ pub fn is_mergeable(op: AggregateOp) -> bool {
 }
 
 impl Accumulator {
-    pub fn put(&self, out: &mut Writer) {
+    /// Stops early once `out` has more than `bytes_max`; it must then be discarded.
+    pub fn put(&self, out: &mut Writer, bytes_max: usize) {
         out.flag(self.drop_name);
         match &self.floats {
             Floats::Sum(sums, compensations) => {
@@ -38,6 +39,9 @@ impl Accumulator {
         for (step, total) in present() {
             out.number(step as u64);
             total.put(out);
+            if out.bytes.len() > bytes_max {
+                return;
+            }
         }
     }
 

@@ -95,7 +95,7 @@ impl Evaluator<'_> {
                 PartFrame::NotUnderstood => return Err(Malformed("no frame after the first").into()),
             };
             is_first = false;
-            match Frame::read(&bytes, how.grid.steps, offer.op)? {
+            match Frame::read(&bytes, how.grid.steps, offer.op, self.budget)? {
                 Frame::End(seen) => {
                     notes.merge(seen);
                     return Ok(state);

@@ -66,8 +66,10 @@ impl InfoQuery {
             // With the empty value where a series has only the other label.
             let values: BTreeSet<&str> = identified.iter().map(|column| column.labels.get(name)).collect();
             if !values.is_empty() {
-                // Escaping may double them, and the pattern is copied twice.
-                budget.check_bytes(6 * values.iter().map(|value| value.len()).sum::<usize>())?;
+                if values.iter().map(|value| value.len()).sum::<usize>() > go_regex::PATTERN_BYTES_MAX {
+                    let limit = go_regex::PATTERN_BYTES_MAX >> 10;
+                    return Err(QueryError::execution(format!("the values of {name} in info() exceed {limit} KiB; select fewer series")));
+                }
                 let pattern = values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|");
                 matchers.push(regex_matcher(name, &pattern)?);
             }

@@ -56,14 +56,25 @@ impl Writer {
 }
 
 /// Bytes being read; nothing is read twice.
-#[derive(Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
+    may_decode: &'a dyn Fn(usize) -> bool,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes }
+        Reader { bytes, may_decode: &|_| true }
+    }
+
+    /// Asks `may_decode` before each list of floats, with its length. Decoded, a frame can take eight times its size.
+    pub fn asking(self, may_decode: &'a dyn Fn(usize) -> bool) -> Reader<'a> {
+        Reader { may_decode, ..self }
+    }
+
+    /// An empty list with room for the next `count` floats.
+    pub fn list_for_floats(&self, count: usize) -> Result<Vec<f64>, Malformed> {
+        let count = count.min(self.bytes.len());
+        (self.may_decode)(count).then(|| Vec::with_capacity(count)).ok_or(Malformed("stopped by its reader"))
     }
 
     pub fn is_at_end(&self) -> bool {

@@ -23,7 +23,7 @@ pub fn put_floats(values: &[f64], out: &mut Writer) {
 /// As many floats as there are steps.
 pub fn take_floats(steps: usize, from: &mut Reader) -> Result<Vec<f64>, Malformed> {
     let mut last = 0u64;
-    let mut values = Vec::new();
+    let mut values = from.list_for_floats(steps)?;
     for _ in 0..steps {
         let header = from.byte()?;
         let (skipped, length) = (header >> 4, header & 0x0f);
