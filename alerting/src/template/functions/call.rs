@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use go_regex::SearchRegex;
 use model::labels::Labels;
 
 use crate::template::context::{Context, Work};
@@ -24,6 +25,12 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// Compiles a pattern, and charges the steps and the memory of one search in `text`.
+    pub(in crate::template) fn expression(&self, pattern: &str, text: &str) -> Result<SearchRegex, String> {
+        let expression = self.work.expression(pattern, text)?;
+        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(expression.search_bytes())).map(|()| expression)
+    }
+
     /// All arguments, of which there must be this many.
     pub fn exactly<const N: usize>(&self) -> Result<&[Value; N], String> {
         let count = self.arguments.len();

@@ -47,18 +47,14 @@ pub fn title(text: &str, rest: Rest) -> String {
 pub fn matches(call: &Call<'_>) -> Result<Value, String> {
     let [pattern, value] = call.exactly()?;
     let value = text(value)?;
-    Ok(call.work.expression(text(pattern)?, value)?.is_match(value).into())
+    Ok(call.expression(text(pattern)?, value)?.is_match(value).into())
 }
 
 /// `reReplaceAll "from:(.*)" "to:$1" TEXT`
 pub fn replace_all(call: &Call<'_>) -> Result<Value, String> {
     let [pattern, template, value] = call.exactly()?;
     let value = text(value)?;
-    Ok(call
-        .work
-        .expression(text(pattern)?, value)?
-        .replace_all(value, text(template)?, |length, cost| call.work.replace(length, cost))?
-        .into())
+    Ok(call.expression(text(pattern)?, value)?.replace_all(value, text(template)?, |length, cost| call.work.replace(length, cost))?.into())
 }
 
 pub fn safe_html(call: &Call<'_>) -> Result<Value, String> {
