@@ -1,5 +1,5 @@
 //! Accounts for the memory of large messages from other nodes, and decodes them on blocking threads. Otherwise tonic would decode them on
-//! the threads that carry heartbeats. The same holds for large answers; see [`large_answer`].
+//! the threads that carry heartbeats. The same holds for large answers; see [`large_answer`] and [`receive_answer`].
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -76,6 +76,53 @@ async fn encode_large(mut response: Response<Body>) -> Result<Response<Body>, St
         Body::new(StreamBody::new(futures::stream::iter(first).chain(frames)))
     };
     run_in_slot(&ENCODERS, move || response.map(encode)).await.map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Reserves memory for each large message of another node's answer, as soon as its length has arrived. Near `memory_limit` the answer
+/// ends with `Unavailable` instead.
+pub fn receive_answer<B>(response: Response<B>) -> Response<Body>
+where
+    B: hyper::body::Body<Data = Bytes, Error: Into<tower::BoxError>> + Send + 'static,
+{
+    /// The message, and what is decoded from it.
+    const COPIES: usize = 2;
+    let (mut lengths, memory) = (MessageLengths::default(), ReadMemory::default());
+    let reserve = move |frame: Result<hyper::body::Frame<Bytes>, Status>| {
+        let frame = frame?;
+        let reserved = frame.data_ref().and_then(|data| lengths.longest_in(data)).map(|bytes| FREE_MULTIPLE * COPIES * bytes);
+        match reserved {
+            Some(bytes) if !memory.resize(bytes) && bytes > ReadMemory::SMALL_BYTES => Err(Status::unavailable(ReadMemory::REFUSAL)),
+            _ => Ok(frame),
+        }
+    };
+    response.map(|body| Body::new(StreamBody::new(BodyStream::new(Body::new(body)).map(reserve))))
+}
+
+/// Follows the messages in a body. Each begins with a flag and its length in four bytes ("gRPC over HTTP2", Length-Prefixed-Message).
+#[derive(Default)]
+struct MessageLengths {
+    /// What has arrived of the next prefix.
+    prefix: Vec<u8>,
+    /// The bytes of the current message that are yet to come.
+    left: usize,
+}
+
+impl MessageLengths {
+    /// The length of the longest message whose prefix ends in this next piece of the body.
+    fn longest_in(&mut self, mut piece: &[u8]) -> Option<usize> {
+        let mut longest = None;
+        while let Some([byte, rest @ ..]) = piece.get(self.left..) {
+            (piece, self.left) = (rest, 0);
+            self.prefix.push(*byte);
+            if let Ok([_flag, length @ ..]) = <[u8; 5]>::try_from(&self.prefix[..]) {
+                self.left = u32::from_be_bytes(length) as usize;
+                self.prefix.clear();
+                longest = longest.max(Some(self.left));
+            }
+        }
+        self.left -= piece.len();
+        longest
+    }
 }
 
 /// Wraps a generated gRPC server. Each of its calls must send one message: a request is read to its end before the server sees it.
@@ -158,6 +205,16 @@ mod tests {
     use tonic::Code;
 
     use super::*;
+
+    #[test]
+    fn lengths_are_found_wherever_a_body_is_split() {
+        let body = [3_u32, 0, 300, 1].map(|length| [&[0][..], &length.to_be_bytes(), &vec![0xff; length as usize]].concat()).concat();
+        for size in 1..=body.len() {
+            let mut lengths = MessageLengths::default();
+            let found = Vec::from_iter(body.chunks(size).filter_map(|piece| lengths.longest_in(piece)));
+            assert!(if size <= 5 { found == [3, 0, 300, 1] } else { found.iter().max() == Some(&300) }, "{size}: {found:?}");
+        }
+    }
 
     #[tokio::test]
     async fn a_large_message_is_read_on_another_thread_and_counts_until_it_is_answered() {

@@ -14,8 +14,12 @@ use proto::query::query_client::QueryClient;
 use raft::{Node, PeerChannel};
 use storage::labels::{SeriesHash, SeriesId, ShardId};
 use tokio::sync::Semaphore;
+use tonic::body::Body;
 use tonic::{Code, Response, Status};
+use tower::Service;
+use tower::util::MapResponse;
 
+use crate::large_calls::receive_answer;
 use crate::system::blocking::run_in_slot;
 use crate::system::mutex::Mutex;
 
@@ -49,7 +53,8 @@ const NEXT_AFTER: Duration = Duration::from_millis(100);
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
 /// A connection to a node that answers questions about its shards.
-pub type PeerClient = QueryClient<PeerChannel>;
+pub type PeerClient = QueryClient<MapResponse<PeerChannel, fn(PeerResponse) -> hyper::Response<Body>>>;
+type PeerResponse = <PeerChannel as Service<hyper::Request<Body>>>::Response;
 
 /// Cheap to copy.
 #[derive(Clone)]
@@ -117,7 +122,7 @@ impl Peers {
             holders.sort_by_key(|id| silent.get(id).is_some_and(|since| since.elapsed() < SILENT_FOR));
         }
         let client = |id| {
-            let channel = self.node.channel(id).ok()?;
+            let channel = MapResponse::new(self.node.channel(id).ok()?, receive_answer as fn(_) -> _);
             Some((id, QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)))
         };
         holders.into_iter().filter_map(client).collect()

@@ -298,14 +298,42 @@ async fn label_values_of_other_nodes_are_fetched_only_if_there_is_memory() -> Te
     let flags = ["--memory-limit", "768MiB", "--cluster-replication-factor", "1", "--query-concurrency", "16"];
     let cluster = Cluster::start_with(TERN, 3, &flags).await?;
     let (client, padding) = (cluster.client(1), "x".repeat(16_000));
-    for part in 0..18 {
+    for part in 0..12 {
         let lines = String::from_iter((0..500).map(|series| format!("m{{v=\"{part} {series} {padding}\"}} 1\n")));
         expect_status(&client.post("/api/v1/import/prometheus", &[], lines).await?, 204);
     }
-    let some = client.get("/api/v1/label/v/values", &[("limit", "600")]).await?.data()?;
-    assert_eq!(some.as_array().map(Vec::len), Some(600), "10 MB from each node");
+    let some = || async {
+        let answer = client.get("/api/v1/label/v/values", &[("limit", "1600")]).await.map_err(|error| error.to_string())?;
+        answer.data().map_err(|error| error.to_string())
+    };
+    let some = wait::until("the memory of the writes to be free", LIMIT, some).await?;
+    assert_eq!(some.as_array().map(Vec::len), Some(1600), "26 MB from each node");
     let (unread, url) = (reqwest::Client::builder().no_proxy().no_gzip().build()?, cluster.node(1)?.http.address());
     let answers = try_join_all((0..16).map(|_| unread.get(format!("http://{url}/api/v1/label/v/values")).send())).await?;
     assert!(answers.iter().all(|answer| [200, 503].contains(&answer.status().as_u16())));
     finish(cluster)
+}
+
+#[tokio::test]
+async fn templates_search_with_many_groups_only_if_there_is_memory() -> TestResult {
+    let template = format!("{{{{ reReplaceAll `{}` `` `{}` }}}}", "(a?)".repeat(400), "a".repeat(400));
+    let rule = json!({"alert": "A", "expr": "vector(1)", "annotations": {"a": template}});
+    evaluate_groups(limited_node(&["--rules-concurrency", "8"]).await?, 120, rule).await
+}
+
+#[tokio::test]
+async fn large_frames_of_other_nodes_are_received_only_if_there_is_memory() -> TestResult {
+    let flags = ["--memory-limit", "768MiB", "--cluster-replication-factor", "1", "--query-concurrency", "6"];
+    let (cluster, second) = (Cluster::start_with(TERN, 5, &flags).await?, now_ms() / 1000 - 280);
+    let positive_counts = Vec::from_iter((2..342).map(|bucket| f64::from(bucket).ln()));
+    let (count, positive_spans) = (Some(Count::Float(positive_counts.iter().sum())), vec![BucketSpan { offset: 0, length: 340 }]);
+    let histogram = Histogram { count, positive_spans, positive_counts, timestamp: second * 1000, ..Histogram::default() };
+    for instance in 0..30 {
+        expect_status(
+            &cluster.client(1).remote_write(RemoteWriteVersion::V1, request_v1("h", instance, vec![histogram.clone()])).await?,
+            204,
+        );
+    }
+    let form = format!("query=absent(last_over_time(h[5m]))&start={second}&end={}&step=0.02", second + 219);
+    ask_at_once(cluster, 6, "/api/v1/query_range", &form).await
 }

@@ -1,4 +1,4 @@
-//! Asks for the node's memory before a series or a peer's answer is decoded.
+//! Asks for the node's memory before a series is decoded, from a local replica or from a peer's frame.
 //!
 //! Its size is not known beforehand. So it is decoded with a growing limit, and each large attempt reserves that limit.
 
