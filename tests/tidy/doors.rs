@@ -11,7 +11,11 @@ struct Door {
 }
 
 const DOORS: [Door; 11] = [
-    Door { signs: &["rocksdb::"], allowed: &["storage/src/rocks/"], mend: "Give storage/src/rocks the operation, and call that." },
+    Door {
+        signs: &["rocksdb::", "librocksdb_sys"],
+        allowed: &["storage/src/rocks/"],
+        mend: "Give storage/src/rocks the operation, and call that.",
+    },
     Door { signs: &["croaring::"], allowed: &["storage/src/series_set.rs"], mend: "Use SeriesSet; only its own file knows the library." },
     Door {
         signs: &["unsafe_libyaml", "serde_yaml_ng::from_"],

@@ -239,23 +239,30 @@ fn parts_are_not_rewritten_until_they_are_removed() {
 }
 
 #[test]
-fn purged_entries_leave_the_write_ahead_log() {
+fn purged_entries_leave_the_disk_at_a_rate_and_also_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let log = LogDb::open(directory.path(), LogOptions::default()).unwrap();
-    let mut batch = LogBatch::new();
-    (1..=200).for_each(|index| batch.put_entry(1, index, 1, &[&[index as u8; 50_000]]));
-    log.write(batch).unwrap();
-    let mut batch = LogBatch::new();
-    batch.purge_entries(1, 199);
-    log.write(batch).unwrap();
-    log.sync().unwrap();
-    log.reclaim(u64::MAX, false).unwrap();
-    // Closing waits until RocksDB has removed its old files.
+    let files = || std::fs::read_dir(directory.path()).unwrap().filter_map(|file| file.ok()?.metadata().ok());
+    let bytes = || files().map(|file| file.len()).sum::<u64>();
+    let log = LogDb::open(directory.path(), LogOptions { delete_bytes_per_second: 1, ..LogOptions::default() }).unwrap();
+    for last in [200, 400] {
+        let mut batch = LogBatch::new();
+        (last - 199..=last).for_each(|index| batch.put_entry(1, index, 1, &[&[index as u8; 50_000]]));
+        log.write(batch).unwrap();
+        let mut batch = LogBatch::new();
+        batch.purge_entries(1, last - 1);
+        log.write(batch).unwrap();
+        log.sync().unwrap();
+        log.reclaim(u64::MAX, false).unwrap();
+    }
     drop(log);
-    let bytes: u64 = std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
-    assert!(bytes < 1 << 20, "{bytes} bytes left");
+    assert!(bytes() > 8 << 20, "the second write-ahead log waits for its turn");
     let log = LogDb::open(directory.path(), LogOptions::default()).unwrap();
-    assert_eq!(log.first_entry(1).unwrap().map(|entry| entry.index), Some(200));
+    assert_eq!(log.first_entry(1).unwrap().map(|entry| entry.index), Some(400));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while bytes() >= 1 << 20 {
+        assert!(Instant::now() < deadline, "{} bytes left", bytes());
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[test]
@@ -348,7 +355,9 @@ fn damage_that_a_compaction_meets_is_not_forgotten() {
 fn copy_files(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        if let Err(error) = std::fs::copy(entry.path(), to.join(entry.file_name())) {
+            assert!(entry.path().extension().is_some_and(|end| end == "trash"), "only trash is deleted meanwhile: {error}");
+        }
     }
 }
 

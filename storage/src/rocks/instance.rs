@@ -18,6 +18,7 @@ use rocksdb::{
 use parking_lot::{Mutex, RwLock};
 
 use super::batch::{Action, Batch, Change};
+use super::delete_scheduler::limit_deletions;
 use super::{
     Caching, Database, Durability, FAMILY_DEFAULT, KeysAndBytes, LogTuning, Position, Scan, SortedFile, SortedFileWriter, StateTuning,
 };
@@ -66,6 +67,8 @@ impl Instance {
         options.set_bytes_per_sync(MIB as u64);
         // Bytes a second (over ten million samples), microseconds between refills, and RocksDB's default fairness. The WAL is not limited.
         options.set_ratelimiter(192 * MIB as i64, 10_000, 10);
+        // Not for the state: a rollup on a full disk counts on the space of the day that was dropped before it.
+        limit_deletions(&mut options, tuning.delete_bytes_per_second).map_err(|e| failed("set options", e))?;
         // Entries are soon purged in bulk; compacting before that would rewrite each several times. `reclaim` compacts when it is worth it.
         options.set_level_zero_file_num_compaction_trigger(LOG_FILES_UNMERGED);
         options.set_level_zero_slowdown_writes_trigger(2 * LOG_FILES_UNMERGED);

@@ -10,6 +10,7 @@
 
 mod batch;
 pub mod memory_disk;
+mod delete_scheduler;
 mod instance;
 
 use std::ops::{Deref, Range};
@@ -33,6 +34,8 @@ pub(crate) struct LogTuning {
     pub memtable_bytes: usize,
     /// Whether opening leaves the write-ahead log as it is, and does not write its content to an SST file.
     pub keeps_wal_on_open: bool,
+    /// The rate at which obsolete files are freed.
+    pub delete_bytes_per_second: i64,
     /// Tables kept open.
     pub open_files_max: i32,
 }

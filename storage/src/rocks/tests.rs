@@ -7,7 +7,13 @@ fn on_disk() -> (tempfile::TempDir, Rocks) {
     let directory = tempfile::tempdir().unwrap();
     let rocks = Rocks::open_log(
         directory.path(),
-        &LogTuning { wal_bytes_max: 1 << 20, memtable_bytes: 1 << 20, keeps_wal_on_open: false, open_files_max: 16 },
+        &LogTuning {
+            wal_bytes_max: 1 << 20,
+            memtable_bytes: 1 << 20,
+            keeps_wal_on_open: false,
+            delete_bytes_per_second: 0,
+            open_files_max: 16,
+        },
     )
     .unwrap();
     (directory, rocks)
