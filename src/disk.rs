@@ -93,6 +93,7 @@ async fn open_log(folder: &Path, files: OpenFiles) -> anyhow::Result<Opened<LogD
 async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Opened<Arc<Engine>>> {
     let folder = settings.data_dir.clone();
     let disk_bytes = storage::DiskSpace::of(&folder).map_or(0, |disk| disk.total);
+    let usual = EngineOptions::default();
     let options = EngineOptions {
         retention_ms: settings.storage.retention.as_millis() as i64,
         rollups: RollupRetention {
@@ -103,7 +104,9 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         exemplars_max: settings.storage.exemplars_max,
         open_files_max: files.for_state(),
         free_bytes_min: disk_space::free_bytes_min(settings.storage.space.free_bytes_min, disk_bytes),
-        ..EngineOptions::default()
+        recent_bytes_max: memory_limiter::capped(usual.recent_bytes_max as usize, 8) as u64,
+        spill_bytes: memory_limiter::capped(usual.spill_bytes, 16),
+        ..usual
     };
     let job = spawn_blocking(move || classify_open_error(Engine::open(&folder.join("state"), options), &folder, "state"));
     job.await?

@@ -38,6 +38,8 @@ use crate::time_order::merge;
 /// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
 /// twenty times its memory in the head.
 const PASS_CHUNKS_MAX: usize = 1 << 20;
+/// Floats are spilled only beyond this many bytes for each series: an ordinary head's chunks take half of that, however many series it has.
+const UNSPILLED_SERIES_BYTES: usize = 128;
 /// The disk space of the smallest file, with its record in the manifest.
 const FILE_BYTES_MIN: u64 = 8 << 10;
 /// The disk space that is asked for a commit, which cannot be undone, beyond the series' definitions and newest times.
@@ -218,18 +220,36 @@ impl Frozen {
             let buckets = buckets.clone();
             move |key: &TableKey| buckets.contains(&key.bucket) && !self.state.db.is_expired(key.last_bucket())
         };
-        let mut with_histograms = Vec::new();
-        for (number, series) in head.series(self.series.count).enumerate() {
-            let (is_wanted, metric) = (read(number, series, &mut writers, &mut samples), metrics[series as usize]);
-            if !samples.histograms.is_empty() && !take_histograms(&mut samples).is_empty() {
-                with_histograms.push((metric, series));
+        let (mut with_histograms, mut order) = (Vec::new(), Vec::from_iter(head.series(self.series.count)));
+        let unspilled_max = spill_bytes.max(UNSPILLED_SERIES_BYTES * self.series.count as usize);
+        // The head's order is the fastest. But floats too can take several times their memory in the head; then they start over in the
+        // order of their keys, in which they can be spilled.
+        'orders: for is_sorted in [false, true] {
+            let mut held_bytes = 0;
+            for (number, &series) in order.iter().enumerate() {
+                if held_bytes > unspilled_max && !is_sorted {
+                    order.sort_unstable_by_key(|&series| (metrics[series as usize], series));
+                    (writers, with_histograms) = Default::default();
+                    continue 'orders;
+                }
+                let (is_wanted, metric) = (read(number, series, &mut writers, &mut samples), metrics[series as usize]);
+                if !samples.histograms.is_empty() && !take_histograms(&mut samples).is_empty() {
+                    with_histograms.push((metric, series));
+                }
+                let HeadSamples { timestamps, values, .. } = &samples;
+                for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
+                    let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
+                    let writer = writers.entry(key).or_insert_with_key(new_writer);
+                    let before = writer.held_bytes();
+                    writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
+                    held_bytes += writer.held_bytes() - before;
+                }
+                if held_bytes > spill_bytes && is_sorted {
+                    self.spill_largest(&mut writers, job)?;
+                    held_bytes = writers.values().map(TableWriter::held_bytes).sum();
+                }
             }
-            let HeadSamples { timestamps, values, .. } = &samples;
-            for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
-                let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
-                let writer = writers.entry(key).or_insert_with_key(new_writer);
-                writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
-            }
+            break;
         }
         // Chunks of histograms can take ten times their memory in the head. In the order of their keys they can be spilled.
         with_histograms.sort_unstable();

@@ -27,6 +27,11 @@ impl TableMemory {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Whether a new table of this size is worth a copy in memory. A larger one would soon be dropped.
+    pub fn would_keep(&self, bytes: u64) -> bool {
+        bytes <= self.bytes_max / 2
+    }
+
     /// Whether tables must free some.
     pub fn is_over_limit(&self) -> bool {
         self.bytes() > self.bytes_max

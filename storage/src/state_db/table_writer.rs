@@ -203,7 +203,7 @@ impl TableWriter {
     }
 
     /// Writes the table into one sorted file, ingests it durably together with those spilled before, and returns the table. Its chunks stay
-    /// in memory unless some were spilled, or a series is very large.
+    /// in memory unless some were spilled, or they or a series are very large.
     pub fn finish(mut self, rocks: &Rocks, encoder: &mut Encoder, files: &SortedFiles, memory: &TableMemory) -> Result<SortedTable> {
         let mut paths = std::mem::take(&mut self.spilled);
         let is_whole = paths.is_empty() && u32::try_from(self.bytes.len()).is_ok();
@@ -220,7 +220,7 @@ impl TableWriter {
         rocks.create_family(&family)?;
         rocks.ingest(&family, paths)?;
         let bytes = self.spilled_bytes + self.bytes.len() as u64;
-        if !is_whole || self.has_large_series() {
+        if !is_whole || !memory.would_keep(bytes) || self.has_large_series() {
             return Ok(SortedTable::on_disk(self.key, bytes, memory.clone()));
         }
         let (floats, histograms) = (table(&self.bytes, self.chunks), table(&self.bytes, self.histograms));

@@ -417,6 +417,31 @@ fn a_dry_run_covers_an_existing_series_that_is_sent_with_labels() {
     assert!(reader.needs_lookups(&builder.encode()));
 }
 
+/// The series' numbers alternate between two metrics, so the head's order is not that of the keys.
+#[test]
+fn chunks_of_floats_are_spilled_by_a_seal() {
+    const SAMPLES: i64 = 5000;
+    let value = |series: u32, at: i64| (at as f64 + f64::from(series) / 1000.0).sin();
+    let (folder, mut world) = (tempfile::tempdir().unwrap(), World::new());
+    world.engine = Engine::open(folder.path(), EngineOptions { spill_bytes: 1 << 20, ..options() }).unwrap();
+    world.engine.set_hash_key(HashKey([7; 16])).unwrap();
+    world.shard = world.engine.open_shard(0).unwrap();
+    for number in 0..400 {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", ["a", "b"][number as usize % 2]), ("n", &number.to_string())], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        (0..SAMPLES).for_each(|at| builder.push_defined(series, FIRST_DAY * DAY_MS + at * 2000, value(number, at)));
+        world.apply(builder);
+    }
+    let peak = peak_of(|| world.seal());
+    assert!(peak < 8 << 20, "the seal of 16 MB took {peak} bytes");
+    let (mut reader, mut values) = (world.shard.reader(), Vec::new());
+    for series in 0..400 {
+        reader.read(series, 0, (FIRST_DAY + 1) * DAY_MS, &mut Vec::new(), &mut values).unwrap();
+        assert!(values.drain(..).eq((0..SAMPLES).map(|at| value(series, at))), "series {series}");
+    }
+}
+
 /// Each histogram has another schema than the one before, so it is a chunk of its own, with ten times its size in the head.
 #[test]
 fn chunks_of_histograms_are_spilled_by_a_seal_and_their_reader_can_be_canceled() {
