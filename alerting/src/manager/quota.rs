@@ -15,6 +15,9 @@ use super::hash::fnv;
 const LEVELS: usize = 5;
 /// The depth of the shares by name.
 const OF_NAME: usize = 4;
+/// A target's alerts are evicted before others of their name only if it holds more than the limit divided by this. A flood can name a new
+/// target in each alert, and the largest is then an ordinary one.
+const HEAVY_TARGET_DIVISOR: usize = 64;
 /// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
@@ -177,18 +180,22 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// own. Ended items of a name are evicted first, and only they can be evicted from the claim's own share.
     fn victim(&self, claim: Claim, now_ms: i64) -> Option<Id> {
         let (mut share, mut is_own) = (claim.share, true);
+        let mut is_of_target = false;
         for depth in 0..LEVELS {
             let parent = node(share, depth);
             let (_, bytes, largest) = *self.by_size.range((parent, 0, 0)..=(parent, usize::MAX, u64::MAX)).next_back()?;
-            if !is_own || bytes > self.bytes_of(node(share, depth + 1)) + claim.bytes {
+            is_of_target = depth == OF_NAME && bytes > self.bytes_max / HEAVY_TARGET_DIVISOR;
+            if (depth < OF_NAME || is_of_target) && (!is_own || bytes > self.bytes_of(node(share, depth + 1)) + claim.bytes) {
                 (share[depth], is_own) = (largest, false);
             }
         }
-        if let Some((_, ended)) = self.by_end.get(&node(share, OF_NAME))?.first().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
-            return Some(ended.clone());
+        let of_name = self.by_end.get(&node(share, OF_NAME))?;
+        match of_name.first().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
+            Some((_, ended)) => Some(ended.clone()),
+            None if is_own => None,
+            None if is_of_target => self.by_leaf.range((share, Reverse(i64::MAX), None)..).next().and_then(|(.., id)| id.clone()),
+            None => of_name.last().map(|(_, latest)| latest.clone()),
         }
-        let latest = self.by_leaf.range((share, Reverse(i64::MAX), None)..).next();
-        latest.filter(|_| !is_own).and_then(|(.., id)| id.clone())
     }
 
     fn bytes_of(&self, node: Node) -> usize {
@@ -262,6 +269,16 @@ mod tests {
         assert_eq!((1..20).filter(|id| quota.admit(*id, claim("heavy", 1000 + i64::from(*id)), 0).is_ok()).count(), 10);
         assert_eq!(quota.admit(77, claim("light", 2000), 0), Ok(vec![10]));
         assert_eq!(quota.admit(10, claim("heavy", 1000), 0), Err(QuotaExceeded));
+    }
+
+    #[test]
+    fn a_flood_with_a_new_target_in_each_alert_evicts_no_ordinary_target() {
+        let claim = |instance: &str| Claim::new(Sender::RULES, "a", 10, 0, 1000).of_target("job", instance);
+        let mut quota = Quota::new(10_000);
+        (0..5).for_each(|id| quota.set(id, claim("ordinary")));
+        assert_eq!((5..2000).filter(|id| quota.admit(*id, claim(&id.to_string()), 0).is_ok()).count(), 995);
+        assert_eq!(quota.admit(2000, Claim::new(Sender::RULES, "b", 10, 0, 1000), 0), Ok(vec![999]));
+        assert_eq!(quota.claims.range(..5).count(), 5);
     }
 
     #[test]
