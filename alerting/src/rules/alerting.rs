@@ -35,7 +35,8 @@ pub(super) fn step(
     iteration: &Iteration<'_>,
     holds: HoldDurations,
 ) -> Result<Step, String> {
-    let Findings { by_labels: mut findings, refusal, has_duplicates } = findings::findings(rule, &state.alerts, vector, iteration)?;
+    let Findings { by_labels: mut findings, refusal, has_duplicates, is_reserved } =
+        findings::findings(rule, &state.alerts, vector, iteration)?;
     let mut alerts = Vec::with_capacity(state.alerts.len().max(findings.len()));
     let mut kept = Vec::new();
     let missing = state.alerts.iter().filter(|old| old.state == AlertState::Firing && !findings.contains_key(&old.labels));
@@ -74,15 +75,19 @@ pub(super) fn step(
 
     let samples = samples(&state.alerts, &alerts, iteration.query_time_ms());
     let transition = has_transition(&state.alerts, &alerts);
-    let outgoing = outgoing(rule, &mut alerts, iteration);
+    let outgoing = outgoing(rule, &mut alerts, iteration, is_reserved);
     let state_bytes = Some(findings::memory_bytes(rule, &alerts, iteration));
     let state = RuleState { alerts, error, ..RuleState::default() };
     Ok(Step { state, state_bytes, has_failed: false, transition, samples, alerts: outgoing })
 }
 
-/// The alerts to send to the alert manager now.
-pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], iteration: &Iteration<'_>) -> Vec<OutgoingAlert> {
-    let link = format!("{}{}", iteration.external_url, rule.link);
+/// The alerts to send to the alert manager now. Each has a copy of the link, which grows if the expression is edited. So unless their
+/// memory `is_reserved`, many alerts are sent without a long one.
+pub(super) fn outgoing(rule: &Rule, alerts: &mut [Alert], iteration: &Iteration<'_>, is_reserved: bool) -> Vec<OutgoingAlert> {
+    const SHORT_LINK_BYTES: usize = 512;
+    const LINKS_BYTES_MAX: usize = 64 << 10;
+    let has_link = is_reserved || rule.link.len() <= SHORT_LINK_BYTES || rule.link.len() * alerts.len() <= LINKS_BYTES_MAX;
+    let link = if has_link { format!("{}{}", iteration.external_url, rule.link) } else { String::new() };
     alerts.iter_mut().filter(|alert| is_due(alert, iteration)).map(|alert| send(alert, iteration, &link)).collect()
 }
 

@@ -40,7 +40,7 @@ impl Rule {
 
     /// The alerts to resend when the rule cannot be evaluated. Otherwise the alert manager would consider them resolved.
     pub fn alerts_to_resend(&self, state: &mut RuleState, iteration: &Iteration<'_>) -> Vec<OutgoingAlert> {
-        alerting::outgoing(self, &mut state.alerts, iteration)
+        alerting::outgoing(self, &mut state.alerts, iteration, false)
     }
 
     /// Whether the series of a recording rule are unknown, as after the group moved to another node: they are not stored. An error after

@@ -48,6 +48,8 @@ pub(super) struct Findings {
     pub refusal: Option<String>,
     /// Whether several series have the same alert. The first one counts.
     pub has_duplicates: bool,
+    /// Whether the known alerts have got their memory too.
+    pub is_reserved: bool,
 }
 
 /// The size of alerts, or of a part of one.
@@ -182,7 +184,7 @@ impl<'a> Expansion<'a> {
         let (base, context) = (Size::of_base(rule, iteration), Context::new(iteration.time_ms, iteration.external_url));
         let used = known.iter().map(|alert| base.of_alert(alert)).fold(Size::default(), Add::add);
         // They are in memory already, and must be able to resolve.
-        let reserved_bytes = iteration.take_memory(used.memory_bytes()).map_or(0, |()| used.memory_bytes());
+        let is_reserved = iteration.take_memory(used.memory_bytes()).is_ok();
         iteration.take_memory(0)?;
         Ok(Expansion {
             rule,
@@ -191,9 +193,9 @@ impl<'a> Expansion<'a> {
             external_labels: Value::TextMap(Labels::keeping_empty(iteration.external_labels)),
             base,
             used,
-            reserved_bytes,
+            reserved_bytes: if is_reserved { used.memory_bytes() } else { 0 },
             known_label_bytes_max: known.iter().map(|alert| Size::of(alert.labels.pairs()).bytes).max().unwrap_or(0),
-            found: Findings::default(),
+            found: Findings { is_reserved, ..Findings::default() },
         })
     }
 

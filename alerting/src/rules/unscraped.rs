@@ -25,6 +25,8 @@ const UNKNOWN: &str = "the state of its target could not be read, so it is not k
 /// A target counts if it was scraped within this time before the alert's condition became false, because `rate` still returns a value after
 /// its series has ended. This is also the longest scrape interval at which two consecutive scrapes are found.
 const LOOKBACK_MS: i64 = 15 * 60_000;
+/// If the names of the jobs are longer together, `up` is selected for all jobs. Any writer can choose them, and the queries repeat them.
+const NAMES_BYTES_MAX: usize = 8 << 10;
 
 /// Every state of a target implies those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,12 +98,15 @@ impl Targets {
             }
         }
         let named = missing.iter().map(|alert| alert.labels.get("job")).filter(|job| !job.is_empty());
-        let names: BTreeSet<String> = named.chain(selected.iter().map(|job| &**job)).map(regex_syntax::escape).collect();
+        let names: BTreeSet<&str> = named.chain(selected.iter().map(|job| &**job)).collect();
         let mut jobs: BTreeMap<Arc<str>, Job> = BTreeMap::new();
         if names.is_empty() {
             return Some(jobs);
         }
-        let up = format!("up{{job=~{}}}", quote(&Vec::from_iter(names).join("|")));
+        let up = match names.iter().map(|name| name.len()).sum::<usize>() {
+            ..=NAMES_BYTES_MAX => format!("up{{job=~{}}}", quote(&Vec::from_iter(names.into_iter().map(regex_syntax::escape)).join("|"))),
+            _ => "up".to_owned(),
+        };
         let scraped = |then: &str| format!("{up}{then} == 1 and idelta({up}[{LOOKBACK_MS}ms]{then}) == 0");
         let without_failure = format!("{up}{now} unless min_over_time({up}[{}ms]{now}) == 0", self.takeover_ms);
         for (health, query) in [

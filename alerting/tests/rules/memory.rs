@@ -63,6 +63,36 @@ fn alerts_last_and_resolve_without_any_memory() {
 }
 
 #[test]
+fn a_long_expression_is_not_copied_for_known_alerts_without_memory() {
+    let (mut first, _) = evaluate("{alert: A, expr: m}", RuleState::default(), 0..100, usize::MAX);
+    first.state.alerts.iter_mut().for_each(|alert| alert.sent_ms = None);
+    let edited = format!("{{alert: A, expr: {}}}", "m".repeat(10_000));
+    for (bytes_max, has_links) in [(usize::MAX, true), (1 << 20, false)] {
+        let (step, _) = evaluate(&edited, first.state.clone(), 0..100, bytes_max);
+        assert_eq!(Vec::from_iter(step.alerts.iter().map(|alert| !alert.generator_url.is_empty())), [has_links; 100]);
+    }
+    let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{edited}]}}]")).remove(0), Default::default());
+    let failed = group.rules[0].step(first.state, Err("no quorum".to_owned()), &Iteration::of(&group, 0, &external_labels, ""));
+    assert_eq!(Vec::from_iter(failed.alerts.iter().map(|alert| alert.generator_url.len())), [0; 100]);
+}
+
+#[test]
+fn long_names_of_jobs_are_not_pasted_into_queries() {
+    let rule = "{alert: A, expr: m, keep_firing_unscraped_for: 1h}";
+    let series = (0..100).map(|number| Labels::from_pairs([("job", format!("{number:01000}"))]));
+    let (first, _) = evaluate_series(rule, RuleState::default(), series, usize::MAX);
+    let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0), Default::default());
+    let longest = Cell::new(0);
+    let query = |text: &str| {
+        longest.set(longest.get().max(text.len()));
+        Ok(Vec::new())
+    };
+    let iteration = Iteration { query: Some(&query), ..Iteration::of(&group, 1000, &external_labels, "") };
+    assert_eq!(group.rules[0].step(first.state, Ok(Value::Vector(Vec::new())), &iteration).state.error, None);
+    assert!((1..1000).contains(&longest.get()), "{} bytes", longest.get());
+}
+
+#[test]
 fn alerts_that_are_over_count_while_they_are_kept() {
     let rule = format!("{{alert: A, expr: m, annotations: {{a: {}}}}}", "a".repeat(100_000));
     let (first, _) = evaluate(&rule, RuleState::default(), 0..400, usize::MAX);
