@@ -92,12 +92,21 @@ impl Catalog {
         spawn_blocking(move || catalog.groups(&meta)).await.unwrap_or_default()
     }
 
-    /// Whether the group with this stored text fits beside the others, or is no larger than the one that it replaces. Blocks.
-    pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, text: &str) -> Result<bool, String> {
-        let bytes = self.ready(id, 0, text.as_bytes())?.bytes;
+    /// The memory of the group with this stored text. Blocks.
+    pub fn measure(&self, id: &RuleGroupId, text: &str) -> Result<usize, String> {
+        self.ready(id, 0, text.as_bytes()).map(|group| group.bytes)
+    }
+
+    /// Whether a few concurrent groups of this size could exceed the limit by much.
+    pub fn is_large(&self, bytes: usize) -> bool {
+        bytes > self.bytes_max / 128
+    }
+
+    /// Whether a group of this size fits beside the others, or is no larger than the one that it replaces. Blocks.
+    pub fn fits(&self, meta: &MetaState, id: &RuleGroupId, bytes: usize) -> bool {
         let groups = self.groups(meta);
         let growth = bytes.saturating_sub(groups.iter().find(|group| group.id == *id).map_or(0, |group| group.bytes));
-        Ok(growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max)
+        growth == 0 || groups.iter().map(|group| group.bytes).sum::<usize>() + growth <= self.bytes_max
     }
 
     /// Parsing can fail here: the node that stored the group has validated it, but possibly with other features or limits.

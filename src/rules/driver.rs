@@ -42,7 +42,7 @@ use crate::system::blocking::spawn_blocking;
 const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum time between two checks, which also restart tasks that have ended.
 const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The limit for concurrent API writes of groups. Their size checks do not count each other, so together they can exceed the limits.
+/// The limit for concurrent API writes of groups. The size checks of small ones do not count each other, so together they can exceed the limits.
 const EDITS_MAX: usize = 4;
 
 /// The rule manager. Each node has one.

@@ -10,7 +10,7 @@ use yaml::Node;
 
 use super::catalog::join_problems;
 use super::driver::RuleDriver;
-use super::keys::{self, RULES, RuleGroupId, Source, folder};
+use super::keys::{self, LARGE_GROUP, RULES, RuleGroupId, Source, folder};
 use super::native_rule::{InvalidRule, NAMESPACE, NativeRule, shown_address};
 use crate::coordination::store::{self, StoreError};
 use crate::query::patterns::PatternBudget;
@@ -153,13 +153,24 @@ impl RuleDriver {
     async fn put(&self, id: RuleGroupId, text: String, conditions: Vec<KvCondition>) -> Result<(), EditError> {
         let busy = |_| EditError::Unavailable("too many changes of rules are waiting; try again".to_owned());
         let _turn = tokio::time::timeout(TIMEOUT, self.edits.acquire()).await.map_err(busy)?;
-        let (catalog, meta) = (Arc::clone(self.catalog()), self.node().meta());
-        let put = KvChange::Put { key: id.rules_key(), value: text.clone().into_bytes() };
-        let fits = spawn_blocking(move || catalog.fits(&meta, &id, &text)).await.unwrap_or_else(|error| Err(error.to_string()));
-        if !fits.map_err(EditError::invalid)? {
-            return Err(EditError::invalid("the parsed rules would take more than rules.memory_bytes; delete some, or raise it"));
+        let mut changes = vec![KvChange::Put { key: id.rules_key(), value: text.clone().into_bytes() }];
+        let (catalog, own_id) = (Arc::clone(self.catalog()), id.clone());
+        let bytes = parse_one_at_a_time(move || catalog.measure(&own_id, &text)).await.map_err(EditError::invalid)?;
+        let is_large = self.catalog().is_large(bytes);
+        changes.extend(is_large.then(|| KvChange::Put { key: LARGE_GROUP.to_owned(), value: Vec::new() }));
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let (catalog, meta, id) = (Arc::clone(self.catalog()), self.node().meta(), id.clone());
+            let conditions = conditions.iter().cloned().chain(is_large.then(|| store::unchanged(&meta.kv, LARGE_GROUP))).collect();
+            let fits = spawn_blocking(move || catalog.fits(&meta, &id, bytes)).await;
+            if !fits.map_err(|error| EditError::invalid(error.to_string()))? {
+                return Err(EditError::invalid("the parsed rules would take more than rules.memory_bytes; delete some, or raise it"));
+            }
+            match store::write(self.node(), conditions, changes.clone(), Instant::now() + TIMEOUT).await {
+                Err(StoreError::Conflict(key)) if key == LARGE_GROUP && Instant::now() < deadline => drop(self.read().await?),
+                written => return written.map(drop).map_err(EditError::from),
+            }
         }
-        self.change(vec![put], conditions).await
     }
 
     async fn change(&self, changes: Vec<KvChange>, conditions: Vec<KvCondition>) -> Result<(), EditError> {

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `tern/rules/SOURCE/NAMESPACE/GROUP` | a group as YAML; for the source `native`, a rule as JSON |
 //! | `tern/eval/SOURCE/NAMESPACE/GROUP` | the state of a group: [`super::state::StoredState`] |
+//! | `tern/large-rule-group` | empty; it changes with every large group that the API adds, so that concurrent ones count each other |
 
 use raft::meta::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::coordination::quota;
 
 pub const RULES: &str = "tern/rules/";
+pub const LARGE_GROUP: &str = "tern/large-rule-group";
 pub const STATES: &str = quota::RULE_STATES;
 
 /// Where a group comes from, which determines how it can be changed.

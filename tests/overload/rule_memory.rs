@@ -151,6 +151,20 @@ async fn rules_count_with_the_memory_that_they_take() -> TestResult {
 }
 
 #[tokio::test]
+async fn concurrent_groups_count_each_other() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &["--rules-memory-bytes", "6MiB"]).await?;
+    let clients = [1, 2, 3].map(|node| cluster.client(node));
+    let posts = clients.iter().cycle().take(12).enumerate().map(|(number, client)| {
+        let group = json!({"name": format!("g{number}"), "labels": {"a": "x".repeat(700_000)}, "rules": []});
+        client.post("/config/v1/rules/n", &YAML, group.to_string())
+    });
+    let mut statuses = Vec::from_iter(futures::future::try_join_all(posts).await?.iter().map(|answer| answer.status));
+    statuses.sort_unstable();
+    assert!(statuses[0] == 202 && statuses[1..] == [400; 11], "each takes over half of the limit: {statuses:?}");
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn a_filter_of_rules_refuses_a_match_that_might_not_end_in_time() -> TestResult {
     let cluster = one_node().await?;
     let client = cluster.client(1);
