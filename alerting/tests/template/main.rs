@@ -55,7 +55,8 @@ fn notification() -> Value {
         .with(
             "RouteLabels",
             "routeLabels",
-            Labels::from_pairs([("team", "{{ .Status }}"), ("both", "{{ routeLabels \"team\" }}!"), ("me", "{{ routeLabels \"me\" }}")]),
+            Labels::from_pairs([("team", "{{ .Status }}"), ("both", "{{ routeLabels \"team\" }}!"), ("me", "{{ routeLabels \"me\" }}")])
+                .with("long", &format!("{{{{ routeLabels `long` }}}}{:50000}", "")),
         )
         .into()
 }

@@ -118,6 +118,7 @@ fn data_are_built_and_written() {
     for (text, why) in [
         ("{{ dict 1 2 }}", "keys must be strings"),
         ("{{ routeLabels \"me\" }}", "in a circle"),
+        ("{{ routeLabels \"long\" }}", "too long to be used by another one"),
         ("{{ urlUnescape \"%zz\" }}", "invalid URL escape"),
     ] {
         let error = expand(text).unwrap_err();

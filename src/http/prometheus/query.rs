@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::extract::{Extension, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use model::heap::{self, ReadMemory};
 use promql::annotations::Annotations;
 use promql::engine::StatsDetail;
 use promql::value::Value;
@@ -15,7 +16,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::admission::Read;
 use crate::http::enforced_matchers;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, ResponseAnnotations};
 use crate::http::prometheus::query_json::{values, write_result};
@@ -66,7 +67,13 @@ pub async fn format(State(app): State<Arc<App>>, params: Params) -> Result<Respo
 
 /// `GET`, `POST /api/v1/parse_query`
 pub async fn parse(State(app): State<Arc<App>>, params: Params) -> Result<Response, Failure> {
-    let expression = app.queries.parse(text_to_print(&params)?)?;
+    /// A selector and an operator take two bytes, and 4 KB as JSON values.
+    const JSON_BYTES_PER_BYTE: usize = 2 << 10;
+    let text = text_to_print(&params)?;
+    let expression = app.queries.parse(text)?;
+    if !heap::request_may_allocate(JSON_BYTES_PER_BYTE * text.len()) {
+        return Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL));
+    }
     Ok(envelope::small(&promql::ast_json(&expression)))
 }
 

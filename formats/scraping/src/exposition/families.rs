@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::HistogramOptions;
 use super::comments::kept_text;
 use super::feed::{Attached, Feed};
-use super::problem::{FAMILIES_BYTES_MAX, FAMILIES_MAX, Problem, ReadError, check_entry};
+use super::problem::{FAMILIES_MAX, Problem, ReadError, check_entry};
 use super::sample::{Sink, Value};
 use super::series_memory::Context;
 use super::wire::Field;
@@ -41,11 +41,11 @@ pub fn read<S: Sink>(body: &[u8], options: HistogramOptions, feed: Feed<'_, S>) 
             headers.push(header);
         }
     }
-    reader.feed.finish(headers_hash, || {
+    reader.feed.finish(headers_hash, |bytes_max| {
         let mut bytes = 0;
         let fits = |family: &Metadata| {
             bytes += family.metric.len() + family.help.len() + family.unit.len();
-            bytes <= FAMILIES_BYTES_MAX
+            bytes <= bytes_max
         };
         headers.iter().map(Header::metadata).take_while(fits).collect()
     });

@@ -3,7 +3,7 @@
 use model::labels::LabelSet;
 use storage::Metadata;
 
-use super::problem::{Problem, ReadError};
+use super::problem::{FAMILIES_BYTES_MAX, Problem, ReadError, SCRAPED_FAMILIES_BYTES_MAX};
 use super::sample::{ExposedExemplar, ExposedSample, Sink};
 use super::series_memory::{CachePass, Context, SeriesMemory};
 
@@ -120,10 +120,11 @@ impl<'f, S: Sink> Feed<'f, S> {
         });
     }
 
-    /// The body was read to its end.
-    pub fn finish(self, metadata_hash: u64, families: impl FnOnce() -> Vec<Metadata>) {
+    /// The body was read to its end. `families` gets the limit on their bytes.
+    pub fn finish(self, metadata_hash: u64, families: impl FnOnce(usize) -> Vec<Metadata>) {
         let is_same = self.cache_pass.finish(metadata_hash);
-        self.sink.metadata(if is_same { None } else { Some(families()) });
+        let bytes_max = if S::IS_SCRAPE { SCRAPED_FAMILIES_BYTES_MAX } else { FAMILIES_BYTES_MAX };
+        self.sink.metadata(if is_same { None } else { Some(families(bytes_max)) });
     }
 }
 

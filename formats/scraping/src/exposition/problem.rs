@@ -10,6 +10,8 @@ pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
 pub(super) const FAMILIES_MAX: usize = 100_000;
 /// The same for their names, help texts and units together, which triple if they are not UTF-8. Three shards keep less, and warn of the rest.
 pub(super) const FAMILIES_BYTES_MAX: usize = 128 << 20;
+/// The same for a scrape, which keeps 4 MiB. In text, a name counts for each of its three comments.
+pub(super) const SCRAPED_FAMILIES_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a line that an error quotes.
 const QUOTED_BYTES: usize = 200;
 

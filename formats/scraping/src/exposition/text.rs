@@ -63,7 +63,7 @@ impl<'b, 'f, S: Sink> Text<'b, 'f, S> {
             Ok(()) => {
                 let (body, is_openmetrics, comments) = (self.body, self.is_openmetrics, self.comments);
                 let lines = comments.iter().map(|&(start, end)| &body[start as usize..end as usize]);
-                self.feed.finish(self.comments_hash, || comments::families(lines, is_openmetrics));
+                self.feed.finish(self.comments_hash, |bytes_max| comments::families(lines, is_openmetrics, bytes_max));
                 Ok(())
             }
             Err(problem) => Err(ReadError::at(self.body, self.at, problem)),
