@@ -140,7 +140,7 @@ async fn rules_count_with_the_memory_that_they_take() -> TestResult {
         json!({"name": "tiny rules", "rules": vec![json!({"record": "a", "expr": "a"}); 3000]}),
         json!({"name": "many selectors", "rules": vec![json!({"record": "a", "expr": (["a"; 100].join("+"))}); 100]}),
         json!({"name": "a long link", "rules": [{"alert": "A", "expr": format!("a{{b=`{}`}}", "\u{ad}".repeat(200_000))}]}),
-        json!({"name": "nested templates", "rules": [{"alert": "A", "expr": "a", "annotations": {"a": nested.repeat(200)}}]}),
+        json!({"name": "nested templates", "rules": [{"alert": "A", "expr": "a", "annotations": {"a": nested.repeat(800)}}]}),
         json!({"name": "no rules", "labels": {"a": "x".repeat(700_000)}, "rules": []}),
     ];
     for group in groups {

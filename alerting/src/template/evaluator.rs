@@ -366,7 +366,7 @@ impl<'a> Evaluator<'a> {
         if self.depth.get() >= self.work.limits().depth_max {
             return Err("the labels of the route use each other in a circle".to_owned());
         }
-        // Each level keeps its parsed template, which takes up to 256 times the text.
+        // Each level keeps its parsed template, which can take a hundred times the text.
         if text.len() * (self.depth.get() + 1) > 128 << 10 {
             return Err("a label of the route is too long to be used by another one; shorten it".to_owned());
         }

@@ -242,6 +242,8 @@ impl<'t> Parser<'t> {
         if self.variables.len() > VARIABLES_MAX {
             return Err((place, format!("more than {VARIABLES_MAX} variables; assign to existing ones with =")));
         }
+        // Most have one command, and each pair of parentheses is a pipeline.
+        commands.shrink_to_fit();
         Ok(Pipeline { place, variables, assigns, commands })
     }
 
