@@ -58,7 +58,7 @@ pub struct LogOptions {
     pub reclaim_bytes_min: u64,
     /// For a disk that is nearly full: opening writes no second copy of the write-ahead log. Default false.
     pub keeps_wal_on_open: bool,
-    /// The rate at which obsolete files are freed, so that syncs get their turn. Default 512 MiB: more than the log can write.
+    /// The rate at which obsolete files are freed, so that syncs get their turn. Default 256 MiB: more than flushes can write.
     pub delete_bytes_per_second: i64,
     /// Files of the database kept open. Default 512.
     pub open_files_max: i32,
@@ -72,7 +72,7 @@ impl Default for LogOptions {
             high_water_interval: Duration::from_millis(250),
             reclaim_bytes_min: 8 << 20,
             keeps_wal_on_open: false,
-            delete_bytes_per_second: 512 << 20,
+            delete_bytes_per_second: 256 << 20,
             open_files_max: 512,
         }
     }
