@@ -16,8 +16,8 @@ const LEVELS: usize = 5;
 /// The depth of the shares by name.
 const OF_NAME: usize = 4;
 /// A target's alerts are evicted before others of their name only if it holds more than the limit divided by this. A flood can name a new
-/// target in each alert, and the largest is then an ordinary one.
-const HEAVY_TARGET_DIVISOR: usize = 64;
+/// target in each alert, and the largest is then an ordinary one. Without such a target the newest alert is evicted.
+const HEAVY_TARGET_DIVISOR: usize = 1024;
 /// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 
@@ -73,19 +73,27 @@ impl Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaExceeded;
 
-/// The memory accounting for alerts, or for silences. Invariant: the last four collections follow from `claims`.
+/// The memory accounting for alerts, or for silences. Invariant: the collections after `claims` follow from it.
 pub struct Quota<Id> {
     bytes_max: usize,
     /// How many items [`Self::admit`] has evicted so far, including those that it has put back.
     pub evictions: u64,
-    claims: BTreeMap<Id, Claim>,
+    /// The number of the item that was added last. A changed item keeps its number.
+    added: u64,
+    claims: BTreeMap<Id, (Claim, u64)>,
     bytes: BTreeMap<Node, usize>,
     /// Parent, bytes of a child, the child.
     by_size: BTreeSet<(Node, usize, u64)>,
     /// For each share by name.
-    by_end: BTreeMap<Node, BTreeSet<(i64, Id)>>,
+    by_name: BTreeMap<Node, OfName<Id>>,
     /// Leaf, end, and always an item: `None` bounds a range.
     by_leaf: BTreeSet<(Share, Reverse<i64>, Option<Id>)>,
+}
+
+/// The items of one share by name.
+struct OfName<Id> {
+    by_end: BTreeSet<(i64, Id)>,
+    by_number: BTreeMap<u64, Id>,
 }
 
 impl<Id: Clone + Ord> Quota<Id> {
@@ -93,10 +101,11 @@ impl<Id: Clone + Ord> Quota<Id> {
         Quota {
             bytes_max,
             evictions: 0,
+            added: 0,
             claims: BTreeMap::new(),
             bytes: BTreeMap::new(),
             by_size: BTreeSet::new(),
-            by_end: BTreeMap::new(),
+            by_name: BTreeMap::new(),
             by_leaf: BTreeSet::new(),
         }
     }
@@ -104,7 +113,7 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
     /// item that does not grow.
     pub fn fits_fair_share(&self, id: &Id, claim: Claim) -> bool {
-        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
+        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |(before, _)| before.bytes));
         let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
@@ -132,7 +141,7 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// Whether an item, new or changed, fits without evicting another. One that does not grow always fits.
     fn fits(&self, id: &Id, claim: Claim) -> bool {
-        let before = self.claims.get(id).map_or(0, |before| before.bytes);
+        let before = self.claims.get(id).map_or(0, |(before, _)| before.bytes);
         claim.bytes <= before || self.used() - before + claim.bytes <= self.bytes_max
     }
 
@@ -154,12 +163,18 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// Records an item, even if it does not fit.
     pub fn set(&mut self, id: Id, claim: Claim) {
-        let before = self.claims.insert(id.clone(), claim);
-        if let Some(before) = before {
-            self.forget_end(id.clone(), before);
+        let known = self.claims.get(&id).copied();
+        match known {
+            Some((before, number)) => self.forget(id.clone(), before, number),
+            None => self.added += 1,
         }
+        let (before, number) = known.map_or((None, self.added), |(before, number)| (Some(before), number));
+        self.claims.insert(id.clone(), (claim, number));
         self.by_leaf.insert((claim.share, Reverse(claim.ends_ms), Some(id.clone())));
-        self.by_end.entry(node(claim.share, OF_NAME)).or_default().insert((claim.ends_ms, id));
+        let empty = || OfName { by_end: BTreeSet::new(), by_number: BTreeMap::new() };
+        let of_name = self.by_name.entry(node(claim.share, OF_NAME)).or_insert_with(empty);
+        of_name.by_number.insert(number, id.clone());
+        of_name.by_end.insert((claim.ends_ms, id));
         if before.is_some_and(|before| (before.share, before.bytes) == (claim.share, claim.bytes)) {
             return;
         }
@@ -170,8 +185,8 @@ impl<Id: Clone + Ord> Quota<Id> {
     }
 
     pub fn remove(&mut self, id: &Id) -> Option<Claim> {
-        let claim = self.claims.remove(id)?;
-        self.forget_end(id.clone(), claim);
+        let (claim, number) = self.claims.remove(id)?;
+        self.forget(id.clone(), claim, number);
         self.count(claim.share, |bytes| bytes - claim.bytes);
         Some(claim)
     }
@@ -189,12 +204,12 @@ impl<Id: Clone + Ord> Quota<Id> {
                 (share[depth], is_own) = (largest, false);
             }
         }
-        let of_name = self.by_end.get(&node(share, OF_NAME))?;
-        match of_name.first().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
+        let of_name = self.by_name.get(&node(share, OF_NAME))?;
+        match of_name.by_end.first().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
             Some((_, ended)) => Some(ended.clone()),
             None if is_own => None,
             None if is_of_target => self.by_leaf.range((share, Reverse(i64::MAX), None)..).next().and_then(|(.., id)| id.clone()),
-            None => of_name.last().map(|(_, latest)| latest.clone()),
+            None => of_name.by_number.values().next_back().cloned(),
         }
     }
 
@@ -217,13 +232,14 @@ impl<Id: Clone + Ord> Quota<Id> {
         }
     }
 
-    fn forget_end(&mut self, id: Id, claim: Claim) {
+    fn forget(&mut self, id: Id, claim: Claim, number: u64) {
         self.by_leaf.remove(&(claim.share, Reverse(claim.ends_ms), Some(id.clone())));
         let of_name = node(claim.share, OF_NAME);
-        let Some(items) = self.by_end.get_mut(&of_name) else { return };
-        items.remove(&(claim.ends_ms, id));
-        if items.is_empty() {
-            self.by_end.remove(&of_name);
+        let Some(items) = self.by_name.get_mut(&of_name) else { return };
+        items.by_end.remove(&(claim.ends_ms, id));
+        items.by_number.remove(&number);
+        if items.by_end.is_empty() {
+            self.by_name.remove(&of_name);
         }
     }
 }
@@ -272,13 +288,17 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_with_a_new_target_in_each_alert_evicts_no_ordinary_target() {
-        let claim = |instance: &str| Claim::new(Sender::RULES, "a", 10, 0, 1000).of_target("job", instance);
-        let mut quota = Quota::new(10_000);
-        (0..5).for_each(|id| quota.set(id, claim("ordinary")));
-        assert_eq!((5..2000).filter(|id| quota.admit(*id, claim(&id.to_string()), 0).is_ok()).count(), 995);
-        assert_eq!(quota.admit(2000, Claim::new(Sender::RULES, "b", 10, 0, 1000), 0), Ok(vec![999]));
-        assert_eq!(quota.claims.range(..5).count(), 5);
+    fn a_flood_of_many_targets_evicts_no_ordinary_one() {
+        let claim = |instance: &str, ends_ms| Claim::new(Sender::RULES, "a", 10, 0, ends_ms).of_target("job", instance);
+        for (targets, has_room_for_more) in [(100, true), (20_000, false)] {
+            let (mut quota, ordinary) = (Quota::new(100_000), 50_000..50_005);
+            ordinary.clone().for_each(|id| quota.set(id, claim("ordinary", 1000)));
+            (0..20_000).for_each(|id| drop(quota.admit(id, claim(&(id % targets).to_string(), 1000), 0)));
+            ordinary.clone().for_each(|id| assert_eq!(quota.admit(id, claim("ordinary", 2000), 0), Ok(Vec::new())));
+            assert!((30_000..30_010).all(|id| quota.admit(id, Claim::new(Sender::RULES, "b", 10, 0, 1000), 0).is_ok()));
+            assert_eq!(quota.admit(40_000, claim("new", 2000), 0).is_ok(), has_room_for_more);
+            assert_eq!(quota.claims.range(ordinary).count(), 5, "{targets} targets");
+        }
     }
 
     #[test]
@@ -287,6 +307,6 @@ mod tests {
         offer(&mut quota, 0..10, |_| Sender::client("a"));
         assert_eq!(quota.admit(77, Claim::new(Sender::client("b"), "a", 80, 0, 1000), 0), Err(QuotaExceeded));
         assert_eq!((0..10).filter_map(|id| quota.remove(&id)).count(), 10);
-        assert!(quota.bytes.is_empty() && quota.by_size.is_empty() && quota.by_end.is_empty() && quota.by_leaf.is_empty());
+        assert!(quota.bytes.is_empty() && quota.by_size.is_empty() && quota.by_name.is_empty() && quota.by_leaf.is_empty());
     }
 }
