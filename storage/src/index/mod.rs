@@ -161,8 +161,15 @@ impl Index {
             }
             canonical.clear();
             from.canonical(series, &mut canonical);
+            let (names, pairs) = (adder.index.pairs.names().len(), adder.index.pairs.len());
             adder.restore(&canonical, from.metric(series));
+            adder.index.pairs.share_texts(&from.pairs, names, pairs);
         }
+    }
+
+    /// The names and values of a series that `copy` has left out, but that a reader still holds.
+    pub fn texts_not_in(&self, copy: &Self, series: SeriesId) -> impl Iterator<Item = &Arc<str>> {
+        self.pair_list(series).unwrap_or_default().iter().flat_map(move |&pair| self.pairs.texts_not_in(&copy.pairs, pair))
     }
 
     /// Finishes a copy by taking over the state that is not per series.

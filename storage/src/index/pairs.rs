@@ -234,6 +234,31 @@ impl LabelPairs {
         id
     }
 
+    /// Replaces the texts from these numbers on by the equal ones of `other`, so that a copy does not hold them a second time.
+    pub fn share_texts(&mut self, other: &Self, first_name: usize, first_pair: usize) {
+        for name in &mut self.names[first_name..] {
+            name.text = other.name_id(&name.text).map_or(&name.text, |id| &other.name(id).text).clone();
+        }
+        for (id, pair) in (first_pair as PairId..).zip(&mut self.pairs[first_pair..]) {
+            let name = &mut self.names[pair.name as usize];
+            let Some(same) = other.name_id(&name.text).and_then(|name| other.pair_id(name, &pair.value)) else { continue };
+            name.values.remove(&pair.value);
+            pair.value = other.pair(same).value.clone();
+            name.values.insert(pair.value.clone(), id);
+        }
+    }
+
+    /// Those of a pair's name and value that are in use elsewhere, but not in `copy`.
+    pub fn texts_not_in(&self, copy: &Self, pair: PairId) -> impl Iterator<Item = &Arc<str>> {
+        let (name, value) = (&self.name(self.pair(pair).name).text, &self.pair(pair).value);
+        let name_there = copy.name_id(name);
+        let has_name = name_there.is_some_and(|id| Arc::ptr_eq(&copy.name(id).text, name));
+        let has_value = || name_there.and_then(|id| copy.pair_id(id, value)).is_some_and(|id| Arc::ptr_eq(&copy.pair(id).value, value));
+        // A value is also a key of its name's tree.
+        let (is_name_left, is_value_left) = (Arc::strong_count(name) > 1 && !has_name, Arc::strong_count(value) > 2 && !has_value());
+        is_name_left.then_some(name).into_iter().chain(is_value_left.then_some(value))
+    }
+
     /// The number of a name, if any series has it.
     pub fn name_id(&self, name: &str) -> Option<NameId> {
         let hash = self.hasher.hash_one(name);

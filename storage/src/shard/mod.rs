@@ -443,8 +443,8 @@ impl Shard {
         self.state().removable_series(among, limit)
     }
 
-    /// Frees the memory of removed series if there are enough of them. Copies the whole index, which doubles its memory for a while but
-    /// hardly blocks writers.
+    /// Frees the memory of removed series if there are enough of them. Copies the index, which doubles its memory but for the texts for a
+    /// while, and hardly blocks writers.
     pub fn shrink_index(&self) {
         self.state().series.shrink();
     }

@@ -1,6 +1,6 @@
 //! The series of a shard: their index, their numbers by hash, and which of them are on disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -45,6 +45,9 @@ pub(super) struct ShardSeries {
     bytes: AtomicUsize,
     /// The size of the labels that were removed since the index was built.
     removed_bytes: AtomicUsize,
+    /// By address: texts of removed series that the index has dropped, but a slow reader has not. And their size.
+    held_texts: Mutex<HashMap<usize, Arc<str>>>,
+    held_bytes: AtomicUsize,
     /// [`HaTracker::memory_bytes`], for writers that must not wait for `apply`.
     tracker_bytes: AtomicUsize,
 }
@@ -76,6 +79,8 @@ impl ShardSeries {
         Self {
             bytes: index.series_bytes().into(),
             removed_bytes: AtomicUsize::new(0),
+            held_texts: Mutex::new(HashMap::new()),
+            held_bytes: AtomicUsize::new(0),
             tracker_bytes: applied.ha_tracker.memory_bytes().into(),
             applied: Ranked::mutex(Rank::Applied, applied),
             index: Ranked::rw_lock(Rank::Index, index),
@@ -115,10 +120,12 @@ impl ShardSeries {
         self.index().live()
     }
 
-    /// [`Index::series_bytes`] and the HA tracker. Removed series count as freed at once, up to the share at which the index is rebuilt.
+    /// [`Index::series_bytes`], the HA tracker, and the texts that only readers hold. Removed series count as freed at once, up to the share
+    /// at which the index is rebuilt.
     pub fn bytes(&self) -> usize {
         let bytes = self.bytes.load(Ordering::Relaxed);
-        bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE) + self.tracker_bytes.load(Ordering::Relaxed)
+        let beside = self.tracker_bytes.load(Ordering::Relaxed) + self.held_bytes.load(Ordering::Relaxed);
+        bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE) + beside
     }
 
     /// Call it when the tracker has changed.
@@ -239,6 +246,7 @@ impl ShardSeries {
 
     /// Rebuilds the index without the labels of removed series, if there are many. One call at a time.
     pub fn shrink(&self) {
+        self.count_held_texts(HashMap::new());
         let gone = self.image().removed.clone();
         // An export that begins after this finds them removed on disk.
         if self.is_exported() {
@@ -262,15 +270,30 @@ impl ShardSeries {
             fresh.copy_series(&index, end, &gone);
         }
         let mut index = self.index_mut();
-        let end = index.len();
+        let (end, mut dropped) = (index.len(), index.stale().clone());
+        dropped.intersect_with(&gone);
         fresh.copy_series(&index, end, &gone);
         fresh.finish_copy(&mut index, &gone);
         self.bytes.store(fresh.series_bytes(), Ordering::Relaxed);
         self.removed_bytes.store(0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *index, fresh);
         drop(index);
+        let mut held = HashMap::new();
+        for series in dropped.to_vec() {
+            held.extend(old.texts_not_in(&self.index(), series).map(|text| (text.as_ptr().addr(), text.clone())));
+        }
         drop(old);
+        self.count_held_texts(held);
         self.ids.write().shrink();
+    }
+
+    /// Adds to [`Self::held_texts`], and frees those that no reader holds any more.
+    fn count_held_texts(&self, more: HashMap<usize, Arc<str>>) {
+        let mut texts = self.held_texts.lock();
+        texts.extend(more);
+        texts.retain(|_, text| Arc::strong_count(text) > 1);
+        texts.shrink_to_fit();
+        self.held_bytes.store(texts.values().map(|text| text.len()).sum(), Ordering::Relaxed);
     }
 
     /// Memory of index and numbers, in bytes, roughly.

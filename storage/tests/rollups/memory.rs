@@ -417,6 +417,40 @@ fn a_dry_run_covers_an_existing_series_that_is_sent_with_labels() {
     assert!(reader.needs_lookups(&builder.encode()));
 }
 
+#[test]
+fn a_rebuild_of_the_index_copies_no_texts_and_counts_those_that_a_reader_keeps() {
+    let mut world = World::new();
+    let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+    for number in 0..1000 {
+        canonical.clear();
+        let mut pairs = vec![("__name__", ["kept", "deleted"][number % 2])];
+        let long = format!("{number:08000}");
+        pairs.push(("n", &long));
+        labels::canonicalize(&mut pairs, &mut canonical).unwrap();
+        builder.push_new(&canonical, FIRST_DAY * DAY_MS, 1.0);
+    }
+    world.apply(builder);
+    let of_reader = world.shard.label_table(&Vec::from_iter(0..1000));
+    let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+    let matchers = vec![model::matcher::Matcher::equal("__name__", "deleted")];
+    builder.push_deletion(&tern_storage::Deletion { matchers, start_ms: 0, end_ms: (FIRST_DAY + 1) * DAY_MS });
+    world.apply(builder);
+    let series = Vec::from_iter((1..1000).step_by(2));
+    for removal in [batch::SeriesRemoval::Announce { token: 1, series: series.clone() }, batch::SeriesRemoval::Remove { token: 1, series }]
+    {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.set_removal(&removal);
+        world.apply(builder);
+    }
+    world.seal();
+    let peak = peak_of(|| world.shard.shrink_index());
+    assert!(peak < 1 << 20, "the rebuild took {peak} bytes");
+    let with_reader = world.shard.series_bytes();
+    drop(of_reader);
+    world.shard.shrink_index();
+    assert_eq!(with_reader - world.shard.series_bytes(), 500 * 8000 + "deleted".len());
+}
+
 /// The series' numbers alternate between two metrics, so the head's order is not that of the keys.
 #[test]
 fn chunks_of_floats_are_spilled_by_a_seal() {
