@@ -56,7 +56,7 @@ fn notification() -> Value {
             "RouteLabels",
             "routeLabels",
             Labels::from_pairs([("team", "{{ .Status }}"), ("both", "{{ routeLabels \"team\" }}!"), ("me", "{{ routeLabels \"me\" }}")])
-                .with("long", &format!("{{{{ routeLabels `long` }}}}{:50000}", "")),
+                .with("long", format!("{{{{ routeLabels `long` }}}}{:50000}", "")),
         )
         .into()
 }
