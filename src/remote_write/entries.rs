@@ -49,6 +49,8 @@ pub struct EntryReader {
     known_bytes: usize,
     /// The number of series that were not cached because the cache was full.
     misses: usize,
+    /// See [`Self::forget_removed`].
+    removed: u64,
     /// Each sample with the position before it and the hash of its series.
     queue: VecDeque<(Position, u64, OutgoingSample)>,
     /// The addresses of the labels that count toward [`READ_BYTES_MAX`] in the current read.
@@ -91,8 +93,8 @@ impl Relabeling {
 
 impl EntryReader {
     pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
-        let (known, known_bytes, misses, queue, counted_labels) = Default::default();
-        EntryReader { shard, relabeling, known, known_bytes, misses, queue, counted_labels, read: from }
+        let (known, known_bytes, misses, removed, queue, counted_labels) = Default::default();
+        EntryReader { shard, relabeling, known, known_bytes, misses, removed, queue, counted_labels, read: from }
     }
 
     /// Everything before this position has been read.
@@ -184,6 +186,15 @@ impl EntryReader {
         outgoing
     }
 
+    /// Empties the cache if the shard has removed series since the last call: their labels count as series while anybody holds them.
+    /// Blocks on the index.
+    pub fn forget_removed(&mut self) {
+        let removed = u64::from(self.shard.series_numbered()).saturating_sub(self.shard.series_count());
+        if removed > self.removed {
+            (self.known, self.known_bytes, self.misses, self.removed) = (HashMap::new(), 0, 0, removed);
+        }
+    }
+
     /// The time of the next sample.
     pub fn next_ms(&self) -> Option<i64> {
         self.queue.front().map(|(.., sample)| sample.time_ms)
@@ -219,7 +230,7 @@ mod tests {
     use model::histogram::{Counts, Span};
     use model::labels::NameValidation;
     use scraping::relabel::{Action, RuleFields};
-    use storage::batch::{BatchBuilder, ConflictPolicy};
+    use storage::batch::{BatchBuilder, ConflictPolicy, SeriesRemoval};
     use storage::{Engine, EngineOptions, HashKey, MemoryDisk};
 
     fn canonical(name: &str) -> Vec<u8> {
@@ -306,7 +317,16 @@ mod tests {
         reader.known_bytes = KNOWN_BYTES_MAX;
         assert!((0..MISSES_PER_ENTRY).all(|_| reader.outgoing(1).is_none()) && reader.known.contains_key(&0));
         assert!(reader.outgoing(1).is_none());
+        reader.forget_removed();
         assert_eq!((reader.known.len(), reader.known_bytes), (1, KNOWN_ENTRY_BYTES));
+        let removals = [SeriesRemoval::Announce { token: 1, series: vec![0] }, SeriesRemoval::Remove { token: 1, series: vec![0] }];
+        for (entry, removal) in (2..).zip(&removals) {
+            let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+            builder.set_removal(removal);
+            shard.apply(entry, &batch::join(&[builder.encode().into()])).expect("applied");
+        }
+        reader.forget_removed();
+        assert!(shard.series_count() == 0 && reader.known.is_empty());
     }
 
     #[test]

@@ -173,6 +173,11 @@ impl Sender {
             metadata_task.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(send_metadata(&self.endpoint, &replica))));
             // Otherwise the endpoint would get many small requests.
             if is_caught_up && reader.queued() == 0 {
+                let forgetting = spawn_blocking(move || {
+                    reader.forget_removed();
+                    reader
+                });
+                reader = forgetting.await?;
                 self.pause(POLL_INTERVAL).await;
             }
         }
