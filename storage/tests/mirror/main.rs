@@ -203,6 +203,9 @@ fn a_flipped_bit_on_disk_is_never_served() {
 #[test]
 fn what_is_whole_can_be_read_beside_damage() {
     let mut world = World::new();
+    // With the default options the seal spills nothing, so its table is the largest file.
+    world.engine = None;
+    world.engine.insert(Engine::open(&world.directory, EngineOptions::default()).unwrap()).open_shard(SHARD).unwrap();
     // Values that do not pack, so that the table has several blocks.
     let round = |round: i64| (0..8u8).map(move |series| (series, BASE_MS + round * 15_000, (round * 7 + i64::from(series) * 3) as u8 % 6));
     world.apply(&(0..400).flat_map(round).collect::<Vec<_>>(), ConflictPolicy::LastWriteWins);
