@@ -16,7 +16,7 @@ const LEVELS: usize = 5;
 /// The depth of the shares by name.
 const OF_NAME: usize = 4;
 /// A target's alerts are evicted before others of their name only if it holds more than the limit divided by this. A flood can name a new
-/// target in each alert, and the largest is then an ordinary one. Without such a target the newest alert is evicted.
+/// target in each alert, and the largest is then an ordinary one. Without such a target the alert that started last is evicted.
 const HEAVY_TARGET_DIVISOR: usize = 1024;
 /// Items that last up to an hour, a day, a month, and longer are in different shares.
 const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
@@ -49,13 +49,20 @@ type Node = (usize, Share);
 pub struct Claim {
     share: Share,
     bytes: usize,
+    starts_ms: i64,
     ends_ms: i64,
 }
 
 impl Claim {
     pub fn new(sender: Sender, name: &str, bytes: usize, updated_ms: i64, ends_ms: i64) -> Claim {
         let duration = DURATIONS_MS.iter().filter(|duration_ms| ends_ms.saturating_sub(updated_ms) > **duration_ms).count();
-        Claim { share: [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()]), 0], bytes, ends_ms }
+        let share = [u64::from(sender == Sender::RULES), sender.0, duration as u64, fnv([name.as_bytes()]), 0];
+        Claim { share, bytes, starts_ms: updated_ms, ends_ms }
+    }
+
+    /// For an alert with this `startsAt`, which resends and changes of leader keep.
+    pub fn starting_at(self, starts_ms: i64) -> Claim {
+        Claim { starts_ms, ..self }
     }
 
     /// For an alert with these values of `job` and `instance`.
@@ -78,9 +85,7 @@ pub struct Quota<Id> {
     bytes_max: usize,
     /// How many items [`Self::admit`] has evicted so far, including those that it has put back.
     pub evictions: u64,
-    /// The number of the item that was added last. A changed item keeps its number.
-    added: u64,
-    claims: BTreeMap<Id, (Claim, u64)>,
+    claims: BTreeMap<Id, Claim>,
     bytes: BTreeMap<Node, usize>,
     /// Parent, bytes of a child, the child.
     by_size: BTreeSet<(Node, usize, u64)>,
@@ -93,7 +98,7 @@ pub struct Quota<Id> {
 /// The items of one share by name.
 struct OfName<Id> {
     by_end: BTreeSet<(i64, Id)>,
-    by_number: BTreeMap<u64, Id>,
+    by_start: BTreeSet<(i64, Id)>,
 }
 
 impl<Id: Clone + Ord> Quota<Id> {
@@ -101,7 +106,6 @@ impl<Id: Clone + Ord> Quota<Id> {
         Quota {
             bytes_max,
             evictions: 0,
-            added: 0,
             claims: BTreeMap::new(),
             bytes: BTreeMap::new(),
             by_size: BTreeSet::new(),
@@ -113,7 +117,7 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// For items that are never evicted: whether one fits and leaves room for its neighbours at each level of the tree. Always true for an
     /// item that does not grow.
     pub fn fits_fair_share(&self, id: &Id, claim: Claim) -> bool {
-        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |(before, _)| before.bytes));
+        let more = claim.bytes.saturating_sub(self.claims.get(id).map_or(0, |before| before.bytes));
         let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
@@ -126,7 +130,7 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// The item that would be evicted for a sender that holds nothing.
     pub fn next_victim(&self, now_ms: i64) -> Option<Id> {
-        self.victim(Claim { share: [u64::MAX; LEVELS], bytes: 0, ends_ms: now_ms }, now_ms)
+        self.victim(Claim { share: [u64::MAX; LEVELS], bytes: 0, starts_ms: now_ms, ends_ms: now_ms }, now_ms)
     }
 
     /// The size of all items.
@@ -141,7 +145,7 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// Whether an item, new or changed, fits without evicting another. One that does not grow always fits.
     fn fits(&self, id: &Id, claim: Claim) -> bool {
-        let before = self.claims.get(id).map_or(0, |(before, _)| before.bytes);
+        let before = self.claims.get(id).map_or(0, |before| before.bytes);
         claim.bytes <= before || self.used() - before + claim.bytes <= self.bytes_max
     }
 
@@ -163,17 +167,14 @@ impl<Id: Clone + Ord> Quota<Id> {
 
     /// Records an item, even if it does not fit.
     pub fn set(&mut self, id: Id, claim: Claim) {
-        let known = self.claims.get(&id).copied();
-        match known {
-            Some((before, number)) => self.forget(id.clone(), before, number),
-            None => self.added += 1,
+        let before = self.claims.insert(id.clone(), claim);
+        if let Some(before) = before {
+            self.forget(id.clone(), before);
         }
-        let (before, number) = known.map_or((None, self.added), |(before, number)| (Some(before), number));
-        self.claims.insert(id.clone(), (claim, number));
         self.by_leaf.insert((claim.share, Reverse(claim.ends_ms), Some(id.clone())));
-        let empty = || OfName { by_end: BTreeSet::new(), by_number: BTreeMap::new() };
+        let empty = || OfName { by_end: BTreeSet::new(), by_start: BTreeSet::new() };
         let of_name = self.by_name.entry(node(claim.share, OF_NAME)).or_insert_with(empty);
-        of_name.by_number.insert(number, id.clone());
+        of_name.by_start.insert((claim.starts_ms, id.clone()));
         of_name.by_end.insert((claim.ends_ms, id));
         if before.is_some_and(|before| (before.share, before.bytes) == (claim.share, claim.bytes)) {
             return;
@@ -185,8 +186,8 @@ impl<Id: Clone + Ord> Quota<Id> {
     }
 
     pub fn remove(&mut self, id: &Id) -> Option<Claim> {
-        let (claim, number) = self.claims.remove(id)?;
-        self.forget(id.clone(), claim, number);
+        let claim = self.claims.remove(id)?;
+        self.forget(id.clone(), claim);
         self.count(claim.share, |bytes| bytes - claim.bytes);
         Some(claim)
     }
@@ -209,7 +210,7 @@ impl<Id: Clone + Ord> Quota<Id> {
             Some((_, ended)) => Some(ended.clone()),
             None if is_own => None,
             None if is_of_target => self.by_leaf.range((share, Reverse(i64::MAX), None)..).next().and_then(|(.., id)| id.clone()),
-            None => of_name.by_number.values().next_back().cloned(),
+            None => of_name.by_start.last().map(|(_, id)| id.clone()),
         }
     }
 
@@ -232,12 +233,12 @@ impl<Id: Clone + Ord> Quota<Id> {
         }
     }
 
-    fn forget(&mut self, id: Id, claim: Claim, number: u64) {
+    fn forget(&mut self, id: Id, claim: Claim) {
         self.by_leaf.remove(&(claim.share, Reverse(claim.ends_ms), Some(id.clone())));
         let of_name = node(claim.share, OF_NAME);
         let Some(items) = self.by_name.get_mut(&of_name) else { return };
+        items.by_start.remove(&(claim.starts_ms, id.clone()));
         items.by_end.remove(&(claim.ends_ms, id));
-        items.by_number.remove(&number);
         if items.by_end.is_empty() {
             self.by_name.remove(&of_name);
         }
@@ -293,7 +294,7 @@ mod tests {
         for (targets, has_room_for_more) in [(100, true), (20_000, false)] {
             let (mut quota, ordinary) = (Quota::new(100_000), 50_000..50_005);
             ordinary.clone().for_each(|id| quota.set(id, claim("ordinary", 1000)));
-            (0..20_000).for_each(|id| drop(quota.admit(id, claim(&(id % targets).to_string(), 1000), 0)));
+            (0..20_000).for_each(|id| drop(quota.admit(id, claim(&(id % targets).to_string(), 1000).starting_at(1), 0)));
             ordinary.clone().for_each(|id| assert_eq!(quota.admit(id, claim("ordinary", 2000), 0), Ok(Vec::new())));
             assert!((30_000..30_010).all(|id| quota.admit(id, Claim::new(Sender::RULES, "b", 10, 0, 1000), 0).is_ok()));
             assert_eq!(quota.admit(40_000, claim("new", 2000), 0).is_ok(), has_room_for_more);

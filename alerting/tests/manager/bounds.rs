@@ -89,6 +89,22 @@ fn a_flood_of_alerts_keeps_out_only_its_like() {
 }
 
 #[test]
+fn a_new_leader_evicts_the_flood_and_not_the_older_alerts_of_its_name() {
+    let mut world = World::new(CONFIG);
+    let of = |name: &str, kind: &str, number: usize, bytes: usize| PostedAlert {
+        annotations: LabelSet::from([("text".to_owned(), "x".repeat(bytes))]),
+        starts_ms: Some(START_MS - i64::from(kind == "real")),
+        ..alert(&[("alertname", name), ("is", kind), ("instance", &format!("{kind}{number}"))], NEAR_MS)
+    };
+    assert_eq!(post(&mut world, Sender::RULES, (0..100).map(|number| of("Down", "real", number, 0))), [""; 0]);
+    assert_ne!(post(&mut world, Sender::RULES, (0..1800).map(|number| of("Down", "flood", number, 60_000))), [""; 0]);
+    world.commit();
+    world.fail_over();
+    assert_eq!(post(&mut world, Sender::RULES, (0..400).map(|number| of("Other", "later", number, 60_000))), [""; 0]);
+    assert_eq!(world.get("/alerts?filter=is=real").1.as_array().unwrap().len(), 100);
+}
+
+#[test]
 fn a_flood_of_groups_stays_within_the_store() {
     let webhooks = vec!["{url: '${sink}/hook'}"; 50].join(", ");
     let mut world = World::new(&format!("route: {{receiver: r, group_by: [i]}}\nreceivers: [{{name: r, webhook_configs: [{webhooks}]}}]"));

@@ -140,6 +140,7 @@ impl AlertRecord {
         let bytes = bytes.max((self.routing_steps / ROUTING_STEPS_PER_BYTE) as usize);
         Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
             .of_target(alert.labels.get("job"), alert.labels.get("instance"))
+            .starting_at(alert.starts_ms)
     }
 }
 
