@@ -21,6 +21,7 @@ pub mod digest;
 pub mod delete;
 mod series_removal;
 pub mod apply;
+mod seal_pass;
 pub mod seal;
 pub mod compact;
 pub mod roll_up;

@@ -14,32 +14,21 @@
 //!
 //! A seal that does not fit on the disk is *postponed*: it stops before its commit and removes its tables.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-use model::histogram::Histogram;
 
 use crate::chunk::{Encoder, Hint};
 use crate::disk::space::DiskJob;
 use crate::fault::{Result, StorageError};
-use crate::head::{FrozenHead, HeadSamples};
-use crate::histogram::{self, Encoded};
-use crate::index::MetricId;
+use crate::head::FrozenHead;
 use crate::shard::seal_numbers::SealNumbers;
+use crate::shard::seal_pass::SealInput;
 use crate::shard::series::SeriesImage;
 use crate::shard::state::{PostponedSeal, Sealing, ShardState};
 use crate::state_db::catalog::{self, CatalogRecord, CatalogWriter, times_max_block};
-use crate::state_db::keys::{LEVEL_DAY, TableKey, TimeBucket, bucket_of, bucket_start, buckets_of_day, day_of_bucket};
+use crate::state_db::keys::{TimeBucket, buckets_of_day, day_of_bucket};
 use crate::state_db::sorted_table::SortedTable;
-use crate::state_db::table_writer::{SharedTimesBudget, TableWriter};
-use crate::time_order::merge;
 
-/// A pass over the head collects this many chunks, or three for each series. In a sparse backfill every sample is a chunk, which takes
-/// twenty times its memory in the head.
-const PASS_CHUNKS_MAX: usize = 1 << 20;
-/// Floats are spilled only beyond this many bytes for each series: an ordinary head's chunks take half of that, however many series it has.
-const UNSPILLED_SERIES_BYTES: usize = 128;
 /// The disk space of the smallest file, with its record in the manifest.
 const FILE_BYTES_MIN: u64 = 8 << 10;
 /// The disk space that is asked for a commit, which cannot be undone, beyond the series' definitions and newest times.
@@ -137,13 +126,18 @@ impl Frozen {
     /// Writes and commits the generations after `last_seal`.
     fn write_after(&self, last_seal: u64, job: &DiskJob<'_>, sealing: &mut Sealing) -> Result<()> {
         let (state, db) = (&self.state, &self.state.db);
-        let (whole_days, mut encoder) = (self.whole_days(), Encoder::new());
-        let (head, mut buckets) = (self.head.after(last_seal), TimeBucket::MIN..TimeBucket::MAX);
+        let (head, whole_days, count) = (self.head.after(last_seal), self.whole_days(), self.series.count as usize);
+        let metrics = state.series.index().metrics()[..count].to_vec();
+        // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.
+        let tombstones = state.tables.list().tombstones.before(head.seal);
+        let input = SealInput { state, head: &head, seal: self.head.seal as u32, metrics, tombstones, whole_days, job };
+        sealing.hints.resize(count, Hint::default());
+        let (mut buckets, mut encoder) = (TimeBucket::MIN..TimeBucket::MAX, Encoder::new());
         let mut tables: Vec<Arc<SortedTable>> = Vec::new();
         while !buckets.is_empty() {
             // Only the newest chunks stay in memory.
             tables.iter().for_each(|table| table.forget());
-            for (key, writer) in self.encode(&head, &mut buckets, &whole_days, job, sealing)? {
+            for (key, writer) in input.encode(&mut buckets, &mut sealing.hints)? {
                 sealing.uncommitted.push(key);
                 let bytes = writer.file_bytes() + FILE_BYTES_MIN;
                 tables.push(Arc::new(job.write(bytes, || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory))?));
@@ -183,98 +177,6 @@ impl Frozen {
         let series_in = |day: i64| index.active(day).map_or(0, |active| active.len());
         days.retain(|day| 2 * series_in(day - 1).min(series_in(day + 1)) > series_in(*day));
         days
-    }
-
-    /// Encodes the tables that begin in `buckets`. Lowers `buckets.end` if they would have too many chunks.
-    fn encode(
-        &self,
-        head: &FrozenHead,
-        buckets: &mut Range<TimeBucket>,
-        whole_days: &BTreeSet<i64>,
-        job: &DiskJob<'_>,
-        sealing: &mut Sealing,
-    ) -> Result<BTreeMap<TableKey, TableWriter>> {
-        let key_at = |time_ms: i64| {
-            let key = TableKey { owner: self.state.owner, bucket: bucket_of(time_ms), seal: self.head.seal as u32, level: 0 };
-            let day = day_of_bucket(key.bucket);
-            if whole_days.contains(&day) { TableKey { bucket: *buckets_of_day(day).start(), level: LEVEL_DAY, ..key } } else { key }
-        };
-        // Day tables get the thorough encoder. Other tables get the fast one, because compaction encodes their chunks again.
-        let mut encoders = [Encoder::fast(), Encoder::new()];
-        let metrics: Vec<MetricId> = self.state.series.index().metrics().to_vec();
-        // A generation of an abandoned seal is written under this seal's number, which existing tombstones do not cover.
-        let tombstones = self.state.tables.list().tombstones.before(head.seal);
-        sealing.hints.resize(self.series.count as usize, Hint::default());
-        let mut writers: BTreeMap<TableKey, TableWriter> = BTreeMap::new();
-        let (mut samples, spill_bytes) = (HeadSamples::default(), self.state.db.options.spill_bytes);
-        let shared_times = SharedTimesBudget::new(spill_bytes);
-        let new_writer = |key: &TableKey| TableWriter::new(*key, spill_bytes, shared_times.clone());
-        let chunks_max = PASS_CHUNKS_MAX.max(3 * self.series.count as usize);
-        let mut read = |number: usize, series, writers: &mut BTreeMap<TableKey, TableWriter>, samples: &mut HeadSamples| {
-            while number.is_multiple_of(64) && writers.len() > 1 && writers.values().map(TableWriter::chunks).sum::<usize>() > chunks_max {
-                buckets.end = writers.pop_last().map_or(buckets.end, |(key, _)| key.bucket);
-            }
-            samples.clear();
-            head.read(series, &tombstones.of_series(series), samples);
-            merge(&mut samples.timestamps, &mut samples.values);
-            let buckets = buckets.clone();
-            move |key: &TableKey| buckets.contains(&key.bucket) && !self.state.db.is_expired(key.last_bucket())
-        };
-        let (mut with_histograms, mut order) = (Vec::new(), Vec::from_iter(head.series(self.series.count)));
-        let unspilled_max = spill_bytes.max(UNSPILLED_SERIES_BYTES * self.series.count as usize);
-        // The head's order is the fastest. But floats too can take several times their memory in the head; then they start over in the
-        // order of their keys, in which they can be spilled.
-        'orders: for is_sorted in [false, true] {
-            let mut held_bytes = 0;
-            for (number, &series) in order.iter().enumerate() {
-                if held_bytes > unspilled_max && !is_sorted {
-                    order.sort_unstable_by_key(|&series| (metrics[series as usize], series));
-                    (writers, with_histograms) = Default::default();
-                    continue 'orders;
-                }
-                let (is_wanted, metric) = (read(number, series, &mut writers, &mut samples), metrics[series as usize]);
-                if !samples.histograms.is_empty() && !take_histograms(&mut samples).is_empty() {
-                    with_histograms.push((metric, series));
-                }
-                let HeadSamples { timestamps, values, .. } = &samples;
-                for (key, part) in by_table(timestamps, |time| *time, key_at).filter(|(key, _)| is_wanted(key)) {
-                    let (encoder, hint) = (&mut encoders[usize::from(key.is_day())], &mut sealing.hints[series as usize]);
-                    let writer = writers.entry(key).or_insert_with_key(new_writer);
-                    let before = writer.held_bytes();
-                    writer.push(encoder, metric, series, &timestamps[part.clone()], &values[part], hint);
-                    held_bytes += writer.held_bytes() - before;
-                }
-                if held_bytes > spill_bytes && is_sorted {
-                    self.spill_largest(&mut writers, job)?;
-                    held_bytes = writers.values().map(TableWriter::held_bytes).sum();
-                }
-            }
-            break;
-        }
-        // Chunks of histograms can take ten times their memory in the head. In the order of their keys they can be spilled.
-        with_histograms.sort_unstable();
-        for (number, (metric, series)) in with_histograms.into_iter().enumerate() {
-            let is_wanted = read(number, series, &mut writers, &mut samples);
-            let histograms = take_histograms(&mut samples).into_iter();
-            histogram::in_batches(histograms.map(|(time, place)| Ok((time, Histogram::decode(&samples.histograms[place])?))), |batch| {
-                for (key, part) in by_table(batch, |sample| sample.0, key_at).filter(|(key, _)| is_wanted(key)) {
-                    let writer = writers.entry(key).or_insert_with_key(new_writer);
-                    writer.push_histograms(&mut encoders[usize::from(key.is_day())], metric, series, &batch[part]);
-                }
-                self.spill_largest(&mut writers, job)
-            })?;
-        }
-        Ok(writers)
-    }
-
-    fn spill_largest(&self, writers: &mut BTreeMap<TableKey, TableWriter>, job: &DiskJob<'_>) -> Result<()> {
-        let db = &self.state.db;
-        while writers.values().map(TableWriter::held_bytes).sum::<usize>() > db.options.spill_bytes
-            && let Some(largest) = writers.values_mut().max_by_key(|writer| writer.held_bytes())
-        {
-            job.write(largest.file_bytes(), || largest.spill(&db.rocks, &db.files))?;
-        }
-        Ok(())
     }
 
     fn prepare_commit(&self, days: &BTreeSet<i64>, job: &DiskJob<'_>) -> Result<Commit<'_>> {
@@ -354,37 +256,4 @@ struct Commit<'a> {
     writer: CatalogWriter<'a>,
     applied: Vec<u8>,
     exemplar_changes: Option<u64>,
-}
-
-/// Cuts samples in the order of time at the borders of tables. Returns each table with the positions of its samples.
-fn by_table<T>(
-    samples: &[T],
-    time: impl Fn(&T) -> i64,
-    key_at: impl Fn(i64) -> TableKey,
-) -> impl Iterator<Item = (TableKey, Range<usize>)> {
-    let mut end = 0;
-    std::iter::from_fn(move || {
-        let (start, key) = (end, key_at(time(samples.get(end)?)));
-        let next_start = bucket_start(key.last_bucket() + 1);
-        end += samples[start..].partition_point(|sample| time(sample) < next_start).max(1);
-        Some((key, start..end))
-    })
-}
-
-/// Leaves only the floats in the columns. Returns the time of each histogram, and its position in `samples.histograms`.
-fn take_histograms(samples: &mut HeadSamples) -> Vec<(i64, usize)> {
-    let (mut histograms, mut kept) = (Vec::new(), 0);
-    for at in 0..samples.values.len() {
-        let (time, value) = (samples.timestamps[at], samples.values[at]);
-        match histogram::place_of_mark(value).filter(|place| *place < samples.histograms.len()) {
-            Some(place) => histograms.push((time, place)),
-            None => {
-                (samples.timestamps[kept], samples.values[kept]) = (time, value);
-                kept += 1;
-            }
-        }
-    }
-    samples.timestamps.truncate(kept);
-    samples.values.truncate(kept);
-    histograms
 }
