@@ -499,7 +499,7 @@ fn a_rollup_that_does_not_fit_waits_and_so_does_an_entry_that_changes_its_day() 
 
     disk.leave(u64::MAX);
     shard.apply(index, &deletion).unwrap();
-    assert_eq!((shard.raw_bytes(DAY), shard.tombstone_count()), (0, 1));
+    assert_eq!((shard.raw_bytes(DAY), shard.tombstone_usage().0), (0, 1));
     engine.roll_up(0, &|| true).unwrap();
     assert!(!shard.is_roll_up_postponed());
 }

@@ -20,6 +20,7 @@ use crate::query::failure::QueryFailure;
 use crate::query::label_queries::{LabelQuery, Scope};
 use crate::query::runner::Runner;
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 
 /// The most regular expressions that a logged selector runs on one label.
 const PATTERNS_PER_LABEL_MAX: usize = 2;
@@ -31,6 +32,8 @@ const ENTRY_BYTES: usize = 16 << 10;
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// Deletions are refused while a local replica has so many tombstones. Reads and seals compare each deleted series with all of them.
 const TOMBSTONES_MAX: usize = 1000;
+/// Or while they take `memory_limit` divided by this. Every seal writes all of them.
+const TOMBSTONE_BYTES_DIVISOR: usize = 256;
 /// What a value counts beyond its length.
 const VALUE_BYTES: usize = 16;
 
@@ -82,13 +85,14 @@ pub async fn delete(app: &App, admitted: &Admitted, selectors: Vec<Vec<Matcher>>
 }
 
 fn check_tombstones(app: &App, done: usize) -> Result<(), Failure> {
-    let mut replicas = (0..app.node.shard_map().shard_count()).filter_map(|shard| app.node.replica_for_estimates(shard));
-    if replicas.all(|replica| replica.tombstone_count() < TOMBSTONES_MAX) {
+    let replicas = (0..app.node.shard_map().shard_count()).filter_map(|shard| app.node.replica_for_estimates(shard));
+    let bytes_max = memory_limiter::limit() / TOMBSTONE_BYTES_DIVISOR;
+    if replicas.map(|replica| replica.tombstone_usage()).all(|(count, bytes)| count < TOMBSTONES_MAX && bytes < bytes_max) {
         return Ok(());
     }
     let partly = if done > 0 { ", and only some of these series were deleted" } else { "" };
     let cure = "try again in a few hours, or after clean_tombstones on each node";
-    Err(Failure::new(Kind::Unavailable, format!("a shard has {TOMBSTONES_MAX} tombstones{partly}; {cure}")))
+    Err(Failure::new(Kind::Unavailable, format!("a shard has {TOMBSTONES_MAX} tombstones, or {bytes_max} bytes of them{partly}; {cure}")))
 }
 
 fn scope_of(selector: &[Matcher]) -> Scope {

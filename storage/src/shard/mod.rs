@@ -479,9 +479,10 @@ impl Shard {
         self.state().stats()
     }
 
-    /// How many deletions still hide samples in files. Unlike [`Self::stats`], it does not wait for `apply`.
-    pub fn tombstone_count(&self) -> usize {
-        self.state().tables.list().tombstones.len()
+    /// How many deletions still hide samples in files, and their memory in bytes. Unlike [`Self::stats`], it does not wait for `apply`.
+    pub fn tombstone_usage(&self) -> (usize, usize) {
+        let list = self.state().tables.list();
+        (list.tombstones.len(), list.tombstones.iter().map(|tombstone| tombstone.series.memory_bytes()).sum())
     }
 
     pub(crate) fn state(&self) -> Arc<ShardState> {
