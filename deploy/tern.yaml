@@ -210,7 +210,7 @@ ingest:
   series_max_by_selector: ""
   # Deduplication for an HA pair of Prometheus servers that write here: set it to their shortest scrape interval. Each series' own interval
   # is learnt from its samples. The first sample to arrive for each scrape is stored, so one server fills the other's gaps. 0s: disabled.
-  # Each series of a pair counts 150 to 300 bytes more against series_bytes_max, until the pair has gone on for four hours without it.
+  # With it, every series counts 160 to 224 bytes more against series_bytes_max. Check that there is room before you turn it on.
   dedup_interval: 0s
   # The external label in which the two differ; series are stored without it. No target may have a label of this name.
   dedup_label: __replica__

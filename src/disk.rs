@@ -106,7 +106,7 @@ async fn open_state(settings: &Settings, files: OpenFiles) -> anyhow::Result<Ope
         free_bytes_min: disk_space::free_bytes_min(settings.storage.space.free_bytes_min, disk_bytes),
         recent_bytes_max: memory_limiter::capped(usual.recent_bytes_max as usize, 8) as u64,
         spill_bytes: memory_limiter::capped(usual.spill_bytes, 16),
-        ..usual
+        has_ha_pairs: !settings.ingest.dedup.interval.is_zero(),
     };
     let job = spawn_blocking(move || classify_open_error(Engine::open(&folder.join("state"), options), &folder, "state"));
     job.await?

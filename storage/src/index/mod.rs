@@ -36,6 +36,7 @@ use series_interner::SeriesInterner;
 
 pub use label_table::LabelTable;
 pub(crate) use loader::IndexLoader;
+pub(crate) use pairs::allocated_bytes;
 pub(crate) use select::matching_in_steps;
 
 /// Milliseconds of a UTC day.
@@ -54,7 +55,7 @@ pub type MetricId = u32;
 pub fn new_series_bytes_max(canonical: &[u8]) -> usize {
     const SERIES_BYTES: usize = 256;
     const LABEL_BYTES: usize = 640;
-    SERIES_BYTES + LABEL_BYTES * crate::labels::count(canonical) + canonical.len()
+    SERIES_BYTES + LABEL_BYTES * crate::labels::count(canonical) + canonical.len() * 3 / 2
 }
 
 /// The inverted index of one shard.

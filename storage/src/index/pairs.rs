@@ -19,6 +19,18 @@ pub(crate) type NameId = u32;
 /// A label pair's number.
 pub(crate) type PairId = u32;
 
+/// What an `Arc<str>` takes beside its counters. Up to a quarter more than its length: jemalloc has four sizes for each doubling. From
+/// 16 KiB on it adds a page.
+pub(crate) fn allocated_bytes(text: &str) -> usize {
+    const COUNTER_BYTES: usize = 2 * size_of::<usize>();
+    const SMALL_BYTES: usize = 128;
+    const LARGE_BYTES: usize = 16 << 10;
+    const PAGE_BYTES: usize = 4 << 10;
+    let size = text.len() + COUNTER_BYTES;
+    let rounded = if size <= SMALL_BYTES { size } else { size.next_multiple_of(size.next_power_of_two() / 8) };
+    rounded - COUNTER_BYTES + if rounded >= LARGE_BYTES { PAGE_BYTES } else { 0 }
+}
+
 /// A label name and everything known about its values.
 pub(crate) struct Name {
     pub text: Arc<str>,
@@ -224,7 +236,7 @@ impl LabelPairs {
         }
         let id = self.pairs.len() as PairId;
         let value: Arc<str> = value.into();
-        self.text_bytes += value.len();
+        self.text_bytes += allocated_bytes(&value);
         self.names[name as usize].values.insert(value.clone(), id);
         self.names[name as usize].pairs.push(id);
         self.pairs.push(Pair { name, value, posting: Posting::One(series), containers: Containers::of(series) });
@@ -310,7 +322,7 @@ impl LabelPairs {
             return id;
         }
         let id = self.names.len() as NameId;
-        self.text_bytes += text.len();
+        self.text_bytes += allocated_bytes(text);
         let (values, pairs, series, containers) = Default::default();
         self.names.push(Name { text: text.into(), values, pairs, series, containers });
         let (names, hasher) = (&self.names, &self.hasher);
@@ -323,6 +335,17 @@ impl LabelPairs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_value_counts_with_its_size_in_the_allocator() {
+        let bytes = |length: usize| {
+            let mut pairs = LabelPairs::default();
+            let name = pairs.intern_name("a");
+            pairs.intern_value(name, &"x".repeat(length), 0);
+            pairs.label_bytes()
+        };
+        assert_eq!([100, 113, 8176, 8177, 16_369].map(|length| bytes(length) - bytes(0)), [100, 144, 8176, 10_224, 24_560]);
+    }
 
     #[test]
     fn a_label_of_scattered_series_counts_its_containers_also_after_a_restart() {

@@ -289,7 +289,8 @@ impl Shard {
 
     /// The approximate memory of all series and their labels, without samples, in bytes. Does not wait for the index.
     pub fn series_bytes(&self) -> usize {
-        self.state().series.bytes()
+        let state = self.state();
+        state.series.bytes(state.db.options.has_ha_pairs)
     }
 
     /// Memory of the samples applied since the last freeze, in bytes, with what a backfill's chunks will take when they are sealed.

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::index::{Index, MetricId};
+use crate::index::{Index, MetricId, allocated_bytes};
 use crate::labels::{self, HashKey, SeriesHash, SeriesId};
 use crate::series_map::SeriesMap;
 use crate::series_set::SeriesSet;
 use crate::shard::applied::AppliedState;
-use crate::shard::applied::ha_tracker::HaTracker;
+use crate::shard::applied::ha_tracker::{HaTracker, TRACKED_SERIES_BYTES};
 use crate::shard::locks::{Held, Rank, Ranked};
 use crate::state_db::window::Metrics;
 use crate::waiting::{Mutex, RwLock};
@@ -43,6 +43,8 @@ pub(super) struct ShardSeries {
     pause_owed: Mutex<Duration>,
     /// [`Index::series_bytes`], for writers that must not wait for the index.
     bytes: AtomicUsize,
+    /// [`Index::live`] at that time.
+    measured_series: AtomicUsize,
     /// The size of the labels that were removed since the index was built.
     removed_bytes: AtomicUsize,
     /// By address: texts of removed series that the index has dropped, but a slow reader has not. And their size.
@@ -78,6 +80,7 @@ impl ShardSeries {
         let image = SeriesImage { count: index.len(), removed: index.removed().clone(), applied: applied.clone() };
         Self {
             bytes: index.series_bytes().into(),
+            measured_series: (index.live() as usize).into(),
             removed_bytes: AtomicUsize::new(0),
             held_texts: Mutex::new(HashMap::new()),
             held_bytes: AtomicUsize::new(0),
@@ -122,10 +125,18 @@ impl ShardSeries {
 
     /// [`Index::series_bytes`], the HA tracker, and the texts that only readers hold. Removed series count as freed at once, up to the share
     /// at which the index is rebuilt.
-    pub fn bytes(&self) -> usize {
+    ///
+    /// With `has_ha_pairs` every series counts as tracked: only new series can be refused, and a pair may begin to write any known one.
+    pub fn bytes(&self, has_ha_pairs: bool) -> usize {
         let bytes = self.bytes.load(Ordering::Relaxed);
-        let beside = self.tracker_bytes.load(Ordering::Relaxed) + self.held_bytes.load(Ordering::Relaxed);
+        let reserved = if has_ha_pairs { self.measured_series.load(Ordering::Relaxed) * TRACKED_SERIES_BYTES } else { 0 };
+        let beside = self.tracker_bytes.load(Ordering::Relaxed).max(reserved) + self.held_bytes.load(Ordering::Relaxed);
         bytes - self.removed_bytes.load(Ordering::Relaxed).min(bytes / GONE_SHARE) + beside
+    }
+
+    fn measure(&self, index: &Index) {
+        self.bytes.store(index.series_bytes(), Ordering::Relaxed);
+        self.measured_series.store(index.live() as usize, Ordering::Relaxed);
     }
 
     /// Call it when the tracker has changed.
@@ -172,7 +183,7 @@ impl ShardSeries {
         drop(adder);
         if index.len() > before {
             reserve(index.len());
-            self.bytes.store(index.series_bytes(), Ordering::Relaxed);
+            self.measure(&index);
         }
         let added = index.len() - before;
         drop((index, ids));
@@ -195,7 +206,7 @@ impl ShardSeries {
         if !days.is_empty() {
             let mut index = self.index.write();
             index.optimize_activity(days);
-            self.bytes.store(index.series_bytes(), Ordering::Relaxed);
+            self.measure(&index);
         }
     }
 
@@ -274,7 +285,7 @@ impl ShardSeries {
         dropped.intersect_with(&gone);
         fresh.copy_series(&index, end, &gone);
         fresh.finish_copy(&mut index, &gone);
-        self.bytes.store(fresh.series_bytes(), Ordering::Relaxed);
+        self.measure(&fresh);
         self.removed_bytes.store(0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *index, fresh);
         drop(index);
@@ -293,7 +304,7 @@ impl ShardSeries {
         texts.extend(more);
         texts.retain(|_, text| Arc::strong_count(text) > 1);
         texts.shrink_to_fit();
-        self.held_bytes.store(texts.values().map(|text| text.len()).sum(), Ordering::Relaxed);
+        self.held_bytes.store(texts.values().map(|text| allocated_bytes(text)).sum(), Ordering::Relaxed);
     }
 
     /// Memory of index and numbers, in bytes, roughly.

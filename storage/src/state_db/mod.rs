@@ -61,6 +61,8 @@ pub struct EngineOptions {
     /// Bytes of disk that a compaction leaves free, unless it removes deleted samples. A snapshot leaves half of them, and a large
     /// seal or rollup a quarter, between 48 and 512 MiB. Default 0.
     pub free_bytes_min: u64,
+    /// Whether samples of HA pairs are deduplicated. [`crate::Shard::series_bytes`] then reserves that memory for every series. Default false.
+    pub has_ha_pairs: bool,
 }
 
 impl EngineOptions {
@@ -83,6 +85,7 @@ impl Default for EngineOptions {
             block_cache_bytes: 128 << 20,
             recent_bytes_max: 512 << 20,
             spill_bytes: 256 << 20,
+            has_ha_pairs: false,
             exemplars_max: 16 << 10,
             open_files_max: 512,
             free_bytes_min: 0,

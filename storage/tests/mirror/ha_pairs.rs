@@ -1,9 +1,10 @@
 //! HA pairs: one sample of each scrape is stored, whatever the series' interval and however the samples are packed.
 
 use tern_storage::batch::{BatchBuilder, ConflictPolicy, join, split_at};
+use tern_storage::{Engine, EngineOptions, MemoryDisk};
 
 use crate::replicas::{Replica, canonical, payload};
-use crate::steps::BASE_MS;
+use crate::steps::{BASE_MS, KEY};
 
 const CONFIGURED_MS: u32 = 15_000;
 
@@ -115,6 +116,23 @@ fn the_senders_of_series_count_as_their_memory_until_they_are_forgotten() {
     assert!(is_counted(&paired), "after a restart");
     [2, 4].into_iter().for_each(|hours| write(&mut paired, "0", (1, hours * 3_600_000), 1.0));
     assert!(!is_counted(&paired));
+}
+
+#[test]
+fn a_pair_that_begins_to_write_known_series_takes_little_more_than_was_counted() {
+    let engine = Engine::open_in_memory(&MemoryDisk::new(), EngineOptions { has_ha_pairs: true, ..EngineOptions::default() }).unwrap();
+    engine.set_hash_key(KEY).unwrap();
+    let shard = engine.open_shard(0).unwrap();
+    let [before, after] = [0, 1].map(|replica| {
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        builder.set_ha_replica(replica, CONFIGURED_MS);
+        for number in 0..3000 {
+            builder.push_new(&canonical(&number.to_string()), BASE_MS + 15_000 * i64::from(replica), 1.0);
+        }
+        shard.apply(u64::from(replica) + 1, &payload(builder)).unwrap();
+        shard.series_bytes()
+    });
+    assert!(after < before + 3000 * 10, "from {before} to {after}");
 }
 
 /// A batch of (replica, milliseconds) for the first series of a shard.

@@ -448,7 +448,7 @@ fn a_rebuild_of_the_index_copies_no_texts_and_counts_those_that_a_reader_keeps()
     let with_reader = world.shard.series_bytes();
     drop(of_reader);
     world.shard.shrink_index();
-    assert_eq!(with_reader - world.shard.series_bytes(), 500 * 8000 + "deleted".len());
+    assert_eq!(with_reader - world.shard.series_bytes(), 500 * (8192 - 16) + "deleted".len());
 }
 
 /// The series' numbers alternate between two metrics, so the head's order is not that of the keys.
