@@ -19,7 +19,7 @@ use tonic::Status;
 use crate::fairness::FairSemaphore;
 use crate::query::admission::{Cancel, QueryDeadline};
 use crate::query::shards::remote::status;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{spawn_blocking, spawn_for_peer};
 
 /// How long a client without a slot waits for one before it makes an attempt, and how long that may take at least.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(200);
@@ -66,7 +66,7 @@ impl PeerRead {
         };
         let busy = || Status::unavailable("too many queries are waiting (query.concurrency)");
         let (slot, deadline) = (slot.map_err(|_| busy())?, self.deadline.clone());
-        let job = spawn_blocking(move || {
+        let job = spawn_for_peer(move || {
             let _slot = slot;
             deadline.check("reading for another node").map_err(status)?;
             work()
@@ -153,6 +153,12 @@ mod tests {
             number += 1;
             Ok((number, number == last))
         }))
+    }
+
+    #[tokio::test]
+    async fn the_work_has_the_low_priority_of_local_queries() {
+        let is_lowered = read(&FairSemaphore::new(1, usize::MAX)).run(|| Ok(crate::system::priority::is_lowered())).await;
+        assert_eq!(is_lowered.ok(), Some(true));
     }
 
     #[tokio::test]

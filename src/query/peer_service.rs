@@ -39,7 +39,7 @@ use crate::query::shards::local::{LocalCursor, select_until};
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::status;
 use crate::self_metrics::SelfMetrics;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::spawn_for_peer;
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -280,7 +280,7 @@ where
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
-    spawn_blocking(move || {
+    spawn_for_peer(move || {
         if let Err(status) = send(&sender) {
             let _ = sender.blocking_send(Err(status));
         }

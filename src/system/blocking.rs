@@ -55,10 +55,28 @@ where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
 {
+    spawn_in(POOL.get(), HANDS_OVER.get(), work)
+}
+
+/// Like [`spawn_blocking`], for what a client of another node has asked for. Its calls arrive on the Raft threads, whose own pool has
+/// normal priority: there it would outweigh this node's queries, and compete with heartbeats.
+pub fn spawn_for_peer<T, W>(work: W) -> BlockingJob<T>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    static FOR_PEERS: LazyLock<Option<BlockingPool>> = LazyLock::new(|| BlockingPool::new().ok());
+    spawn_in(*FOR_PEERS, true, work)
+}
+
+fn spawn_in<T, W>(pool: Option<BlockingPool>, hands_over: bool, work: W) -> BlockingJob<T>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
     let (runtime, (started, job)) = (Handle::current(), oneshot::channel());
     // The caller waits for the result and not for the start, so that it is woken once.
     let (finished, result) = oneshot::channel();
-    let pool = POOL.get();
     let threads = pool.map_or(&runtime, |pool| pool.0.handle()).clone();
     let work = move || {
         POOL.set(pool);
@@ -66,7 +84,7 @@ where
         drop(finished.send(throttle::run(work)));
     };
     let start: Start = Box::new(move || drop(started.send(threads.spawn_blocking(work))));
-    match HANDS_OVER.get().then(|| STARTER.as_ref()).flatten() {
+    match hands_over.then(|| STARTER.as_ref()).flatten() {
         Some(starter) => starter.send(start).unwrap_or_else(|unsent| unsent.0()),
         None => start(),
     }
