@@ -118,7 +118,7 @@ impl Proposer {
             let proposals = self.gather(first).await;
             let in_flight = self.in_flight.clone();
             in_flight.send_modify(|entries| *entries += 1);
-            let entry = self.entry(&proposals);
+            let entry = entry(self.group.id, &proposals);
             let (responder, completed) = ProgressResponder::<TypeConfig, _>::complete_only();
             let handed_in = self.group.raft.client_write_ff(entry, Some(responder)).await;
             runtime::spawn(async move {
@@ -160,15 +160,16 @@ impl Proposer {
         }
         proposals
     }
+}
 
-    fn entry(&self, waiting: &[WaitingProposal]) -> Payload {
-        let body = match (self.group.id, waiting) {
-            (META_GROUP, [only]) => only.proposal.payload.clone(),
-            _ => batch::join(&waiting.iter().map(|waiting| waiting.proposal.payload.clone()).collect::<Vec<_>>()),
-        };
-        let ids: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
-        Payload { batch_ids: batch_id::encode(&ids), body }
-    }
+/// The entry is a copy. It stays in the log's cache, which counts its length, but a forwarded proposal shares a large receive buffer.
+fn entry(group: GroupId, waiting: &[WaitingProposal]) -> Payload {
+    let body = match (group, waiting) {
+        (META_GROUP, [only]) => Bytes::copy_from_slice(&only.proposal.payload),
+        _ => batch::join(&waiting.iter().map(|waiting| waiting.proposal.payload.clone()).collect::<Vec<_>>()),
+    };
+    let ids: Vec<BatchId> = waiting.iter().map(|waiting| waiting.proposal.batch_id).collect();
+    Payload { batch_ids: batch_id::encode(&ids), body }
 }
 
 fn answer_all(waiting: Vec<WaitingProposal>, result: Result<ClientWriteResult<TypeConfig>, Fatal<TypeConfig>>) {
@@ -191,5 +192,20 @@ fn answer_each(waiting: Vec<WaitingProposal>, answers: Vec<PartAnswer>, entry: E
     for (waiting, answer) in waiting.into_iter().zip(answers) {
         let answer = answer.map(|proposed| Applied { proposed, entry });
         let _ = waiting.answer.send(answer.map_err(Rejected::Forgotten));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_keeps_no_buffer_that_its_proposal_arrived_in() {
+        for group in [META_GROUP, META_GROUP + 1] {
+            let buffer = Bytes::from(vec![7; 1 << 20]);
+            let proposal = Proposal { batch_id: BatchId { node: 1, session: 1, sequence: 1 }, payload: buffer.slice(..10) };
+            let entry = entry(group, &[WaitingProposal { proposal, answer: oneshot::channel().0, _permit: None }]);
+            assert!(entry.body.ends_with(&[7; 10]) && buffer.is_unique(), "group {group}");
+        }
     }
 }
