@@ -4,7 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// One holder may have this multiple of the process's free memory.
@@ -12,6 +12,7 @@ pub const FREE_MULTIPLE: usize = 3;
 
 static READ: OnceLock<fn() -> isize> = OnceLock::new();
 static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
+static IS_SCARCE: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
@@ -31,6 +32,16 @@ pub fn set_holder_bytes_max(bytes: usize) {
 /// Whether the process has room for one client, job, rule group or query that has `held` bytes and is about to allocate `more`.
 pub fn may_hold(held: usize, more: usize) -> bool {
     held.saturating_add(more.saturating_mul(FREE_MULTIPLE)) <= HOLDER_BYTES_MAX.load(Ordering::Relaxed)
+}
+
+/// Sets [`is_scarce`].
+pub fn set_scarce(is_scarce: bool) {
+    IS_SCARCE.store(is_scarce, Ordering::Relaxed);
+}
+
+/// Whether the process, as measured, is so large that whatever outlives requests should give memory back. Replicas differ in this.
+pub fn is_scarce() -> bool {
+    IS_SCARCE.load(Ordering::Relaxed)
 }
 
 /// The memory of one read, until this is dropped. For [`may_hold`] all large reads are one holder, so they are refused before scrapes and

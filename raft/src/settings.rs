@@ -144,9 +144,10 @@ impl Default for Settings {
 
 impl Settings {
     /// The size from which this shard's head is sealed. With millions of series the first samples alone take more than `seal_bytes`, and a
-    /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each.
+    /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each. Only while there is memory.
     pub(crate) fn seal_bytes_of(&self, shard: &storage::Shard) -> u64 {
-        (shard.head_bytes_min() * 2).clamp(self.seal_bytes, 4 * self.seal_bytes)
+        let factor_max = if model::heap::is_scarce() { 1 } else { 4 };
+        (shard.head_bytes_min() * 2).clamp(self.seal_bytes, factor_max * self.seal_bytes)
     }
 
     /// As in RocksDB, writes are slowed down before they are stopped: in the second half of the first step, and more as less of it is left.

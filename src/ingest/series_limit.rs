@@ -99,9 +99,10 @@ impl SeriesLimits {
         }
     }
 
-    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it.
+    /// By how much this node's series exceed `ingest.series_bytes_max`; `None` while they are within it. A node that
+    /// [`memory_limiter::is_exhausted`] has reached it, whatever they are estimated to take.
     pub fn excess_bytes(&self, node: &Node) -> Option<usize> {
-        node.series_bytes().checked_sub(self.settings.series_bytes_max)
+        node.series_bytes().checked_sub(self.settings.series_bytes_max).or(memory_limiter::is_exhausted().then_some(0))
     }
 
     /// Whether this node's series exceed `ingest.series_bytes_max` by more than a quarter, which is the reserve for series that are exempt

@@ -3,11 +3,16 @@
 //! Like the OpenTelemetry Collector's processor of this name, it measures the process and has work refused near the limit. But it refuses
 //! only those that hold much: it publishes how much one client, job, rule group or query may hold, and their budgets ask
 //! [`heap::may_hold`]. What a replica must apply cannot be refused; the limits for that are fractions of `memory_limit`.
+//!
+//! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
+//! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and HTTP/2 connections closed. If that does not
+//! suffice ([`is_exhausted`]), new series are refused.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
@@ -19,8 +24,11 @@ const SPIKE_BYTES_MIN: usize = 384 << 20;
 /// The next measurement is due before the process can reach the soft limit at this rate.
 const GROWTH_BYTES_PER_MS: usize = 16 << 20;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Refused series are lost to their sender, so a peak that is shorter refuses none.
+const PEAK_TIME: Duration = Duration::from_secs(10);
 
 static LIMIT: OnceLock<usize> = OnceLock::new();
+static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
 
 /// `memory_limit` in bytes; unlimited before [`start`].
 pub fn limit() -> usize {
@@ -30,6 +38,12 @@ pub fn limit() -> usize {
 /// Lowers a buffer's or cache's limit of `bytes` to `memory_limit / divisor`, for small nodes.
 pub fn capped(bytes: usize, divisor: usize) -> usize {
     bytes.min(limit() / divisor)
+}
+
+/// Whether the process has no memory for new series: it has been above the soft limit for [`PEAK_TIME`], or is halfway from there to the
+/// limit.
+pub fn is_exhausted() -> bool {
+    IS_EXHAUSTED.load(Ordering::Relaxed)
 }
 
 /// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
@@ -42,17 +56,23 @@ pub fn start(limit: usize) -> io::Result<()> {
         return Ok(());
     };
     let releasing = std::thread::Builder::new().name("tern-release".to_owned()).spawn(release_when_unparked)?;
-    let mut warned: Option<Instant> = None;
+    let (mut warned, mut last_below): (Option<Instant>, _) = (None, Instant::now());
     let measure = move || {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
+            heap::set_scarce(used > soft_limit(limit) - limit / 16);
+            if used <= soft_limit(limit) {
+                last_below = Instant::now();
+            }
+            IS_EXHAUSTED.store(exhausts(limit, used, last_below.elapsed()), Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
             }
             if used > soft_limit(limit) && warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL) {
                 warned = Some(Instant::now());
-                tracing::warn!(used, limit, "this node is near its memory_limit; large writes, scrapes, rules and queries are refused");
+                let refused = "large writes, scrapes, rules and queries are refused, and new series if it lasts";
+                tracing::warn!(used, limit, "this node is near its memory_limit; {refused}");
             }
             let pause_ms = soft_limit(limit).saturating_sub(used) / GROWTH_BYTES_PER_MS;
             std::thread::sleep(Duration::from_millis(pause_ms.clamp(10, 250) as u64));
@@ -64,6 +84,11 @@ pub fn start(limit: usize) -> io::Result<()> {
 /// Work that is under way when the soft limit is reached takes its memory however small the node is, so a small one keeps more free.
 fn soft_limit(limit: usize) -> usize {
     limit - (limit / 16 * 3).max(SPIKE_BYTES_MIN.min(limit / 3))
+}
+
+/// `above` is the time since the process was last within the soft limit.
+fn exhausts(limit: usize, used: usize, above: Duration) -> bool {
+    above > PEAK_TIME || used > soft_limit(limit).midpoint(limit)
 }
 
 /// Three times what is free below the soft limit. Beyond that, light holders share what is left; the last sixteenth is for the kernel.
@@ -101,6 +126,12 @@ fn release_when_unparked() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_or_a_high_peak_refuses_new_series() {
+        let cases = [(3400, 9), (3400, 11), (3800, 0)];
+        assert_eq!(cases.map(|(used_mib, seconds)| exhausts(4 << 30, used_mib << 20, Duration::from_secs(seconds))), [false, true, true]);
+    }
 
     #[test]
     fn the_heaviest_holders_are_refused_first() {

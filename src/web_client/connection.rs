@@ -202,6 +202,10 @@ impl Connection {
         is_ready && self.read_ahead.is_idle()
     }
 
+    pub fn is_http2(&self) -> bool {
+        matches!(self.sender, Sender::Http2(..))
+    }
+
     pub fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed(),
@@ -243,7 +247,7 @@ impl Connection {
 
     fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<RequestBody>, String> {
         let Request { method, address, body, .. } = request;
-        let (is_http2, authority) = (matches!(self.sender, Sender::Http2(..)), address.origin.authority());
+        let (is_http2, authority) = (self.is_http2(), address.origin.authority());
         let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
         if !is_http2 {
             headers.insert(header::HOST, HeaderValue::from_str(&authority).map_err(|_| "the host fits no header")?);

@@ -111,6 +111,41 @@ async fn large_forms_are_decoded_only_if_there_is_memory() -> TestResult {
     ask_with_large_form([&b"match[]="[..], &vec![0xff; 10_000_000]].concat(), 400).await
 }
 
+/// Sends `mib` of HTTP/2 frames that mean nothing (RFC 9113, section 5.5), and returns when the node has closed the connection.
+async fn until_closed(address: &str, mib: usize) -> std::io::Result<()> {
+    let mut stream = tokio::net::TcpStream::connect(address).await?;
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+    stream.write_all(b"\0\0\x09\x01\x05\0\0\0\x01\x82\x86\x04\x02/x\x01\x01x").await?;
+    let frame = [&[0, 0x40, 0, 0xf0, 0, 0, 0, 0, 0][..], &[0; 16 << 10]].concat();
+    if stream.write_all(&frame.repeat(mib * 64)).await.is_ok() {
+        let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_full_node_refuses_new_series_whatever_their_limit_and_closes_heavy_connections() -> TestResult {
+    let cluster = limited_node(&["--ingest-series-bytes-max", "16GiB"]).await?;
+    let (client, padding) = (cluster.client(1), "x".repeat(16_000));
+    let write = async |body: String| client.post("/api/v1/import/prometheus", &[], body).await;
+    expect_status(&write("known 1\n".to_owned()).await?, 204);
+    let mut refusal = None;
+    for number in 0..1000 {
+        let answer = write(String::from_iter((0..50).map(|series| format!("m{{l=\"{number} {series} {padding}\"}} 1\n")))).await?;
+        if answer.status == 400 {
+            refusal = Some(answer.text());
+            break;
+        }
+    }
+    assert!(refusal.as_ref().is_some_and(|text| text.contains("memory_limit")), "{refusal:.500?}");
+    expect_status(&write("known 2\n".to_owned()).await?, 204);
+    let address = cluster.node(1)?.http.address();
+    let connections = (0..32).map(|_| Box::pin(until_closed(&address, 8)));
+    // Well before an unanswered ping would close one.
+    tokio::time::timeout(Duration::from_secs(45), futures::future::select_all(connections)).await?.0?;
+    finish(cluster)
+}
+
 /// A sample whose series has 250 label names of its own. Each takes hundreds of bytes in the index.
 fn new_label_names(series: usize) -> String {
     format!("m{{{}}} 1\n", String::from_iter((0..250).map(|name| format!("l{:x}=\"1\",", series * 250 + name))))

@@ -3,12 +3,17 @@
 //!
 //! An address that holds more than a quarter of the slots loses its connections first. Otherwise the addresses with the most connections
 //! do, as many as hold three quarters together. Of their connections, those that are cheapest to lose are closed.
+//!
+//! Connections are also closed when memory is scarce. An HTTP/2 connection can keep buffers of past requests, which no budget sees.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use model::heap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +27,9 @@ const FREED_AT_ONCE: usize = 16;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The grace period before a new, idle or stalled connection counts as inactive.
 const GRACE: Duration = Duration::from_millis(50);
+/// An HTTP/2 connection is assumed to keep this multiple of what it has received, up to so many bytes. Most keep far less.
+const KEPT_FACTOR: usize = 2;
+const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// The connections of a listener.
 pub struct Connections {
@@ -35,6 +43,8 @@ struct Open {
     next_id: u64,
     by_id: HashMap<u64, Connection>,
     count_by_address: HashMap<IpAddr, usize>,
+    /// When [`Connections::free_memory`] may choose again.
+    next_freeing: Option<Instant>,
 }
 
 struct Connection {
@@ -42,6 +52,7 @@ struct Connection {
     opened: Instant,
     activity: Arc<Activity>,
     evicted: CancellationToken,
+    kept_bytes: Arc<AtomicUsize>,
 }
 
 /// A connection's slot, released on drop.
@@ -49,6 +60,7 @@ pub struct ConnectionSlot {
     pub activity: Arc<Activity>,
     /// Cancelled when the connection has to close.
     pub evicted: CancellationToken,
+    kept_bytes: Arc<AtomicUsize>,
     id: u64,
     connections: Arc<Connections>,
     _permit: OwnedSemaphorePermit,
@@ -90,13 +102,41 @@ impl Connections {
 
     /// Gives a free slot to a new connection from `address`.
     pub fn enter(self: &Arc<Connections>, address: IpAddr, permit: OwnedSemaphorePermit) -> ConnectionSlot {
-        let (activity, evicted) = (Activity::begin(), CancellationToken::new());
+        let (activity, evicted, kept_bytes) = (Activity::begin(), CancellationToken::new(), Arc::<AtomicUsize>::default());
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
         *open.count_by_address.entry(address).or_default() += 1;
-        open.by_id.insert(id, Connection { address, opened: Instant::now(), activity: Arc::clone(&activity), evicted: evicted.clone() });
-        ConnectionSlot { activity, evicted, id, connections: Arc::clone(self), _permit: permit }
+        open.by_id.insert(
+            id,
+            Connection {
+                address,
+                opened: Instant::now(),
+                activity: Arc::clone(&activity),
+                evicted: evicted.clone(),
+                kept_bytes: Arc::clone(&kept_bytes),
+            },
+        );
+        ConnectionSlot { activity, evicted, kept_bytes, id, connections: Arc::clone(self), _permit: permit }
+    }
+
+    /// Closes some HTTP/2 connections unless what all may keep together `fits`. First those of the address that may keep most.
+    fn free_memory(&self, fits: impl FnOnce(usize) -> bool) {
+        let (mut open, now) = (self.open.lock(), Instant::now());
+        if open.next_freeing.is_some_and(|next| now < next) {
+            return;
+        }
+        open.next_freeing = Some(now + RETRY_INTERVAL);
+        let staying = open.by_id.values().filter(|connection| !connection.evicted.is_cancelled());
+        let mut keeping = Vec::from_iter(staying.map(|connection| (connection.kept_bytes.load(Ordering::Relaxed), connection)));
+        keeping.retain(|(bytes, _)| *bytes > 0);
+        let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
+        keeping.iter().for_each(|(bytes, connection)| *by_address.entry(connection.address).or_default() += bytes);
+        if fits(by_address.values().sum()) {
+            return;
+        }
+        keeping.sort_unstable_by_key(|(bytes, connection)| Reverse((by_address[&connection.address], *bytes)));
+        keeping.iter().take(keeping.len().div_ceil(FREED_AT_ONCE)).for_each(|(_, connection)| connection.evicted.cancel());
     }
 
     fn evict_one(&self) {
@@ -140,6 +180,17 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
         Phase::Idle { time, .. } => Some((Cost::JustAnswered, Duration::MAX - time)),
         Phase::Stalled { busy, .. } | Phase::Busy(busy) if age >= GRACE => Some((Cost::Busy, busy)),
         _ => None,
+    }
+}
+
+impl ConnectionSlot {
+    /// Records that `bytes` have arrived over HTTP/2. If memory is scarce, this or other connections may be closed.
+    pub fn received_over_http2(&self, bytes: usize) {
+        let kept = self.kept_bytes.load(Ordering::Relaxed).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
+        self.kept_bytes.store(kept.min(KEPT_BYTES_MAX), Ordering::Relaxed);
+        if heap::is_scarce() {
+            self.connections.free_memory(|all| heap::may_hold(all, 0));
+        }
     }
 }
 
@@ -189,6 +240,19 @@ mod tests {
         let _awaiting = slots[1].activity.await_body();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!([(); 6].map(|()| evict(&connections, &mut slots)), [4, 5, 0, 1, 3, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scarce_memory_closes_the_http2_connections_of_the_heaviest_address_until_the_rest_fits() {
+        let (connections, slots) = full(&[1, 2, 9, 9, 9, 9, 9]).await;
+        slots.iter().zip([0, 1 << 30, 5 << 20, 7 << 20, 6 << 20, 4 << 20, 0]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
+        for (bytes_max, closed) in [(60 << 20, vec![]), (40 << 20, vec![3, 4]), (0, vec![1, 2, 3, 4, 5])] {
+            for _ in 0..10 {
+                connections.free_memory(|all| all <= bytes_max);
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            assert_eq!(Vec::from_iter(slots.iter().filter(|slot| slot.evicted.is_cancelled()).map(|slot| slot.id)), closed);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -143,7 +143,7 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
         match slot.evicted.run_until_cancelled(serving).await {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::debug!(%peer, %error, "connection ended"),
-            None if web.evictions.is_due() => tracing::warn!(%peer, "closed a connection to make room for a new one (web.connections)"),
+            None if web.evictions.is_due() => tracing::warn!(%peer, "closed a connection to make room (web.connections, memory_limit)"),
             None => {}
         }
     });
@@ -213,7 +213,9 @@ where
     }
     let counted = poll_fn(|context| {
         let polled = connection.as_mut().poll(context);
-        unread.lock().received(slot.activity.take_received());
+        let bytes = slot.activity.take_received();
+        unread.lock().received(bytes);
+        slot.received_over_http2(bytes);
         polled
     });
     streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await

@@ -289,7 +289,7 @@ impl Routed {
                 UNKNOWN_SERIES => {}
                 OVER_LIMIT if !self.is_reserve_used_up && self.columns.is_exempt_from_limits(series) => {}
                 OVER_LIMIT => {
-                    let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max";
+                    let limits = "ingest.series_max, ingest.new_series_max, ingest.series_bytes_max, memory_limit";
                     let reason = || format!("new, and the cluster takes no more series now ({limits})");
                     self.refuse(RefusalCause::SeriesLimit, series, reason);
                 }

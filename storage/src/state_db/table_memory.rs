@@ -29,11 +29,15 @@ impl TableMemory {
 
     /// Whether a new table of this size is worth a copy in memory. A larger one would soon be dropped.
     pub fn would_keep(&self, bytes: u64) -> bool {
-        bytes <= self.bytes_max / 2
+        bytes <= self.limit() / 2
     }
 
     /// Whether tables must free some.
     pub fn is_over_limit(&self) -> bool {
-        self.bytes() > self.bytes_max
+        self.bytes() > self.limit()
+    }
+
+    fn limit(&self) -> u64 {
+        if model::heap::is_scarce() { self.bytes_max / 4 } else { self.bytes_max }
     }
 }
