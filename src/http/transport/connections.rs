@@ -27,7 +27,8 @@ const FREED_AT_ONCE: usize = 16;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The grace period before a new, idle or stalled connection counts as inactive.
 const GRACE: Duration = Duration::from_millis(50);
-/// An HTTP/2 connection is assumed to keep this multiple of what it has received, up to so many bytes. Most keep far less.
+/// An HTTP/2 connection is assumed to keep the minimum and a multiple of what it has received, up to the maximum. Most keep far less.
+const KEPT_BYTES_MIN: usize = 2 << 20;
 const KEPT_FACTOR: usize = 2;
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
@@ -120,8 +121,9 @@ impl Connections {
         ConnectionSlot { activity, evicted, kept_bytes, id, connections: Arc::clone(self), _permit: permit }
     }
 
-    /// Closes some HTTP/2 connections unless what all may keep together `fits`. First those of the address that may keep most.
-    fn free_memory(&self, fits: impl FnOnce(usize) -> bool) {
+    /// Closes HTTP/2 connections until what the rest may keep `fits`. Idle ones go first, because that loses no request; then those of the
+    /// address that may keep most.
+    fn free_memory(&self, fits: impl Fn(usize) -> bool) {
         let (mut open, now) = (self.open.lock(), Instant::now());
         if open.next_freeing.is_some_and(|next| now < next) {
             return;
@@ -132,11 +134,17 @@ impl Connections {
         keeping.retain(|(bytes, _)| *bytes > 0);
         let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
         keeping.iter().for_each(|(bytes, connection)| *by_address.entry(connection.address).or_default() += bytes);
-        if fits(by_address.values().sum()) {
-            return;
+        let mut all: usize = by_address.values().sum();
+        keeping.sort_by_cached_key(|(bytes, connection)| {
+            Reverse((matches!(connection.activity.phase(now), Phase::Idle { .. }), by_address[&connection.address], *bytes))
+        });
+        for (bytes, connection) in keeping {
+            if fits(all) {
+                return;
+            }
+            connection.evicted.cancel();
+            all -= bytes;
         }
-        keeping.sort_unstable_by_key(|(bytes, connection)| Reverse((by_address[&connection.address], *bytes)));
-        keeping.iter().take(keeping.len().div_ceil(FREED_AT_ONCE)).for_each(|(_, connection)| connection.evicted.cancel());
     }
 
     fn evict_one(&self) {
@@ -186,7 +194,7 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
 impl ConnectionSlot {
     /// Records that `bytes` have arrived over HTTP/2. If memory is scarce, this or other connections may be closed.
     pub fn received_over_http2(&self, bytes: usize) {
-        let kept = self.kept_bytes.load(Ordering::Relaxed).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
+        let kept = self.kept_bytes.load(Ordering::Relaxed).max(KEPT_BYTES_MIN).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
         self.kept_bytes.store(kept.min(KEPT_BYTES_MAX), Ordering::Relaxed);
         if heap::is_scarce() {
             self.connections.free_memory(|all| heap::may_hold(all, 0));
@@ -243,15 +251,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn scarce_memory_closes_the_http2_connections_of_the_heaviest_address_until_the_rest_fits() {
-        let (connections, slots) = full(&[1, 2, 9, 9, 9, 9, 9]).await;
-        slots.iter().zip([0, 1 << 30, 5 << 20, 7 << 20, 6 << 20, 4 << 20, 0]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
-        for (bytes_max, closed) in [(60 << 20, vec![]), (40 << 20, vec![3, 4]), (0, vec![1, 2, 3, 4, 5])] {
-            for _ in 0..10 {
-                connections.free_memory(|all| all <= bytes_max);
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
+    async fn scarce_memory_closes_idle_http2_connections_then_those_of_the_heaviest_address() {
+        let (connections, slots) = full(&[1, 2, 3, 9, 9, 9]).await;
+        slots[1..].iter().zip([1, 1 << 30, 2 << 20, 4 << 20, 3 << 20]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
+        let mut running = Vec::from_iter(slots.iter().map(|slot| slot.activity.request(true)));
+        running.drain(..2);
+        for (mib_max, closed) in [(43, vec![]), (41, vec![1]), (25, vec![1, 4, 5]), (0, vec![1, 2, 3, 4, 5])] {
+            connections.free_memory(|all| all <= mib_max << 20);
             assert_eq!(Vec::from_iter(slots.iter().filter(|slot| slot.evicted.is_cancelled()).map(|slot| slot.id)), closed);
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
