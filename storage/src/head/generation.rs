@@ -1,7 +1,8 @@
 //! The samples that a stripe received between two freezes, and how those of one series are copied out.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
 
 use super::HeadExtent;
 use super::arena::{Arena, Chain};
@@ -13,6 +14,12 @@ use crate::histogram;
 const READ_BLOCKS: usize = 64;
 const READ_SAMPLES: usize = 4096;
 
+/// What a histogram takes beside its encoded form, roughly.
+const HISTOGRAM_ENTRY_BYTES: usize = 96;
+/// Segments of histograms double between these sizes. From 16 KiB on, jemalloc gives an allocation pages of its own.
+const SEGMENT_BYTES_MIN: usize = 256;
+const SEGMENT_BYTES_MAX: usize = 64 << 10;
+
 /// Samples of one series, in any order; of equal times the last is the newest.
 #[derive(Default)]
 pub(crate) struct HeadSamples {
@@ -20,7 +27,7 @@ pub(crate) struct HeadSamples {
     /// For a histogram, the value encodes its position in `histograms`.
     pub values: Vec<f64>,
     /// Encoded forms.
-    pub histograms: Vec<Arc<[u8]>>,
+    pub histograms: Vec<Bytes>,
     /// The seal of each run of samples and where it ends, so that the caller can apply tombstones. The open generation has the seal
     /// `u64::MAX`, and its last run is not listed.
     pub parts: Vec<(u64, usize)>,
@@ -61,11 +68,34 @@ pub(super) struct Generation {
     /// The chunks that a seal makes of in-order samples, beyond the two for each series that live samples can need.
     pub backfill_chunks: usize,
     /// Encoded histograms by series and time. One is valid only while the sample's value is the NaN with its hash (decision 12).
-    pub histograms: BTreeMap<(u32, i64), Arc<[u8]>>,
-    pub histogram_bytes: usize,
+    pub histograms: BTreeMap<(u32, i64), Bytes>,
+    /// What is left of the segment that histograms are copied to, and that segment's size.
+    segment: (BytesMut, usize),
+    histogram_bytes: usize,
 }
 
 impl Generation {
+    /// Copies a histogram into a segment. As small allocations, histograms would share the allocator's pages with labels, and each label
+    /// would keep its pages after the seal.
+    pub fn keep_histogram(&mut self, key: (u32, i64), encoded: &[u8]) {
+        let (free, size) = &mut self.segment;
+        let kept = if encoded.len() > SEGMENT_BYTES_MAX / 4 {
+            self.histogram_bytes += encoded.len();
+            Bytes::copy_from_slice(encoded)
+        } else {
+            if free.capacity() < encoded.len() {
+                *size = (2 * *size).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).max(encoded.len());
+                *free = BytesMut::with_capacity(*size);
+                self.histogram_bytes += *size;
+            }
+            free.extend_from_slice(encoded);
+            free.split().freeze()
+        };
+        // One that is replaced still counts, because its segment stays.
+        self.histogram_bytes += HISTOGRAM_ENTRY_BYTES;
+        self.histograms.insert(key, kept);
+    }
+
     pub fn find(&self, place: u32, chain: &Chain, timestamp_ms: i64) -> Option<u64> {
         self.out_of_order.get(place, timestamp_ms).or_else(|| self.arena.find(chain, timestamp_ms))
     }

@@ -248,7 +248,7 @@ impl Head {
             active_days.extend(stripe_active_days.drain(..).map(|(day, place)| (day, first + place)));
             self.open_samples.fetch_add(stripe.open_samples() - before.0, Ordering::Relaxed);
             self.open_longest.fetch_max(stripe.open_longest(), Ordering::Relaxed);
-            // The size shrinks when a histogram is replaced by a smaller one; the addition wraps.
+            // The addition wraps if the size has shrunk.
             self.open_bytes.fetch_add((stripe.open_bytes() as u64).wrapping_sub(before.1 as u64), Ordering::Relaxed);
         }
     }
@@ -432,7 +432,7 @@ fn append_run(
                     tally.first_replacing.get_or_insert((target, timestamp_ms, bits));
                 }
                 if let Some(encoded) = encoded {
-                    stripe.keep_histogram(target - series.start, timestamp_ms, encoded.clone());
+                    stripe.keep_histogram(target - series.start, timestamp_ms, encoded);
                 }
             }
             AppendOutcome::Duplicate => tally.duplicates += 1,

@@ -25,8 +25,6 @@ pub(crate) const STRIPE_SERIES: u32 = 4096;
 /// How many samples ahead memory is prefetched: appending them takes about as long as a cache miss.
 const PREFETCHED: usize = 16;
 
-/// What a histogram takes beside its encoded form, roughly.
-const HISTOGRAM_ENTRY_BYTES: usize = 96;
 /// What a chunk takes while it is sealed, roughly. A sparse backfill has one for each sample, which takes only a byte in the head.
 const SEALED_CHUNK_BYTES: usize = 64;
 
@@ -211,11 +209,8 @@ impl Stripe {
 
     /// Keeps the encoded form of a histogram whose sample was accepted just now.
     #[cold]
-    pub fn keep_histogram(&mut self, place: u32, timestamp_ms: i64, encoded: Arc<[u8]>) {
-        self.open.histogram_bytes += encoded.len() + HISTOGRAM_ENTRY_BYTES;
-        if let Some(replaced) = self.open.histograms.insert((place, timestamp_ms), encoded) {
-            self.open.histogram_bytes -= replaced.len() + HISTOGRAM_ENTRY_BYTES;
-        }
+    pub fn keep_histogram(&mut self, place: u32, timestamp_ms: i64, encoded: &[u8]) {
+        self.open.keep_histogram((place, timestamp_ms), encoded);
     }
 
     /// Applies a sample that is not the newest of its series.

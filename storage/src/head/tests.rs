@@ -255,6 +255,21 @@ fn a_read_copies_one_histogram_more_than_its_limit_and_no_others() {
     }
 }
 
+#[test]
+fn histograms_lie_side_by_side_in_segments() {
+    let head = Head::default();
+    head.reserve(1);
+    let histograms = Vec::from_iter((0..1000_u32).map(|number| Arc::<[u8]>::from(number.to_le_bytes().repeat(250))));
+    let samples = Vec::from_iter((0..).zip(&histograms).map(|(time, encoded)| (0, time, histogram::sized_placeholder_of(encoded))));
+    let columns = Columns { histograms, ..columns(&samples) };
+    head.append(&columns, 1, ConflictPolicy::Reject, &mut nothing_sealed, &Tombstones::default(), &mut Vec::new()).unwrap();
+    let mut read = HeadSamples::default();
+    head.read(0, 0, 1000, &mut read);
+    assert!(read.histograms.iter().map(|kept| &**kept).eq(columns.histograms.iter().map(|sent| &**sent)));
+    let segments = read.histograms.chunk_by(|left, right| left.as_ptr_range().end == right.as_ptr()).count();
+    assert!(segments < 25, "{segments}");
+}
+
 fn append_times(head: &Head, times: impl IntoIterator<Item = i64>, value: f64) {
     let samples = Vec::from_iter(times.into_iter().map(|time| (0, time, value)));
     head.append(&columns(&samples), 1, ConflictPolicy::LastWriteWins, &mut nothing_sealed, &Tombstones::default(), &mut Vec::new())
