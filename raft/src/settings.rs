@@ -144,9 +144,9 @@ impl Default for Settings {
 
 impl Settings {
     /// The size from which this shard's head is sealed. With millions of series the first samples alone take more than `seal_bytes`, and a
-    /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each. Only while there is memory.
-    pub(crate) fn seal_bytes_of(&self, shard: &storage::Shard) -> u64 {
-        let factor_max = if model::heap::is_scarce() { 1 } else { 4 };
+    /// seal for each scrape would be most of all work. Twice as much usually lasts for 60 samples of each. Not if memory `is_scarce`.
+    pub(crate) fn seal_bytes_of(&self, shard: &storage::Shard, is_scarce: bool) -> u64 {
+        let factor_max = if is_scarce { 1 } else { 4 };
         (shard.head_bytes_min() * 2).clamp(self.seal_bytes, factor_max * self.seal_bytes)
     }
 
@@ -155,21 +155,25 @@ impl Settings {
     pub(crate) fn delayed_write_rate(&self, shard: &storage::Shard) -> Option<u64> {
         const SECONDS_TO_FILL: u64 = 40;
         const RATE_MIN: u64 = 128 << 10;
-        let (excess, step) = self.head_excess(shard)?;
+        let (excess, step) = self.head_excess(shard, model::heap::is_scarce())?;
         let free = step.saturating_sub(excess);
         (free < step / 2).then_some((free / SECONDS_TO_FILL).max(RATE_MIN))
     }
 
     /// Whether this shard's head has outgrown its limit by more than so many steps; see [`Self::head_step_bytes_min`].
     pub(crate) fn is_seal_behind(&self, shard: &storage::Shard, steps: u64) -> bool {
-        self.head_excess(shard).is_some_and(|(excess, step)| excess > steps * step)
+        // Scarce memory only slows writes down: it would make an ordinary head several steps too large at once.
+        self.head_excess(shard, false).is_some_and(|(excess, step)| excess > steps * step)
     }
 
     /// By how many bytes a head has outgrown its limit in memory or on disk, whichever is more steps, and the bytes of a step.
-    fn head_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
+    fn head_excess(&self, shard: &storage::Shard, is_scarce: bool) -> Option<(u64, u64)> {
         // A postponed seal stops writes anyway, and entries that are already in the log should wait only for lack of memory.
         let on_disk = self.disk_excess(shard).filter(|_| !shard.is_seal_postponed());
-        on_disk.into_iter().chain(self.memory_excess(shard)).max_by_key(|(excess, step)| excess.saturating_mul(1024) / (*step).max(1))
+        on_disk
+            .into_iter()
+            .chain(self.memory_excess(shard, is_scarce))
+            .max_by_key(|(excess, step)| excess.saturating_mul(1024) / (*step).max(1))
     }
 
     /// `None` while the head's seal would take no more than its share of the free disk space.
@@ -180,12 +184,12 @@ impl Settings {
         Some((bytes.checked_sub(limit)?, limit.max(self.head_step_bytes_min)))
     }
 
-    fn memory_excess(&self, shard: &storage::Shard) -> Option<(u64, u64)> {
+    fn memory_excess(&self, shard: &storage::Shard, is_scarce: bool) -> Option<(u64, u64)> {
         /// So many samples of one series are a step too. They can be tiny in the head, but a seal decodes them all at once.
         const STEP_SAMPLES: u64 = 16 << 20;
         let samples = shard.head_longest_series().saturating_sub(self.seal_samples);
         // The limit reads the index, which costs a lock.
-        let limit = (shard.head_bytes() > self.seal_bytes || samples > 0).then(|| self.seal_bytes_of(shard))?;
+        let limit = (shard.head_bytes() > self.seal_bytes || samples > 0).then(|| self.seal_bytes_of(shard, is_scarce))?;
         let step = limit.max(self.head_step_bytes_min);
         Some((shard.head_bytes().saturating_sub(limit).max(samples.saturating_mul(step) / STEP_SAMPLES), step))
     }

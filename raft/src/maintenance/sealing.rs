@@ -194,7 +194,7 @@ fn is_due(context: &NodeContext, group: &Group, history: &History) -> bool {
             is_full
                 || has_long_series
                 || takes_much_disk
-                || shard.head_bytes() >= settings.seal_bytes_of(&shard)
+                || shard.head_bytes() >= settings.seal_bytes_of(&shard, model::heap::is_scarce())
                 || is_backfill && has_paused
         }
         // The meta group's image is its whole store, so a few small writes must not cause a large image to be rewritten.
