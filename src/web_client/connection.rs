@@ -15,6 +15,7 @@ use hyper::client::conn::{http1, http2};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::rt::Executor as _;
 use hyper_util::rt::TokioIo;
+use model::heap;
 use socket2::{SockRef, TcpKeepalive};
 use tls::ClientTls;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
@@ -176,7 +177,8 @@ impl Connection {
         let (mut stream, server) = route.reach().await?;
         let mut is_http2 = false;
         if route.server.is_tls() {
-            let protocols: &[&str] = if route.allows_http2 { &["h2", "http/1.1"] } else { &[] };
+            // An HTTP/2 connection can keep buffers of past responses, which no budget sees.
+            let protocols: &[&str] = if route.allows_http2 && !heap::is_scarce() { &["h2", "http/1.1"] } else { &[] };
             let encrypted = route.tls()?.connect(stream, route.server_name, protocols).await?;
             is_http2 = encrypted.protocol() == Some(b"h2");
             stream = Box::new(encrypted);
@@ -202,14 +204,11 @@ impl Connection {
         is_ready && self.read_ahead.is_idle()
     }
 
-    pub fn is_http2(&self) -> bool {
-        matches!(self.sender, Sender::Http2(..))
-    }
-
+    /// Whether the pool should drop it.
     pub fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed(),
-            Sender::Http2(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed() || heap::is_scarce(),
         }
     }
 
@@ -247,7 +246,7 @@ impl Connection {
 
     fn message(&self, route: &Route<'_>, request: &Request) -> Result<hyper::Request<RequestBody>, String> {
         let Request { method, address, body, .. } = request;
-        let (is_http2, authority) = (self.is_http2(), address.origin.authority());
+        let (is_http2, authority) = (matches!(self.sender, Sender::Http2(..)), address.origin.authority());
         let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
         if !is_http2 {
             headers.insert(header::HOST, HeaderValue::from_str(&authority).map_err(|_| "the host fits no header")?);

@@ -66,10 +66,6 @@ impl Pool {
 
     /// Unless `has_any_number_of_servers`, it may close the connections to the server that was used least recently.
     pub fn put(&self, key: Key, connection: Connection, has_any_number_of_servers: bool) {
-        // It can keep buffers of past responses, which no budget sees.
-        if connection.is_http2() && model::heap::is_scarce() {
-            return;
-        }
         let is_notification =
             matches!(key.destinations, Destinations::Notifications { .. } | Destinations::NotificationsFromElsewhere { .. });
         let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };

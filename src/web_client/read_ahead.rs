@@ -5,13 +5,16 @@
 //! to be known here. Too much of it ends the connection.
 //!
 //! A connection also reads only a little ahead of its caller. HTTP/2's flow control does not bound memory: it lets megabytes wait, and a
-//! frame of one byte keeps its whole receive buffer alive.
+//! frame of one byte keeps its whole receive buffer alive. What remains is little for one connection, but no budget sees it. So when
+//! memory is scarce, an idle HTTP/2 connection reads nothing more, and responses fail while too many are under way.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 
+use model::heap;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::tunnel::Stream;
@@ -24,6 +27,9 @@ const OVERHEAD_PER_BODY_BYTE: usize = 9;
 /// What an interim response counts for beyond its size. Parsing a head takes much longer than reading its few bytes.
 const INTERIM_BYTES: usize = 4 << 10;
 
+/// The sum of [`OverheadMax::kept`] of all requests under way.
+static ALL_KEPT: AtomicUsize = AtomicUsize::new(0);
+
 /// The overhead that one response may have, in bytes.
 #[derive(Clone, Copy)]
 pub struct OverheadMax {
@@ -31,14 +37,16 @@ pub struct OverheadMax {
     reading: usize,
     /// In all, if the connection is to be used again.
     reuse: usize,
+    /// The memory that the connection may keep of it.
+    kept: usize,
 }
 
 impl OverheadMax {
     /// `hyper` itself closes a connection that gets bytes between two requests.
-    pub const HTTP1: OverheadMax = OverheadMax { reading: 2 * AHEAD_BYTES_MAX, reuse: usize::MAX };
+    pub const HTTP1: OverheadMax = OverheadMax { reading: 2 * AHEAD_BYTES_MAX, reuse: usize::MAX, kept: 0 };
     /// Twice a stream's window, because the rest of the previous response may still arrive. The queue of received frames never shrinks, so
     /// a connection that may have had a thousand in it is not kept.
-    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10 };
+    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10, kept: 5 << 20 };
 }
 
 /// The limits of one connection, which serves one request at a time.
@@ -58,7 +66,7 @@ struct State {
 
 impl State {
     fn must_close(&self) -> bool {
-        let OverheadMax { reading, reuse } = self.overhead_max;
+        let OverheadMax { reading, reuse, .. } = self.overhead_max;
         self.read.saturating_sub(self.taken) > if self.left.is_some() { reading + self.taken * OVERHEAD_PER_BODY_BYTE } else { reuse }
     }
 }
@@ -94,6 +102,7 @@ impl ReadAhead {
         hyper::ext::on_informational(request, move |_| shared.lock().read += INTERIM_BYTES);
         let mut state = self.0.lock();
         (state.left, state.read, state.taken) = (Some(AHEAD_BYTES_MAX), 0, 0);
+        ALL_KEPT.fetch_add(state.overhead_max.kept, Ordering::Relaxed);
         Exchange(self.clone())
     }
 
@@ -123,6 +132,7 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.0.allow(None, None);
+        ALL_KEPT.fetch_sub(self.0.0.lock().overhead_max.kept, Ordering::Relaxed);
     }
 }
 
@@ -133,6 +143,10 @@ impl<R: AsyncRead + Unpin> AsyncRead for LimitedReader<R> {
             return Poll::Ready(Err(io::Error::other(
                 "the server sends too much that is not a body, such as interim responses or padding",
             )));
+        }
+        let has_room = || state.left.is_some() && heap::may_hold(ALL_KEPT.load(Ordering::Relaxed), 0);
+        if state.overhead_max.kept > 0 && heap::is_scarce() && !has_room() {
+            return Poll::Ready(Err(io::Error::other("this node is near its memory_limit, and has too many HTTP/2 requests under way")));
         }
         state.connection = Some(context.waker().clone());
         if state.left == Some(0) {
