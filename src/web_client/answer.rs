@@ -94,8 +94,9 @@ pub fn is_private(response: &Response) -> bool {
     provenance.is_none_or(|provenance| provenance.is_redirected || provenance.server.is_some_and(is_guarded))
 }
 
-/// The next bytes of the body; None at its end.
+/// The next bytes of the body; None at its end. It drops the headers, because no budget counts them and the body may take long.
 pub async fn next_piece(response: &mut Response) -> Result<Option<Bytes>, String> {
+    drop(std::mem::take(response.headers_mut()));
     while let Some(frame) = response.body_mut().frame().await {
         if let Ok(piece) = frame.map_err(|error| described(&error))?.into_data() {
             return Ok(Some(piece));
@@ -106,8 +107,6 @@ pub async fn next_piece(response: &mut Response) -> Result<Option<Bytes>, String
 
 /// Reads the whole body and charges it to `held`. Fails beyond `bytes_max`.
 pub async fn read_counted(mut response: Response, bytes_max: usize, held: &mut Lease) -> Result<Bytes, ReadFailure> {
-    // They are not counted, and the body may take long.
-    drop(std::mem::take(response.headers_mut()));
     let mut first = None;
     let mut body = BytesMut::new();
     while let Some(piece) = held.while_idle(next_piece(&mut response)).await?.map_err(ReadFailure::Broken)? {

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
 use super::WebClient;
-use super::answer::read_whole;
+use super::answer::{read_beginning, read_whole};
 use super::connection::Limits;
 use super::request::Request;
 use super::tunnel::Stream;
@@ -105,6 +105,15 @@ async fn the_read_buffer_bounds_the_head() {
         let text = format!("HTTP/1.0 200 OK\r\nA: {0}\r\nB: {0}\r\n\r\npage", "a".repeat(bytes / 2));
         assert_eq!(answered_with(&text).await.is_ok(), fits, "{bytes}");
     }
+}
+
+#[tokio::test]
+async fn headers_are_not_kept_while_the_body_is_read() {
+    let address = serve(|mut stream| async move { answer(&mut stream, PAGE).await }).await;
+    let mut response = client("{}").get(&format!("http://{address}/"), None, HeaderMap::new()).await.expect("a response");
+    assert_eq!(response.headers().len(), 1);
+    assert_eq!(read_beginning(&mut response, 2).await.expect("its body"), b"pa");
+    assert_eq!(response.headers().capacity(), 0);
 }
 
 #[tokio::test]

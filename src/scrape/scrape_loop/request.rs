@@ -103,7 +103,7 @@ impl Job {
         let format = match format {
             Ok(format) => format,
             Err(failure) if is_private => return Err(failure.without_quotes().into()),
-            Err(failure) => return Err(with_beginning(failure, response, target.timeout / QUOTING_SHARE).await.into()),
+            Err(failure) => return Err(with_beginning(failure, response, is_gzip, target.timeout / QUOTING_SHARE).await.into()),
         };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
             Ok(body) => Ok(RawResponse { format, is_gzip, is_private, secrets, body }),
@@ -143,9 +143,9 @@ impl Job {
 }
 
 /// Adds the start of the response body to the failure, if it arrives within `timeout`.
-async fn with_beginning(failure: Failure, mut response: Response, timeout: Duration) -> Failure {
+async fn with_beginning(failure: Failure, mut response: Response, is_gzip: bool, timeout: Duration) -> Failure {
     let Ok(Ok(mut body)) = tokio::time::timeout(timeout, read_beginning(&mut response, QUOTED_BYTES)).await else { return failure };
-    if response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
+    if is_gzip {
         let packed = std::mem::take(&mut body);
         // The body may be truncated. What was decompressed is enough.
         let _ = flate2::read::GzDecoder::new(&packed[..]).take(QUOTED_BYTES as u64).read_to_end(&mut body);
