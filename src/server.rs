@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
+use model::heap::ReadMemory;
 use raft::{Bootstrap, Node, NodeConfig, RateLimitedLog};
 use storage::LogDb;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -40,6 +41,7 @@ use crate::peers::Peers;
 use crate::push;
 use crate::query::peer_service::PeerService;
 use crate::query::runner::{Runner, SubqueryStep};
+use crate::query::shards::label_memory::LABEL_MEMORY;
 use crate::remote_write::Forwarder;
 use crate::rules::{RuleDriver, RuleParts, RuleSources, SendAlerts};
 use crate::scrape::{ScrapeService, Scraper};
@@ -272,10 +274,13 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         configured_labels: external_labels(&scraper),
         send_alerts: alert_sender(Arc::clone(&alertmanager), Arc::clone(&notifier)),
     };
+    let read_budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
+    let budget = Arc::clone(&read_budget);
+    memory_limiter::count_reads_with(move || ReadMemory::all() + LABEL_MEMORY.used() + budget.used());
     Ok(Arc::new(App {
         rules: RuleDriver::new(parts, &settings),
         lanes: http::Lanes::new(&settings),
-        read_budget: http::ReadBudget::new(settings.query.bytes_in_flight_max),
+        read_budget,
         notifications: Arc::new(Notifications::new(settings.web.notification_subscribers)),
         pushes: push::Gateway::new(Arc::clone(&node), Arc::clone(&writer), &settings),
         settings,

@@ -13,6 +13,8 @@ pub const FREE_MULTIPLE: usize = 3;
 static READ: OnceLock<fn() -> isize> = OnceLock::new();
 static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static IS_SCARCE: AtomicBool = AtomicBool::new(false);
+/// Signed, because two threads of one read may add their changes in the wrong order.
+static ALL_READS: AtomicIsize = AtomicIsize::new(0);
 
 thread_local! {
     static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
@@ -58,8 +60,8 @@ impl ReadMemory {
     /// Sets the read's size. After false it must end; it stops counting at once, so that the others can go on.
     #[must_use]
     pub fn resize(&self, bytes: usize) -> bool {
-        let all = self.set(bytes);
-        let fits = may_hold(if bytes > Self::SMALL_BYTES { all } else { bytes }, 0);
+        self.set(bytes);
+        let fits = may_hold(if bytes > Self::SMALL_BYTES { Self::all() } else { bytes }, 0);
         if !fits {
             self.set(0);
         }
@@ -72,14 +74,15 @@ impl ReadMemory {
         bytes <= self.0.load(Ordering::Relaxed) || self.resize(bytes)
     }
 
-    /// Returns the size of all reads.
-    fn set(&self, bytes: usize) -> usize {
-        // Signed, because two threads of one read may add their changes in the wrong order.
-        static ALL: AtomicIsize = AtomicIsize::new(0);
+    /// The size of all reads, in bytes.
+    pub fn all() -> usize {
+        usize::try_from(ALL_READS.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    fn set(&self, bytes: usize) {
         if self.0.load(Ordering::Relaxed) != bytes {
-            ALL.fetch_add(bytes.wrapping_sub(self.0.swap(bytes, Ordering::Relaxed)) as isize, Ordering::Relaxed);
+            ALL_READS.fetch_add(bytes.wrapping_sub(self.0.swap(bytes, Ordering::Relaxed)) as isize, Ordering::Relaxed);
         }
-        usize::try_from(ALL.load(Ordering::Relaxed)).unwrap_or(0)
     }
 }
 

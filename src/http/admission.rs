@@ -311,7 +311,7 @@ impl Call {
         let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
         parts.extensions.insert(body.clone());
-        let (client, memory) = (delivery.client.clone(), Arc::clone(&admitted.parsed_memory));
+        let (client, memory) = (delivery.client.clone(), Arc::clone(&admitted.memory));
         let answer = async move {
             let response = next.run(Request::from_parts(parts, Body::empty())).await;
             drop(body);

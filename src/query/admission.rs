@@ -75,8 +75,8 @@ pub struct Admitted {
     queue: &'static str,
     /// Permits to hold much memory, by [`Self::queue_id`]. Each [`Admission`] has its own, so that no read waits for those of another queue.
     pub large_reads: Arc<FairSemaphore<u64>>,
-    /// What its parsed parameters take, above all their regular expressions.
-    pub parsed_memory: Arc<ReadMemory>,
+    /// What its parsed parameters take, above all their regular expressions; or the result of its query, if that is more.
+    pub memory: Arc<ReadMemory>,
     began: Instant,
     pub waited: Duration,
     timeout: Duration,
@@ -122,7 +122,7 @@ impl Admission {
                 watched: None,
                 queue: self.name,
                 large_reads: Arc::clone(&self.large_reads),
-                parsed_memory: Arc::default(),
+                memory: Arc::default(),
                 began,
                 waited: began.elapsed(),
                 timeout: self.timeout,

@@ -5,14 +5,15 @@
 //! evaluated as a whole. That includes every query whose series could lose the labels that distinguish them: like Prometheus, the engine
 //! checks for such duplicates across all steps of a range.
 
-use model::labels::METRIC_NAME;
+use model::labels::{Labels, METRIC_NAME};
 use model::matcher::MatchOp;
+use model::sample::SampleValue;
 use promql::ast::{Expr, Extension, TimeSpan, VectorSelector};
 use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput};
 use promql::function_signatures::Function;
 use promql::operator::{AggregateOp, BinaryOp};
 use promql::source::Source;
-use promql::value::{Series, Value};
+use promql::value::{Sample, Series, Value};
 
 /// Approximate memory of a series and of a point in a result.
 const SERIES_BYTES: usize = 256;
@@ -68,15 +69,27 @@ pub fn evaluate_range(
     output.ok_or_else(|| QueryError::Execution("nothing was evaluated".to_owned()))
 }
 
-fn value_bytes(value: &Value) -> usize {
-    if let Value::Matrix(series) = value { series.iter().map(bytes_of).sum() } else { 0 }
+/// Approximate memory of a result.
+pub fn value_bytes(value: &Value) -> usize {
+    let sample_bytes = |sample: &Sample| match &sample.value {
+        SampleValue::Float(_) => label_bytes(&sample.labels),
+        SampleValue::Histogram(histogram) => label_bytes(&sample.labels) + histogram.memory_bytes(),
+    };
+    match value {
+        Value::Scalar { .. } | Value::String { .. } => 0,
+        Value::Vector(samples) => size_of_val(&samples[..]) + samples.iter().map(sample_bytes).sum::<usize>(),
+        Value::Matrix(series) => series.iter().map(bytes_of).sum(),
+    }
+}
+
+fn label_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|label| size_of_val(label) + label.name.len() + label.value.len()).sum()
 }
 
 /// Approximate memory of one series of a result.
 pub fn bytes_of(series: &Series) -> usize {
-    let labels: usize = series.labels.iter().map(|label| size_of_val(label) + label.name.len() + label.value.len()).sum();
     let histograms: usize = series.histograms.iter().map(|(_, histogram)| POINT_BYTES + histogram.memory_bytes()).sum();
-    SERIES_BYTES + labels + series.floats.len() * POINT_BYTES + histograms
+    SERIES_BYTES + label_bytes(&series.labels) + series.floats.len() * POINT_BYTES + histograms
 }
 
 /// Appends the steps of `after` to those of `before`. Both are sorted by labels, and so is the result.

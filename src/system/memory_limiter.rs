@@ -6,7 +6,7 @@
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and HTTP/2 connections closed. If that does not
-//! suffice ([`is_exhausted`]), new series are refused.
+//! suffice ([`is_exhausted`]), new series are refused. Their samples are then lost, so reads must not cause that: they are ended instead.
 
 use std::fs::File;
 use std::io;
@@ -29,6 +29,8 @@ const PEAK_TIME: Duration = Duration::from_secs(10);
 
 static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
+static MUST_END_READS: AtomicBool = AtomicBool::new(false);
+static HELD_BY_READS: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
 
 /// `memory_limit` in bytes; unlimited before [`start`].
 pub fn limit() -> usize {
@@ -40,10 +42,20 @@ pub fn capped(bytes: usize, divisor: usize) -> usize {
     bytes.min(limit() / divisor)
 }
 
-/// Whether the process has no memory for new series: it has been above the soft limit for [`PEAK_TIME`], or is halfway from there to the
-/// limit.
+/// Whether the process has no memory for new series: even without its reads, it has been above the soft limit for [`PEAK_TIME`], or is
+/// above the hard limit.
 pub fn is_exhausted() -> bool {
     IS_EXHAUSTED.load(Ordering::Relaxed)
+}
+
+/// Whether reads keep the process above the hard limit. Those that wait for their client must then end.
+pub fn must_end_reads() -> bool {
+    MUST_END_READS.load(Ordering::Relaxed)
+}
+
+/// `held` returns the bytes that all reads and their unsent responses hold. Only the first call has an effect.
+pub fn count_reads_with(held: impl Fn() -> usize + Send + Sync + 'static) {
+    let _ = HELD_BY_READS.set(Box::new(held));
 }
 
 /// Starts the threads that measure the process and return its freed memory. Without `/proc` it only warns.
@@ -62,10 +74,12 @@ pub fn start(limit: usize) -> io::Result<()> {
             let used = anonymous_bytes(&statm).unwrap_or(0);
             heap::set_holder_bytes_max(holder_bytes_max(limit, used));
             heap::set_scarce(used > soft_limit(limit) - limit / 16);
-            if used <= soft_limit(limit) {
+            let without_reads = used.saturating_sub(HELD_BY_READS.get().map_or(0, |held| held()));
+            if without_reads <= soft_limit(limit) {
                 last_below = Instant::now();
             }
-            IS_EXHAUSTED.store(exhausts(limit, used, last_below.elapsed()), Ordering::Relaxed);
+            IS_EXHAUSTED.store(exhausts(limit, without_reads, last_below.elapsed()), Ordering::Relaxed);
+            MUST_END_READS.store(used > hard_limit(limit) && without_reads <= hard_limit(limit), Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
             }
@@ -86,9 +100,13 @@ fn soft_limit(limit: usize) -> usize {
     limit - (limit / 16 * 3).max(SPIKE_BYTES_MIN.min(limit / 3))
 }
 
+fn hard_limit(limit: usize) -> usize {
+    soft_limit(limit).midpoint(limit)
+}
+
 /// `above` is the time since the process was last within the soft limit.
 fn exhausts(limit: usize, used: usize, above: Duration) -> bool {
-    above > PEAK_TIME || used > soft_limit(limit).midpoint(limit)
+    above > PEAK_TIME || used > hard_limit(limit)
 }
 
 /// Three times what is free below the soft limit. Beyond that, light holders share what is left; the last sixteenth is for the kernel.

@@ -10,7 +10,8 @@ use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
 use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram};
 use tern_jepsen::wait;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::attention::peak_mib;
 use super::neighbours::job;
@@ -113,7 +114,7 @@ async fn large_forms_are_decoded_only_if_there_is_memory() -> TestResult {
 
 /// Sends `mib` of HTTP/2 frames that mean nothing (RFC 9113, section 5.5), and returns when the node has closed the connection.
 async fn until_closed(address: &str, mib: usize) -> std::io::Result<()> {
-    let mut stream = tokio::net::TcpStream::connect(address).await?;
+    let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
     stream.write_all(b"\0\0\x09\x01\x05\0\0\0\x01\x82\x86\x04\x02/x\x01\x01x").await?;
     let frame = [&[0, 0x40, 0, 0xf0, 0, 0, 0, 0, 0][..], &[0; 16 << 10]].concat();
@@ -144,6 +145,35 @@ async fn a_full_node_refuses_new_series_whatever_their_limit_and_closes_heavy_co
     // Well before an unanswered ping would close one.
     tokio::time::timeout(Duration::from_secs(45), futures::future::select_all(connections)).await?.0?;
     finish(cluster)
+}
+
+#[tokio::test]
+async fn reads_that_fill_a_node_are_ended_and_cost_no_writer_its_new_series() -> TestResult {
+    let (cluster, start) = (limited_node(&["--query-bytes-in-flight-max", "4GiB"]).await?, now_ms() / 1000);
+    let (client, address) = (cluster.client(1), cluster.node(1)?.http.address());
+    let series = String::from_iter((0..200).map(|number| format!("m{{n=\"{number}\"}} 1 {}\n", start * 1000)));
+    expect_status(&client.post("/api/v1/import/prometheus", &[], series).await?, 204);
+    // Far more points than may be queued for a client.
+    let target = format!("/api/v1/query_range?query=m&start={start}&end={}&step=0.01", start + 109);
+    let (mut unread, mut status) = (TcpStream::connect(&address).await?, [0; 12]);
+    unread.write_all(format!("GET {target} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").as_bytes()).await?;
+    unread.read_exact(&mut status).await?;
+    assert_eq!(&status, b"HTTP/1.1 200");
+    let head = "POST /api/v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n";
+    let (begun, mut stalled) = (format!("{head}{}", "a".repeat(8_000_000)), Vec::new());
+    for number in 0..90 {
+        stalled.push(TcpStream::connect(&address).await?);
+        stalled[number].write_all(begun.as_bytes()).await?;
+    }
+    for number in 0..20 {
+        expect_status(&client.post("/api/v1/import/prometheus", &[], format!("new{{n=\"{number}\"}} 1\n")).await?, 204);
+        wait::pace(Duration::from_millis(20)).await;
+    }
+    let mut rest = Vec::new();
+    // The connection may be reset.
+    _ = unread.read_to_end(&mut rest).await;
+    assert!(!rest.ends_with(b"\r\n0\r\n\r\n"), "the response is complete");
+    cluster.finish()
 }
 
 /// A sample whose series has 250 label names of its own. Each takes hundreds of bytes in the index.

@@ -14,10 +14,12 @@ use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use bytes::Bytes;
+use model::heap::ReadMemory;
 
 use crate::fairness::{Client, Shares};
 use crate::http::transport::release::on_release;
 use crate::query::failure::QueryFailure;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// Memory overhead of a request or response: its task and its stream state.
@@ -197,7 +199,7 @@ pub struct AnswerSender {
 }
 
 impl AnswerSender {
-    /// Queues a piece. Blocks until there is room or the deadline passes.
+    /// Queues a piece. Blocks until there is room, the deadline passes, or the node needs the writer's memory.
     pub fn send(&self, piece: Vec<u8>, deadline: Instant) -> Result<(), QueryFailure> {
         let (length, piece, since) = (piece.len(), Bytes::from(piece), Instant::now());
         loop {
@@ -222,6 +224,9 @@ impl AnswerSender {
             }
             if Instant::now() >= deadline {
                 return Err(QueryFailure::Timeout("the client took longer than the read may".to_string()));
+            }
+            if memory_limiter::must_end_reads() {
+                return Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned()));
             }
             // By now all stalled responses have been dropped.
             if !answer.has_begun && since.elapsed() > 2 * STALLED_AFTER {
