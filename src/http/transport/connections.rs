@@ -6,7 +6,6 @@
 //!
 //! Connections are also closed when memory is scarce. An HTTP/2 connection can keep buffers of past requests, which no budget sees.
 
-use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -122,7 +121,7 @@ impl Connections {
     }
 
     /// Closes HTTP/2 connections until what the rest may keep `fits`. Idle ones go first, because that loses no request; then those of the
-    /// address that may keep most.
+    /// addresses that may keep most, by their [`rank`].
     fn free_memory(&self, fits: impl Fn(usize) -> bool) {
         let (mut open, now) = (self.open.lock(), Instant::now());
         if open.next_freeing.is_some_and(|next| now < next) {
@@ -135,8 +134,10 @@ impl Connections {
         let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
         keeping.iter().for_each(|(bytes, connection)| *by_address.entry(connection.address).or_default() += bytes);
         let mut all: usize = by_address.values().sum();
-        keeping.sort_by_cached_key(|(bytes, connection)| {
-            Reverse((matches!(connection.activity.phase(now), Phase::Idle { .. }), by_address[&connection.address], *bytes))
+        let heavy_from = evictable_from(by_address.values().copied().collect(), all / 4);
+        keeping.sort_by_cached_key(|(_, connection)| {
+            let (cost, order) = rank(connection.activity.phase(now), now - connection.opened).unwrap_or((Cost::Busy, Duration::MAX));
+            (cost != Cost::Idle, by_address[&connection.address] < heavy_from, cost, order)
         });
         for (bytes, connection) in keeping {
             if fits(all) {
@@ -168,7 +169,7 @@ impl Connections {
     }
 }
 
-/// The number of connections from which an address loses some, given the numbers of all addresses.
+/// The number of connections, or of their bytes, from which an address loses some, given the numbers of all addresses.
 fn evictable_from(mut counts: Vec<usize>, quarter: usize) -> usize {
     counts.sort_unstable();
     let mut together = 0;
@@ -253,14 +254,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn scarce_memory_closes_idle_http2_connections_then_those_of_the_heaviest_address() {
         let (connections, slots) = full(&[1, 2, 3, 9, 9, 9]).await;
-        slots[1..].iter().zip([1, 1 << 30, 2 << 20, 4 << 20, 3 << 20]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
-        let mut running = Vec::from_iter(slots.iter().map(|slot| slot.activity.request(true)));
-        running.drain(..2);
-        for (mib_max, closed) in [(43, vec![]), (41, vec![1]), (25, vec![1, 4, 5]), (0, vec![1, 2, 3, 4, 5])] {
+        slots[1..].iter().zip([0, 3 << 20, 1 << 30, 1 << 30, 1 << 30]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
+        let mut running = Vec::new();
+        for number in [3, 4, 5, 2] {
+            running.push(slots[number].activity.request(true));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        for (mib_max, closed) in [(58, vec![]), (57, vec![1]), (25, vec![1, 4, 5]), (0, vec![1, 2, 3, 4, 5])] {
             connections.free_memory(|all| all <= mib_max << 20);
             assert_eq!(Vec::from_iter(slots.iter().filter(|slot| slot.evicted.is_cancelled()).map(|slot| slot.id)), closed);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scarce_memory_closes_connections_that_never_asked_before_a_heavier_upload() {
+        let (connections, slots) = full(&[1, 2, 3]).await;
+        slots.iter().zip([0, 0, 100_000]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
+        let _upload = (slots[2].activity.request(true), slots[2].activity.await_body());
+        tokio::time::sleep(2 * GRACE).await;
+        connections.free_memory(|all| all <= 3 << 20);
+        assert_eq!(Vec::from_iter(slots.iter().map(|slot| slot.evicted.is_cancelled())), [true, true, false]);
     }
 
     #[tokio::test(start_paused = true)]
