@@ -90,6 +90,11 @@ pub struct BudgetExceeded {
 }
 
 impl BudgetExceeded {
+    /// The process has no room for a sender that would hold `wanted` bytes.
+    pub fn of_memory_limit(wanted: usize) -> BudgetExceeded {
+        BudgetExceeded { wanted, bytes_max: memory_limiter::limit(), setting: "memory_limit", is_large: false }
+    }
+
     /// Whether the sender asked for much. Otherwise other senders, or other groups, have filled the budget.
     pub fn is_large(&self) -> bool {
         self.is_large
@@ -191,7 +196,7 @@ impl Lease {
         let wanted = self.sender_bytes().saturating_add(bytes);
         let (is_report, is_large) = (self.bytes.saturating_add(bytes) <= REPORT_BYTES, wanted > bytes_max / 256);
         if !is_lasting && !is_report && !heap::may_hold(self.share.group_bytes(), bytes) {
-            return Err(BudgetExceeded { wanted, bytes_max: memory_limiter::limit(), setting: "memory_limit", is_large: false });
+            return Err(BudgetExceeded::of_memory_limit(wanted));
         }
         let of_group = self.share.group.as_ref().map_or(0, |group| group.used.load(Ordering::Relaxed).saturating_add(bytes));
         // Another group may hold nearly all but the last eighth.

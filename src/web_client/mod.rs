@@ -30,6 +30,7 @@ mod client;
 
 pub use client::{WebClient, read_http_config};
 pub use connection::Limits;
+pub use read_ahead::{HTTP2_KEPT_BYTES, OUT_OF_MEMORY};
 pub use redirects::{REDIRECTED, UNPRIVILEGED};
 pub use tls_files::TlsFiles;
 

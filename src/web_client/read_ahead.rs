@@ -27,6 +27,11 @@ const OVERHEAD_PER_BODY_BYTE: usize = 9;
 /// What an interim response counts for beyond its size. Parsing a head takes much longer than reading its few bytes.
 const INTERIM_BYTES: usize = 4 << 10;
 
+/// The memory that a response over HTTP/2 may take beside its body.
+pub const HTTP2_KEPT_BYTES: usize = 5 << 20;
+/// The end of the error of a request that this node gave up. Its server is not at fault.
+pub const OUT_OF_MEMORY: &str = "this node is near its memory_limit, and has too many HTTP/2 requests under way";
+
 /// The sum of [`OverheadMax::kept`] of all requests under way.
 static ALL_KEPT: AtomicUsize = AtomicUsize::new(0);
 
@@ -46,7 +51,7 @@ impl OverheadMax {
     pub const HTTP1: OverheadMax = OverheadMax { reading: 2 * AHEAD_BYTES_MAX, reuse: usize::MAX, kept: 0 };
     /// Twice a stream's window, because the rest of the previous response may still arrive. The queue of received frames never shrinks, so
     /// a connection that may have had a thousand in it is not kept.
-    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10, kept: 5 << 20 };
+    pub const HTTP2: OverheadMax = OverheadMax { reading: 4 << 20, reuse: 8 << 10, kept: HTTP2_KEPT_BYTES };
 }
 
 /// The limits of one connection, which serves one request at a time.
@@ -146,7 +151,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for LimitedReader<R> {
         }
         let has_room = || state.left.is_some() && heap::may_hold(ALL_KEPT.load(Ordering::Relaxed), 0);
         if state.overhead_max.kept > 0 && heap::is_scarce() && !has_room() {
-            return Poll::Ready(Err(io::Error::other("this node is near its memory_limit, and has too many HTTP/2 requests under way")));
+            return Poll::Ready(Err(io::Error::other(OUT_OF_MEMORY)));
         }
         state.connection = Some(context.waker().clone());
         if state.left == Some(0) {

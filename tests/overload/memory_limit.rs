@@ -11,7 +11,7 @@ use tern_jepsen::process::Signal;
 use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram};
 use tern_jepsen::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::attention::peak_mib;
 use super::neighbours::job;
@@ -147,6 +147,50 @@ async fn a_full_node_refuses_new_series_whatever_their_limit_and_closes_heavy_co
     finish(cluster)
 }
 
+/// Takes a node to its limit with unfinished queries, if `query.bytes_in_flight_max` allows that.
+async fn fill_with_requests(address: &str) -> std::io::Result<Vec<TcpStream>> {
+    let head = "POST /api/v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n";
+    let (begun, mut stalled) = (format!("{head}{}", "a".repeat(8_000_000)), Vec::new());
+    for _ in 0..90 {
+        let mut connection = TcpStream::connect(address).await?;
+        connection.write_all(begun.as_bytes()).await?;
+        stalled.push(connection);
+    }
+    Ok(stalled)
+}
+
+#[tokio::test]
+async fn a_scrape_over_http2_that_a_full_node_gives_up_is_lost_and_its_target_is_not_down() -> TestResult {
+    let (folder, listener) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0").await?);
+    let (authority, _) = tls::Authority::create("test", Duration::from_millis(now_ms().unsigned_abs())).map_err(anyhow::Error::msg)?;
+    let issued = authority.issue("web", vec!["web".to_owned()]).map_err(anyhow::Error::msg)?;
+    let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
+    std::fs::write(&certificate, issued.certificate).and(std::fs::write(&key, issued.key))?;
+    let (server, mut job) = (
+        tls::WebTls::open(certificate, key, None).map_err(anyhow::Error::msg)?,
+        job("slow", "20s", &listener.local_addr()?.to_string(), 1),
+    );
+    (job["scheme"], job["scrape_timeout"], job["tls_config"]) = (json!("https"), json!("20s"), json!({"insecure_skip_verify": true}));
+    let configuration = Configuration::new(&json!({"scrape_configs": [job]}).to_string())?;
+    let path = configuration.path().display().to_string();
+    let cluster = limited_node(&["--query-bytes-in-flight-max", "4GiB", "--prometheus-config", &path]).await?;
+    let mut scrape = server.accept(listener.accept().await?.0).await.map_err(anyhow::Error::msg)?;
+    let stalled = fill_with_requests(&cluster.node(1)?.http.address()).await?;
+    // Empty SETTINGS, until the node has closed the connection.
+    while scrape.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.and(scrape.flush().await).is_ok() {
+        wait::pace(Duration::from_millis(100)).await;
+    }
+    drop(stalled);
+    let client = cluster.client(1);
+    let is_lost = || async {
+        let page = client.get("/metrics", &[]).await.map_err(|error| error.to_string())?.text();
+        page.lines().any(|line| line == "tern_scrapes_lost_total 1").then_some(()).ok_or_else(String::new)
+    };
+    wait::until("the scrape to count as lost", Duration::from_secs(15), is_lost).await?;
+    assert_eq!(client.number("up", scraping::now()).await?, None);
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn reads_that_fill_a_node_are_ended_and_cost_no_writer_its_new_series() -> TestResult {
     let (cluster, start) = (limited_node(&["--query-bytes-in-flight-max", "4GiB"]).await?, now_ms() / 1000);
@@ -159,12 +203,7 @@ async fn reads_that_fill_a_node_are_ended_and_cost_no_writer_its_new_series() ->
     unread.write_all(format!("GET {target} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").as_bytes()).await?;
     unread.read_exact(&mut status).await?;
     assert_eq!(&status, b"HTTP/1.1 200");
-    let head = "POST /api/v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n";
-    let (begun, mut stalled) = (format!("{head}{}", "a".repeat(8_000_000)), Vec::new());
-    for number in 0..90 {
-        stalled.push(TcpStream::connect(&address).await?);
-        stalled[number].write_all(begun.as_bytes()).await?;
-    }
+    let _stalled = fill_with_requests(&address).await?;
     for number in 0..20 {
         expect_status(&client.post("/api/v1/import/prometheus", &[], format!("new{{n=\"{number}\"}} 1\n")).await?, 204);
         wait::pace(Duration::from_millis(20)).await;

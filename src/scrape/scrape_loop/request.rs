@@ -14,7 +14,7 @@ use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{BudgetExceeded, Lease};
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
-use crate::web_client::{Limits, WebClient};
+use crate::web_client::{HTTP2_KEPT_BYTES, Limits, OUT_OF_MEMORY, WebClient};
 
 /// See [`Job::unpack_if_small`].
 const SMALL_BYTES: usize = 512 << 10;
@@ -81,7 +81,12 @@ impl Job {
     pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", scraping::duration::format(target.timeout)));
-        asking.await.map_err(timed_out)?
+        asking.await.map_err(timed_out)?.map_err(|error| match error {
+            ScrapeError::Failed(Failure::Request(cause)) if cause.ends_with(OUT_OF_MEMORY) => {
+                ScrapeError::BudgetExceeded(BudgetExceeded::of_memory_limit(HTTP2_KEPT_BYTES))
+            }
+            error => error,
+        })
     }
 
     async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
