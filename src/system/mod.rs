@@ -1,8 +1,9 @@
-//! Resources of the operating system: open files, disk space, memory and threads; and the service manager.
+//! Resources of the operating system: open files, disk space, memory, sockets and threads; and the service manager.
 
 pub mod process_stats;
 pub mod memory_limiter;
 pub mod open_files;
+pub mod socket_buffers;
 pub mod service_manager;
 pub mod priority;
 pub mod mutex;

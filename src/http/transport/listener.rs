@@ -46,6 +46,7 @@ use crate::http::transport::unread_bodies::{UnreadBodies, WINDOW_BYTES};
 use crate::http::transport::worker_time::WorkerTime;
 use crate::system::mutex::Mutex;
 use crate::system::open_files::OpenFiles;
+use crate::system::socket_buffers;
 
 /// Idle HTTP/2 connections are pinged at this interval, and closed if the reply takes as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,9 +54,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The listen backlog; Linux caps it at `net.core.somaxconn`. As many accepted connections may wait for a slot.
 const BACKLOG: u32 = 4096;
-/// Limit on unsent bytes in the kernel's socket buffer. By default the kernel accepts megabytes and asks for more only after a third is
-/// sent, so a slow client would look like one that does not read.
-const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// Limit on a response header value: some quote the request.
 const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 /// Room for the request line, which may contain a query, in addition to the headers.
@@ -98,7 +96,8 @@ pub async fn serve(listener: TcpListener, web: Web, stop: CancellationToken) {
     let connections = Connections::new(web.settings.connections);
     let (turns, handshakes) = (FairSemaphore::new(TURNS, usize::MAX), streams::handshake_turns());
     let worker_time = Arc::new(WorkerTime::new(tokio::runtime::Handle::current().metrics().num_workers()));
-    let mut waiting = AcceptQueue::new(listener, OpenFiles::raise().for_waiting(web.settings.connections).min(BACKLOG as usize));
+    let waiting_max = OpenFiles::raise().for_waiting(web.settings.connections).min(socket_buffers::waiting_max());
+    let mut waiting = AcceptQueue::new(listener, waiting_max.min(BACKLOG as usize));
     let mut vacancy = pin!(connections.vacancy());
     loop {
         let mut freed = None;
@@ -134,7 +133,7 @@ fn start(stream: TcpStream, accepted: Accepted, slot: ConnectionSlot, web: Arc<W
     tokio::spawn(async move {
         let serving = async {
             stream.set_nodelay(true)?;
-            socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+            socket_buffers::limit(&stream, web.settings.connections)?;
             let Some(tls) = &web.tls else { return serve_connection(stream, accepted, &slot, &web).await };
             let handshake = tls::in_turns(|| handshakes.acquire(peer.ip()), tls.accept(stream));
             let stream = tokio::time::timeout(web.settings.header_timeout, handshake).await??;

@@ -28,7 +28,7 @@ pub const REQUEST_BYTES: usize = 8 << 10;
 /// read them.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// A response whose client reads nothing for this long is dropped when others need the memory. The kernel accepts 64 KiB at a time
-/// (`listener::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
+/// (`socket_buffers::UNSENT_BYTES_MAX`), so a client must read about 32 KiB per second.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// A waiting writer is woken only when a piece of its own response is sent. It also looks for free memory and for stalled clients, after as
 /// long as it has already waited, within these bounds.
