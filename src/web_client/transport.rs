@@ -12,6 +12,7 @@ use super::connection::{Broken, Connection, Limits, Progress, Route};
 use super::destinations::{Destinations, Failure};
 use super::pool::{Key, Pool};
 use super::proxy::Proxies;
+use super::read_ahead::OUT_OF_MEMORY;
 use super::request::Request;
 use super::tls_files::TlsFiles;
 
@@ -82,6 +83,20 @@ impl Transport {
 fn may_be_repeated(method: &Method, sent: &Result<Response, Broken>) -> bool {
     match sent {
         Ok(response) => method == Method::GET && response.status() == StatusCode::REQUEST_TIMEOUT,
-        Err(Broken { progress, .. }) => *progress == Progress::NotSent || (method == Method::GET && *progress == Progress::Sent),
+        Err(Broken { progress: Progress::NotSent, .. }) => true,
+        // The server may have worked on it for most of the timeout, and a second attempt would make it look down.
+        Err(Broken { cause, .. }) if cause.ends_with(OUT_OF_MEMORY) => false,
+        Err(Broken { progress, .. }) => method == Method::GET && *progress == Progress::Sent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_get_that_this_node_gave_up_is_not_repeated() {
+        let is_repeated = |cause: String| may_be_repeated(&Method::GET, &Err(Broken { progress: Progress::Sent, cause }));
+        assert!(is_repeated("http2 error: broken pipe".to_owned()) && !is_repeated(format!("http2 error: {OUT_OF_MEMORY}")));
     }
 }
