@@ -98,7 +98,7 @@ async fn replace_diverged(context: &Arc<NodeContext>, id: GroupId, leader: NodeI
                 log.reset((KEY_MARKER, encode_marker(&Marker { image: import.stamp(), ..marker })), last).await?;
                 blocking(move || import.finish()).await.map(drop)
             }
-            Image::LocalShard(_) => Err(std::io::Error::other("no image was received")),
+            Image::LocalShard(_) | Image::SealedMeta => Err(std::io::Error::other("no image was received")),
         }
     };
     replace.await.map_err(|e| NodeError::storage("replace log and image", e))?;

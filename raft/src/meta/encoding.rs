@@ -8,6 +8,7 @@ use super::command::{MetaAnswer, MetaCommand};
 use super::state::MetaState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The newest format this build writes and reads.
@@ -31,9 +32,13 @@ pub enum EncodingError {
 fn encode(value: &impl Serialize, capacity: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(capacity);
     bytes.push(FORMAT);
-    // Invariant: meta values have string or integer keys, and writing to memory does not fail.
-    serde_json::to_writer(&mut bytes, value).expect("meta values can be encoded");
+    append_json(&mut bytes, value);
     bytes
+}
+
+fn append_json(out: &mut Vec<u8>, value: &impl Serialize) {
+    // Invariant: meta values have string or integer keys, and writing to memory does not fail.
+    serde_json::to_writer(out, value).expect("meta values can be encoded");
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
@@ -83,6 +88,41 @@ impl MetaState {
     }
 }
 
+/// Produces the bytes of [`MetaState::encode`] a piece at a time, because they may be twice as many as the store has.
+pub struct StateEncoder {
+    state: MetaState,
+    /// The last key that was encoded.
+    after: Option<String>,
+}
+
+impl StateEncoder {
+    pub fn new(state: MetaState) -> StateEncoder {
+        StateEncoder { state, after: None }
+    }
+
+    /// Appends entries until `out` has `bytes_min`. Returns the encoder of the rest, or `None` after the last byte.
+    pub fn append(mut self, out: &mut Vec<u8>, bytes_min: usize) -> Option<StateEncoder> {
+        if self.after.is_none() {
+            let empty = MetaState { kv: Arc::default(), ..self.state.clone() }.encode();
+            // Invariant: the store is the last field of the state.
+            out.extend_from_slice(empty.strip_suffix(br#"},"bytes":0}}"#).expect("an empty store"));
+        }
+        let (kv, mut is_first) = (Arc::clone(&self.state.kv), self.after.is_none());
+        for (key, entry) in kv.after(self.after.take().as_deref()) {
+            out.extend((!std::mem::take(&mut is_first)).then_some(b','));
+            append_json(out, key);
+            out.push(b':');
+            append_json(out, entry);
+            if out.len() >= bytes_min {
+                self.after = Some(key.clone());
+                return Some(self);
+            }
+        }
+        out.extend_from_slice(format!(r#"}},"bytes":{}}}}}"#, kv.bytes()).as_bytes());
+        None
+    }
+}
+
 /// Sixteen bytes as 32 hexadecimal digits.
 pub(super) mod key_bytes {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
@@ -126,6 +166,23 @@ pub(super) mod octets {
 mod tests {
     use super::super::kv::KvChange;
     use super::*;
+
+    #[test]
+    fn a_state_has_the_same_bytes_in_pieces_of_any_size() {
+        let mut state = MetaState::default();
+        for (key, value) in [("", &b""[..]), ("a", b"\"text\""), ("a/\"b", &[0, 255]), ("c", &[7; 100]), ("unused", b"")] {
+            for bytes_min in [0, 50, usize::MAX] {
+                let (mut encoder, mut pieces) = (Some(StateEncoder::new(state.clone())), Vec::new());
+                while let Some(rest) = encoder {
+                    pieces.push(Vec::new());
+                    encoder = rest.append(pieces.last_mut().unwrap(), bytes_min);
+                }
+                assert_eq!(pieces.concat(), state.encode());
+                assert!(bytes_min > 0 || pieces.len() == state.kv.len() + 1);
+            }
+            Arc::make_mut(&mut state.kv).carry_out(1, vec![KvChange::Put { key: key.into(), value: value.into() }]);
+        }
+    }
 
     /// Otherwise the image of a full store would be more than a follower accepts.
     #[test]

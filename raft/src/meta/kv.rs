@@ -7,6 +7,7 @@
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
+use std::ops::Bound;
 use std::sync::Arc;
 
 pub const KEY_BYTES_MAX: usize = 512;
@@ -111,14 +112,19 @@ impl Kv {
     /// All keys that start with `prefix`, in order.
     pub fn list<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Arc<KvEntry>)> {
         self.entries
-            .range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded))
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
             .take_while(move |(key, _)| key.starts_with(prefix))
             .map(|(key, entry)| (key.as_str(), entry))
     }
 
+    /// The keys after `key`, or all, in order.
+    pub(super) fn after<'a>(&'a self, key: Option<&'a str>) -> impl Iterator<Item = (&'a String, &'a Arc<KvEntry>)> {
+        self.entries.range::<str, _>((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
     /// The usage of the keys that [`Self::list`] returns, without visiting them. `prefix` must end at its second slash at the latest.
     pub fn usage(&self, prefix: &str) -> KvUsage {
-        let sections = self.usage.range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded));
+        let sections = self.usage.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let sections = sections.take_while(|(section, _)| section.starts_with(prefix));
         sections.fold(KvUsage::default(), |sum, (_, usage)| KvUsage { keys: sum.keys + usage.keys, bytes: sum.bytes + usage.bytes })
     }

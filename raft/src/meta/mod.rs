@@ -38,7 +38,7 @@ pub mod plan;
 mod simulation;
 
 pub use command::{MetaAnswer, MetaCommand, NewMember};
-pub use encoding::EncodingError;
+pub use encoding::{EncodingError, StateEncoder};
 pub use ids::{GroupId, META_GROUP, NodeId, ShardId, group_name, group_of, shard_of_group};
 pub use member::{Member, MemberState};
 pub use placement::{Move, MoveStage, Placement};

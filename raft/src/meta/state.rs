@@ -33,7 +33,7 @@ pub struct MetaState {
     /// The meta group itself.
     pub meta: Placement,
     pub shards: BTreeMap<ShardId, Placement>,
-    /// Shared, so that a copy of the state for readers does not copy it.
+    /// Shared, so that a copy of the state for readers does not copy it. [`super::StateEncoder`] needs it to be the last field.
     pub kv: Arc<Kv>,
 }
 

@@ -16,9 +16,13 @@ use crate::convert;
 use crate::error::invalid_data;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::{LogWriter, Request};
+use crate::meta::{MetaState, StateEncoder};
+use crate::runtime;
 use crate::types::{LogId, META_GROUP, Marker};
 
 const KEY: &str = "image";
+/// How much of a state is encoded at a time.
+const PIECE_BYTES: usize = 4 << 20;
 
 /// The value of [`KEY`]. Version 0.1.0 wrote no parts.
 #[derive(Clone, PartialEq, Message)]
@@ -38,7 +42,26 @@ struct Record {
 
 /// Replaces image and marker, durably and in one step. Calls must not overlap.
 pub async fn write(writer: &LogWriter, marker: &Marker, image: Bytes) -> io::Result<()> {
-    let (record, kept) = write_parts(writer, marker, image).await?;
+    commit(writer, write_parts(writer, marker, image, None).await?).await
+}
+
+/// Like [`write`], but the image of `state` is never in memory as a whole.
+pub async fn write_state(writer: &LogWriter, marker: &Marker, state: MetaState) -> io::Result<()> {
+    let (first, more) = encode_more(Bytes::new(), StateEncoder::new(state)).await?;
+    commit(writer, write_parts(writer, marker, first, more).await?).await
+}
+
+/// `before` and the next piece, and the encoder of the rest.
+async fn encode_more(before: Bytes, encoder: StateEncoder) -> io::Result<(Bytes, Option<StateEncoder>)> {
+    let encode = move || {
+        let mut bytes = before.to_vec();
+        let more = encoder.append(&mut bytes, before.len() + PIECE_BYTES);
+        (bytes.into(), more)
+    };
+    runtime::blocking(encode).await.map_err(io::Error::other)
+}
+
+async fn commit(writer: &LogWriter, (record, kept): (Bytes, Range<u64>)) -> io::Result<()> {
     writer.put_meta(META_GROUP, KEY, record).await?;
     writer.submit(Request::KeepParts { group: META_GROUP, kept });
     Ok(())
@@ -46,21 +69,32 @@ pub async fn write(writer: &LogWriter, marker: &Marker, image: Bytes) -> io::Res
 
 /// Like [`write`], and atomically resets the log to start after `last`: see [`LogStore::reset`].
 pub async fn reset(writer: &LogWriter, log: &LogStore, marker: &Marker, image: Bytes, last: LogId) -> io::Result<()> {
-    let (record, kept) = write_parts(writer, marker, image).await?;
+    let (record, kept) = write_parts(writer, marker, image, None).await?;
     log.reset((KEY, record), last).await?;
     writer.submit(Request::KeepParts { group: META_GROUP, kept });
     Ok(())
 }
 
-/// Writes the parts. Returns the record that commits them, and their numbers.
-async fn write_parts(writer: &LogWriter, marker: &Marker, image: Bytes) -> io::Result<(Bytes, Range<u64>)> {
+/// Writes the parts of `image`, and of what `more` adds to it. Returns the record that commits them, and their numbers.
+async fn write_parts(
+    writer: &LogWriter,
+    marker: &Marker,
+    mut image: Bytes,
+    mut more: Option<StateEncoder>,
+) -> io::Result<(Bytes, Range<u64>)> {
     // The record of a call that was cancelled may still be in the queue, and its parts must not be overwritten.
     writer.barrier().await?;
     let first = read_record(writer.db())?.map_or(0, |record| record.parts_end);
-    let (parts, rest) = writer.put_parts(META_GROUP, first, image).await?;
+    let mut end = first;
+    let rest = loop {
+        let (written, rest) = writer.put_parts(META_GROUP, end, image).await?;
+        end = written.end;
+        let Some(encoder) = more else { break rest };
+        (image, more) = encode_more(rest, encoder).await?;
+    };
     let head = wire::SnapshotHead { marker: Some(convert::marker_to_proto(marker)), ..Default::default() };
-    let record = Record { head: Some(head), rest, parts_start: parts.start, parts_end: parts.end };
-    Ok((record.encode_to_vec().into(), parts))
+    let record = Record { head: Some(head), rest, parts_start: first, parts_end: end };
+    Ok((record.encode_to_vec().into(), first..end))
 }
 
 /// The marker and the image, if the group was ever sealed. Blocks.
@@ -102,6 +136,8 @@ mod tests {
     use storage::{LogOptions, MemoryDisk};
 
     use super::*;
+    use crate::meta::MetaCommand;
+    use crate::meta::kv::KvChange;
 
     /// Its parts have 100 bytes.
     fn start(disk: &MemoryDisk) -> LogWriter {
@@ -116,6 +152,20 @@ mod tests {
     fn stored(writer: &LogWriter) -> (u64, Bytes) {
         let (marker, image) = read(writer.db()).unwrap();
         (marker.image, image.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_state_of_several_pieces_is_stored_whole() {
+        let db = Arc::new(LogDb::open_in_memory(&MemoryDisk::new(), LogOptions::default()).unwrap());
+        let writer = LogWriter::start(db, 3_000_000, Arc::new(|reason: &str| panic!("{reason}"))).unwrap();
+        let mut state = MetaState { cluster_id: "founded".into(), ..MetaState::default() };
+        for number in 0..5 {
+            let changes = vec![KvChange::Put { key: format!("k/{number}"), value: vec![number; 1 << 20] }];
+            state.apply(MetaCommand::Write { conditions: Vec::new(), changes });
+        }
+        write_state(&writer, &image(7).0, state.clone()).await.unwrap();
+        let (stamp, bytes) = stored(&writer);
+        assert!(bytes.len() > 2 * PIECE_BYTES && stamp == 7 && MetaState::decode(&bytes) == Ok(state));
     }
 
     #[tokio::test]
@@ -138,7 +188,7 @@ mod tests {
         let disk = MemoryDisk::new();
         let (writer, (marker, bytes)) = (start(&disk), image(1050));
         write(&writer, &marker, bytes.clone()).await.unwrap();
-        write_parts(&writer, &image(3000).0, image(3000).1).await.unwrap();
+        write_parts(&writer, &image(3000).0, image(3000).1, None).await.unwrap();
         drop(writer);
         disk.crash(|_| 0);
         let writer = start(&disk);

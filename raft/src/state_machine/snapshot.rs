@@ -49,6 +49,8 @@ pub enum Image {
     LocalShard(Arc<Shard>),
     /// The meta group's state, encoded.
     Meta(Bytes),
+    /// What a seal of the meta group returns. Raft uses only its marker, and asks for the image when it has to send it.
+    SealedMeta,
     /// All frames arrived; finishing the import makes them the shard's content.
     ReceivedShard(Box<SnapshotImport>),
 }
@@ -90,10 +92,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 Image::LocalShard(shard)
             }
             Source::Meta(state) => {
-                let image = runtime::blocking(move || Bytes::from(state.encode())).await.map_err(io::Error::other)?;
                 self.enter(Stage::Mark);
-                meta_image::write(&self.writer, &self.marker, image.clone()).await?;
-                Image::Meta(image)
+                meta_image::write_state(&self.writer, &self.marker, *state).await?;
+                Image::SealedMeta
             }
         };
         self.durable.advance(self.marker.clone());

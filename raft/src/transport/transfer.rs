@@ -76,7 +76,7 @@ pub fn send(group: GroupId, vote: &Vote, snapshot: Snapshot) -> Outgoing {
     let Snapshot { meta, snapshot: SnapshotData { image: content, applied_batches } } = snapshot;
     let image = match &content {
         Image::Meta(image) => Some(image),
-        Image::LocalShard(_) | Image::ReceivedShard(_) => None,
+        Image::LocalShard(_) | Image::SealedMeta | Image::ReceivedShard(_) => None,
     };
     let head = wire::SnapshotHead {
         group,
@@ -114,6 +114,7 @@ impl FrameSource {
                 Err(error) => Self::unreadable(&error),
             },
             Image::Meta(image) => Self::Meta(image),
+            Image::SealedMeta => Self::unreadable(&"it was not read from the disk"),
             Image::ReceivedShard(_) => Self::unreadable(&"it was never installed"),
         }
     }
