@@ -167,8 +167,8 @@ impl Lease {
         }
     }
 
-    /// Waits for something that the sender's peer can delay. Meanwhile a lighter group that lacks memory may take the lease's bytes; then
-    /// this fails, and the caller must free them.
+    /// Waits for something that the sender's peer can delay. Meanwhile a lighter group that lacks memory may take the lease's bytes, or the
+    /// process may need them; then this fails, and the caller must free them.
     pub async fn while_idle<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T, BudgetExceeded> {
         let mut waiting = std::pin::pin!(waiting);
         if self.bytes == 0 {
@@ -183,12 +183,13 @@ impl Lease {
         let lease = std::mem::replace(self, self.share.lease());
         self.share.budget.idle.lock().entry(self.share.group_id()).or_default().insert(key, (lease, sender));
         let idle = Idle { owner: self, key };
+        let fits = || heap::may_hold(idle.owner.share.group_bytes(), 0);
         let ready = tokio::select! {
-            ready = waiting => Some(ready),
-            _ = taken => None,
+            ready = memory_limiter::while_it_fits(waiting, fits) => ready.ok_or(BudgetExceeded::of_memory_limit(refusal.wanted)),
+            _ = taken => Err(refusal),
         };
         drop(idle);
-        ready.filter(|_| self.bytes > 0).ok_or(refusal)
+        if self.bytes > 0 { ready } else { Err(refusal) }
     }
 
     fn grow_if_free(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {

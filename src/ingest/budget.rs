@@ -58,15 +58,24 @@ impl Reservation {
         if !is_alone && !shares.fits(&self.client, self.bytes, bytes) {
             return Err(OverBudget::Share(shares.capacity()));
         }
-        // One write of the node's own always goes on, because it frees the samples that wait for it.
-        let held = shares.of(&self.client);
-        let of_all = if held.saturating_add(bytes) > shares.minimum() { shares.used() / HOLDERS_MAX } else { 0 };
-        if !heap::may_hold(held.max(of_all), bytes) && (self.client.is_remote() || held > self.bytes) {
+        if !self.has_memory(&shares, bytes) {
             return Err(OverBudget::MemoryLimit);
         }
         shares.add(&self.client, bytes);
         self.bytes += bytes;
         Ok(())
+    }
+
+    /// Whether the process still has room for what it holds.
+    pub fn fits(&self) -> bool {
+        self.bytes == 0 || self.has_memory(&self.budget.shares.lock(), 0)
+    }
+
+    fn has_memory(&self, shares: &Shares, more: usize) -> bool {
+        let held = shares.of(&self.client);
+        let of_all = if held.saturating_add(more) > shares.minimum() { shares.used() / HOLDERS_MAX } else { 0 };
+        // One write of the node's own always goes on, because it frees the samples that wait for it.
+        heap::may_hold(held.max(of_all), more) || !(self.client.is_remote() || held > self.bytes)
     }
 
     pub fn bytes(&self) -> usize {

@@ -2,7 +2,8 @@
 //!
 //! Like the OpenTelemetry Collector's processor of this name, it measures the process and has work refused near the limit. But it refuses
 //! only those that hold much: it publishes how much one client, job, rule group or query may hold, and their budgets ask
-//! [`heap::may_hold`]. What a replica must apply cannot be refused; the limits for that are fractions of `memory_limit`.
+//! [`heap::may_hold`]. Whoever holds memory while it waits for a peer asks again ([`while_it_fits`]), and so makes room for what cannot be
+//! refused: what a replica must apply, seal and compact. The limits for that are fractions of `memory_limit`.
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and HTTP/2 connections closed. If that does not
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use model::heap;
+use tokio::sync::Notify;
 
 /// Enough for an ordinary write, scrape or query.
 const HOLDER_BYTES_MIN: usize = 4 << 20;
@@ -23,6 +25,7 @@ const HOLDER_BYTES_MIN: usize = 4 << 20;
 const SPIKE_BYTES_MIN: usize = 384 << 20;
 /// The next measurement is due before the process can reach the soft limit at this rate.
 const GROWTH_BYTES_PER_MS: usize = 16 << 20;
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Refused series are lost to their sender, so a peak that is shorter refuses none.
 const PEAK_TIME: Duration = Duration::from_secs(10);
@@ -30,6 +33,8 @@ const PEAK_TIME: Duration = Duration::from_secs(10);
 static LIMIT: OnceLock<usize> = OnceLock::new();
 static IS_EXHAUSTED: AtomicBool = AtomicBool::new(false);
 static MUST_END_READS: AtomicBool = AtomicBool::new(false);
+/// Notified every [`RECHECK_INTERVAL`] while the process is above the soft limit.
+static ABOVE_SOFT_LIMIT: Notify = Notify::const_new();
 static HELD_BY_READS: OnceLock<Box<dyn Fn() -> usize + Send + Sync>> = OnceLock::new();
 
 /// `memory_limit` in bytes; unlimited before [`start`].
@@ -53,6 +58,24 @@ pub fn must_end_reads() -> bool {
     MUST_END_READS.load(Ordering::Relaxed)
 }
 
+/// Waits for something that a client or target can delay. Returns `None` if the process is above the soft limit and the caller's memory no
+/// longer `fits`; the caller must then free it.
+pub async fn while_it_fits<T>(waiting: impl Future<Output = T>, mut fits: impl FnMut() -> bool) -> Option<T> {
+    let refused = async {
+        loop {
+            ABOVE_SOFT_LIMIT.notified().await;
+            if !fits() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ready = waiting => Some(ready),
+        () = refused => None,
+    }
+}
+
 /// `held` returns the bytes that all reads and their unsent responses hold. Only the first call has an effect.
 pub fn count_reads_with(held: impl Fn() -> usize + Send + Sync + 'static) {
     let _ = HELD_BY_READS.set(Box::new(held));
@@ -68,7 +91,7 @@ pub fn start(limit: usize) -> io::Result<()> {
         return Ok(());
     };
     let releasing = std::thread::Builder::new().name("tern-release".to_owned()).spawn(release_when_unparked)?;
-    let (mut warned, mut last_below): (Option<Instant>, _) = (None, Instant::now());
+    let (mut warned, mut last_below, mut rechecked): (Option<Instant>, _, _) = (None, Instant::now(), Instant::now());
     let measure = move || {
         loop {
             let used = anonymous_bytes(&statm).unwrap_or(0);
@@ -82,6 +105,10 @@ pub fn start(limit: usize) -> io::Result<()> {
             MUST_END_READS.store(used > hard_limit(limit) && without_reads <= hard_limit(limit), Ordering::Relaxed);
             if used > soft_limit(limit) / 4 * 3 {
                 releasing.thread().unpark();
+            }
+            if used > soft_limit(limit) && rechecked.elapsed() >= RECHECK_INTERVAL {
+                rechecked = Instant::now();
+                ABOVE_SOFT_LIMIT.notify_waiters();
             }
             if used > soft_limit(limit) && warned.is_none_or(|at| at.elapsed() > WARNING_INTERVAL) {
                 warned = Some(Instant::now());

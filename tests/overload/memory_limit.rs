@@ -147,7 +147,10 @@ async fn a_full_node_refuses_new_series_whatever_their_limit_and_closes_heavy_co
     finish(cluster)
 }
 
-/// Takes a node to its limit with unfinished queries, if `query.bytes_in_flight_max` allows that.
+/// A budget of which a client's guaranteed minimum is more than the node has.
+const UNLIMITED: &str = "1024GiB";
+
+/// Takes a node to its limit with unfinished queries, if `query.bytes_in_flight_max` is [`UNLIMITED`].
 async fn fill_with_requests(address: &str) -> std::io::Result<Vec<TcpStream>> {
     let head = "POST /api/v1/query HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n";
     let (begun, mut stalled) = (format!("{head}{}", "a".repeat(8_000_000)), Vec::new());
@@ -157,6 +160,25 @@ async fn fill_with_requests(address: &str) -> std::io::Result<Vec<TcpStream>> {
         stalled.push(connection);
     }
     Ok(stalled)
+}
+
+#[tokio::test]
+async fn stalled_uploads_are_ended_when_the_node_needs_their_memory() -> TestResult {
+    let cluster = limited_node(&["--query-bytes-in-flight-max", UNLIMITED]).await?;
+    let (address, mut uploads) = (cluster.node(1)?.http.address(), Vec::new());
+    for path in ["/api/v1/write", "/api/v1/import"] {
+        let mut upload = TcpStream::connect(&address).await?;
+        let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9000000\r\n\r\n");
+        upload.write_all(format!("{head}{}", " ".repeat(8_000_000)).as_bytes()).await?;
+        uploads.push(upload);
+    }
+    let _others = fill_with_requests(&address).await?;
+    for mut upload in uploads {
+        let mut status = [0; 12];
+        upload.read_exact(&mut status).await?;
+        assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 503");
+    }
+    cluster.finish()
 }
 
 #[tokio::test]
@@ -173,7 +195,7 @@ async fn a_scrape_over_http2_that_a_full_node_gives_up_is_lost_and_its_target_is
     (job["scheme"], job["scrape_timeout"], job["tls_config"]) = (json!("https"), json!("20s"), json!({"insecure_skip_verify": true}));
     let configuration = Configuration::new(&json!({"scrape_configs": [job]}).to_string())?;
     let path = configuration.path().display().to_string();
-    let cluster = limited_node(&["--query-bytes-in-flight-max", "4GiB", "--prometheus-config", &path]).await?;
+    let cluster = limited_node(&["--query-bytes-in-flight-max", UNLIMITED, "--prometheus-config", &path]).await?;
     let mut scrape = server.accept(listener.accept().await?.0).await.map_err(anyhow::Error::msg)?;
     let stalled = fill_with_requests(&cluster.node(1)?.http.address()).await?;
     // Empty SETTINGS, until the node has closed the connection.
@@ -193,7 +215,7 @@ async fn a_scrape_over_http2_that_a_full_node_gives_up_is_lost_and_its_target_is
 
 #[tokio::test]
 async fn reads_that_fill_a_node_are_ended_and_cost_no_writer_its_new_series() -> TestResult {
-    let (cluster, start) = (limited_node(&["--query-bytes-in-flight-max", "4GiB"]).await?, now_ms() / 1000);
+    let (cluster, start) = (limited_node(&["--query-bytes-in-flight-max", UNLIMITED]).await?, now_ms() / 1000);
     let (client, address) = (cluster.client(1), cluster.node(1)?.http.address());
     let series = String::from_iter((0..200).map(|number| format!("m{{n=\"{number}\"}} 1 {}\n", start * 1000)));
     expect_status(&client.post("/api/v1/import/prometheus", &[], series).await?, 204);

@@ -20,6 +20,7 @@ use crate::http::transport::read_budget::{HeldBytes, OverReadBudget};
 use crate::http::transport::unread_bodies::TooMuchUnread;
 use crate::ingest::budget::{OverBudget, Reservation};
 use crate::ingest::origin::Origin;
+use crate::system::memory_limiter;
 
 /// Why a body could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +75,7 @@ impl Received {
     pub async fn read(body: Body, bytes_max: usize, timeout: Duration, mut held: HeldBytes) -> Result<Received, BodyError> {
         let bytes = match body.is_end_stream() {
             true => Bytes::new(),
-            false => collect(&mut body.into_data_stream(), bytes_max, timeout, |bytes| Ok(held.grow(bytes)?)).await?,
+            false => collect(&mut body.into_data_stream(), bytes_max, timeout, &mut held).await?,
         };
         Ok(Received { bytes, _held: Some(Arc::new(held)) })
     }
@@ -125,7 +126,7 @@ impl Upload {
 
     /// The whole body.
     pub async fn read(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        match collect(&mut self.pieces, bytes_max, self.timeout, |bytes| Ok(self.reservation.grow(bytes)?)).await {
+        match collect(&mut self.pieces, bytes_max, self.timeout, &mut self.reservation).await {
             Err(BodyError::TooLarge(bytes_max)) => Err(BodyError::UploadTooLarge(bytes_max)),
             Ok(body) if self.message_bytes.is_some_and(|bytes| bytes != body.len()) => {
                 Err(BodyError::Broken("the gRPC call does not hold exactly one message".to_owned()))
@@ -147,8 +148,8 @@ impl Upload {
 
     /// The next piece of a body of unlimited length; `None` at the end. The caller accounts for what it keeps with [`Upload::hold`].
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, BodyError> {
-        let piece = tokio::time::timeout(self.timeout, self.pieces.next()).await.map_err(|_| BodyError::Timeout(self.timeout))?;
-        piece.transpose().map_err(|error| BodyError::of(&error))
+        let piece = tokio::time::timeout(self.timeout, next_piece(&mut self.pieces, &self.reservation));
+        piece.await.map_err(|_| BodyError::Timeout(self.timeout))?
     }
 
     /// What has been reserved for the bytes that were read.
@@ -191,21 +192,47 @@ impl FromRequest<Arc<App>> for Upload {
     }
 }
 
-/// Reads a body to its end. `reserve` is called for each piece before it is copied: a piece would keep a whole connection buffer alive.
-async fn collect(
-    body: &mut BodyDataStream,
-    bytes_max: usize,
-    timeout: Duration,
-    mut reserve: impl FnMut(usize) -> Result<(), BodyError>,
-) -> Result<Bytes, BodyError> {
+/// The part of a budget that a body counts against.
+trait BodyMemory {
+    fn grow(&mut self, bytes: usize) -> Result<(), BodyError>;
+    fn fits(&self) -> bool;
+}
+
+impl BodyMemory for HeldBytes {
+    fn grow(&mut self, bytes: usize) -> Result<(), BodyError> {
+        Ok(HeldBytes::grow(self, bytes)?)
+    }
+
+    fn fits(&self) -> bool {
+        HeldBytes::fits(self)
+    }
+}
+
+impl BodyMemory for Reservation {
+    fn grow(&mut self, bytes: usize) -> Result<(), BodyError> {
+        Ok(Reservation::grow(self, bytes)?)
+    }
+
+    fn fits(&self) -> bool {
+        Reservation::fits(self)
+    }
+}
+
+/// Fails if the node needs the body's `memory` while the client sends nothing.
+async fn next_piece(body: &mut BodyDataStream, memory: &impl BodyMemory) -> Result<Option<Bytes>, BodyError> {
+    let piece = memory_limiter::while_it_fits(body.next(), || memory.fits()).await.ok_or(OverBudget::MemoryLimit)?;
+    piece.transpose().map_err(|error| BodyError::of(&error))
+}
+
+/// Reads a body to its end. Each piece counts in `memory` before it is copied: a piece would keep a whole connection buffer alive.
+async fn collect(body: &mut BodyDataStream, bytes_max: usize, timeout: Duration, memory: &mut impl BodyMemory) -> Result<Bytes, BodyError> {
     let mut whole = Vec::new();
     let read = async {
-        while let Some(piece) = body.next().await {
-            let piece = piece.map_err(|error| BodyError::of(&error))?;
+        while let Some(piece) = next_piece(body, memory).await? {
             if whole.len() + piece.len() > bytes_max {
                 return Err(BodyError::TooLarge(bytes_max));
             }
-            reserve(piece.len())?;
+            memory.grow(piece.len())?;
             whole.extend_from_slice(&piece);
         }
         Ok(())

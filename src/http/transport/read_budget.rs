@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use bytes::Bytes;
-use model::heap::ReadMemory;
+use model::heap::{self, ReadMemory};
 
 use crate::fairness::{Client, Shares};
 use crate::http::transport::release::on_release;
@@ -321,6 +321,12 @@ impl Drop for AnswerReceiver {
 }
 
 impl HeldBytes {
+    /// Whether the process still has room for it. All clients that have more than their minimum count together.
+    pub fn fits(&self) -> bool {
+        let shares = &self.budget.state.lock().shares;
+        shares.of(&self.client) <= shares.minimum() || heap::may_hold(shares.used(), 0)
+    }
+
     /// Fails if the budget is exhausted. A request that is the budget's only user always succeeds, so that it is not rejected forever.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverReadBudget> {
         loop {
