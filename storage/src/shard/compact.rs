@@ -123,9 +123,27 @@ impl ShardState {
         Ok(samples.unwrap_or(0))
     }
 
+    /// Merges the fullest buckets of a day until it has at most [`LARGE_TABLES_MAX`] tables, if the disk has room. Call it before all are
+    /// opened: each then holds two blocks in memory, and a block of wide histograms has over a megabyte.
+    pub fn limit_tables_of_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<()> {
+        for _ in buckets_of_day(day) {
+            let list = self.tables.list();
+            let has_too_many = list.in_day(day).count() > LARGE_TABLES_MAX;
+            let fullest = buckets_of_day(day).max_by_key(|bucket| list.in_bucket(*bucket).len());
+            drop(list);
+            let Some(bucket) = fullest.filter(|_| has_too_many && should_continue()) else { break };
+            match self.compact(bucket) {
+                Err(error) if error.is_no_space() => break,
+                merged => merged?,
+            };
+        }
+        Ok(())
+    }
+
     /// Merges all tables of a day into a day table, without deleted samples. Returns the samples written; 0 when there was nothing to do,
     /// or when `should_continue` returned false.
     pub fn compact_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<u64> {
+        self.limit_tables_of_day(day, should_continue)?;
         let mut dense_days = self.tables.compacting();
         let mut samples = None;
         if !dense_days.contains(&day) {
