@@ -124,7 +124,8 @@ impl ShardState {
     }
 
     /// Merges the fullest buckets of a day until it has at most [`LARGE_TABLES_MAX`] tables, if the disk has room. Call it before all are
-    /// opened: each then holds two blocks in memory, and a block of wide histograms has over a megabyte.
+    /// opened: each then holds two blocks in memory, and a block of wide histograms has over a megabyte. It gives up after one merge for
+    /// each bucket, so seals that go on can leave more.
     pub fn limit_tables_of_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<()> {
         for _ in buckets_of_day(day) {
             let list = self.tables.list();
