@@ -135,25 +135,6 @@ fn a_past_day_becomes_one_table() {
 }
 
 #[test]
-fn a_day_with_very_many_tables_has_its_buckets_merged_first() {
-    let (_engine, shard) = open(&MemoryDisk::new(), EngineOptions::default());
-    for round in 0..30 {
-        write(&shard, (0..12).map(|bucket| DAY * DAY_MS + bucket * BUCKET_MS + round));
-        seal(&shard);
-    }
-    let (times, opened) = (times_in(&shard, i64::MIN, i64::MAX), AtomicU64::new(0));
-    assert_eq!((shard.tables().len(), times.len()), (360, 360));
-    // It is called last while the day's tables are open.
-    let count_tables = || {
-        opened.store(shard.tables().len() as u64, Ordering::Relaxed);
-        true
-    };
-    assert_eq!(shard.compact_day(DAY, &count_tables).unwrap(), 360 * u64::from(SERIES));
-    assert_eq!((opened.into_inner(), shard.tables().len()), (360 - 7 * 29, 1));
-    assert_eq!(times_in(&shard, i64::MIN, i64::MAX), times);
-}
-
-#[test]
 fn a_backfilled_day_is_sealed_as_one_table_that_counts_only_when_committed() {
     let disk = MemoryDisk::new();
     let times: Vec<i64> = (-1..=48).map(|hour| DAY * DAY_MS + hour * HOUR_MS).collect();

@@ -16,6 +16,7 @@
 //! Tombstones are applied to each input table by its own seal number, because the new table gets the newest one.
 //! So a bucket with a single table is rewritten too when its tombstones are to be removed.
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::fault::{Result, StorageError};
 use crate::histogram::{self, EncodedSamples};
 use crate::index::{DAY_MS, MetricId};
 use crate::labels::SeriesId;
-use crate::rocks::{Caching, Rocks, Scan};
+use crate::rocks::{Caching, Rocks};
 use crate::shard::state::{ShardState, bucket_last};
 use crate::state_db::dense_series::WantedTimes;
 use crate::state_db::keys::{
@@ -57,6 +58,11 @@ const SMALL_TABLE_BYTES: u64 = 4 << 20;
 const LARGE_TABLES_MAX: usize = 160;
 /// With more tombstones than this, tables are rewritten to remove them, since every reader checks them all.
 const TOMBSTONES_MAX: usize = 64;
+/// What a merge reads ahead in all its tables together, and in one of them.
+const AHEAD_BYTES_MAX: usize = 32 << 20;
+const TABLE_AHEAD_BYTES_MAX: usize = 512 << 10;
+/// What a chunk that was read ahead takes beside its bytes.
+const AHEAD_CHUNK_BYTES: usize = 64;
 
 impl ShardState {
     /// Buckets that are worth merging, oldest first. With many tombstones, it includes past buckets that hold deleted samples.
@@ -123,28 +129,9 @@ impl ShardState {
         Ok(samples.unwrap_or(0))
     }
 
-    /// Merges the fullest buckets of a day until it has at most [`LARGE_TABLES_MAX`] tables, if the disk has room. Call it before all are
-    /// opened: each then holds two blocks in memory, and a block of wide histograms has over a megabyte. It gives up after one merge for
-    /// each bucket, so seals that go on can leave more.
-    pub fn limit_tables_of_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<()> {
-        for _ in buckets_of_day(day) {
-            let list = self.tables.list();
-            let has_too_many = list.in_day(day).count() > LARGE_TABLES_MAX;
-            let fullest = buckets_of_day(day).max_by_key(|bucket| list.in_bucket(*bucket).len());
-            drop(list);
-            let Some(bucket) = fullest.filter(|_| has_too_many && should_continue()) else { break };
-            match self.compact(bucket) {
-                Err(error) if error.is_no_space() => break,
-                merged => merged?,
-            };
-        }
-        Ok(())
-    }
-
     /// Merges all tables of a day into a day table, without deleted samples. Returns the samples written; 0 when there was nothing to do,
     /// or when `should_continue` returned false.
     pub fn compact_day(&self, day: i64, should_continue: &dyn Fn() -> bool) -> Result<u64> {
-        self.limit_tables_of_day(day, should_continue)?;
         let mut dense_days = self.tables.compacting();
         let mut samples = None;
         if !dense_days.contains(&day) {
@@ -216,7 +203,6 @@ impl ShardState {
             })?;
             self.spill_if_large(&mut writer, &job)?;
         }
-        // Open scans would keep the old files on disk.
         drop(merged);
         let (samples, bytes) = (writer.samples(), writer.file_bytes());
         let finish = || writer.finish(&db.rocks, &mut encoder, &db.files, &db.table_memory);
@@ -278,12 +264,14 @@ pub(super) enum Next {
 
 impl<'a> MergedTables<'a> {
     pub fn open(state: &'a ShardState, tables: &'a [Arc<SortedTable>], tombstones: &'a Tombstones, samples_max: usize) -> Result<Self> {
-        let rocks = &state.db.rocks;
-        let mut cursors = Vec::new();
+        let (rocks, mut cursors) = (&state.db.rocks, Vec::new());
+        let ahead_bytes_max = TABLE_AHEAD_BYTES_MAX.min(AHEAD_BYTES_MAX / (2 * tables.len()).max(1));
         for table in tables {
-            cursors.push(TableCursor::open(rocks, table, ChunkKind::Floats)?);
-            if table.has_histograms(rocks)? {
-                cursors.push(TableCursor::open(rocks, table, ChunkKind::Histograms)?);
+            let histograms = table.has_histograms(rocks)?.then_some(ChunkKind::Histograms);
+            for kind in [ChunkKind::Floats].into_iter().chain(histograms) {
+                let mut cursor = TableCursor { table, kind, ahead: VecDeque::new(), ahead_bytes_max, unread: None };
+                cursor.seek(rocks, ChunkPosition::default())?;
+                cursors.push(cursor);
             }
         }
         Ok(Self { state, cursors, tombstones, samples_max, samples: SeriesSamples::default() })
@@ -292,7 +280,7 @@ impl<'a> MergedTables<'a> {
     /// Replaces `samples` by those of the next series.
     pub fn read_next(&mut self) -> Result<Next> {
         loop {
-            let places = self.cursors.iter().filter_map(|cursor| cursor.place).map(|place| (place.metric, place.series));
+            let places = self.cursors.iter().filter_map(TableCursor::place).map(|place| (place.metric, place.series));
             let Some(series) = places.min() else { return Ok(Next::End) };
             if !self.read(series, i64::MIN..=i64::MAX, self.samples_max)? {
                 return Ok(Next::TooLarge(series));
@@ -309,8 +297,8 @@ impl<'a> MergedTables<'a> {
             let key = cursor.table.key;
             let overlaps = bucket_of(*range.start()) <= key.last_bucket() && key.bucket <= bucket_of(*range.end());
             // No series has `u16::MAX` parts in a day, so seeking there skips it.
-            cursor.scan.seek(&key.chunk(cursor.kind, ChunkPosition { metric, series, part: if overlaps { 0 } else { u16::MAX } }));
-            cursor.load()?;
+            let from = ChunkPosition { metric, series, part: if overlaps { 0 } else { u16::MAX } };
+            cursor.seek(&self.state.db.rocks, from)?;
         }
         self.read((metric, series), range, usize::MAX).map(drop)
     }
@@ -391,31 +379,56 @@ impl SeriesSamples {
 }
 
 /// A position among the chunks of one kind in one table.
+///
+/// It keeps no scan open. Each would hold a file and a block, which has over a megabyte with wide histograms, and writers decide how many
+/// tables a day has.
 struct TableCursor<'a> {
     table: &'a SortedTable,
     kind: ChunkKind,
-    scan: Scan<'a>,
-    place: Option<ChunkPosition>,
+    /// Copies of the next chunks.
+    ahead: VecDeque<(ChunkPosition, Box<[u8]>)>,
+    ahead_bytes_max: usize,
+    /// The chunk after those; `None` at the end of the table.
+    unread: Option<ChunkPosition>,
 }
 
-impl<'a> TableCursor<'a> {
-    fn open(rocks: &'a Rocks, table: &'a SortedTable, kind: ChunkKind) -> Result<Self> {
-        let first = ChunkPosition { metric: 0, series: 0, part: 0 };
-        let scan = rocks.scan(&table.key.family(), &table.key.chunk(kind, first), Some(&table.key.chunks_end(kind)), Caching::Bypass)?;
-        let mut cursor = Self { table, kind, scan, place: None };
-        cursor.load()?;
-        Ok(cursor)
+impl TableCursor<'_> {
+    fn place(&self) -> Option<ChunkPosition> {
+        self.ahead.front().map(|(place, _)| *place).or(self.unread)
     }
 
-    fn load(&mut self) -> Result<()> {
-        self.place = match self.scan.item()? {
-            None => None,
-            Some((key, _)) => match TableEntry::parse(key)? {
-                TableEntry::Chunk(_, place) => Some(place),
-                TableEntry::Times(_) => return Err(StorageError::corrupt("table", format!("{:?} is out of order", self.table.key))),
-            },
-        };
+    /// Moves to the first chunk at or after `from`.
+    fn seek(&mut self, rocks: &Rocks, from: ChunkPosition) -> Result<()> {
+        self.read_ahead(rocks, from, 0)
+    }
+
+    /// Like [`Self::seek`], and copies `chunks_min` chunks however large they are.
+    fn read_ahead(&mut self, rocks: &Rocks, from: ChunkPosition, chunks_min: usize) -> Result<()> {
+        let (table, mut bytes) = (self.table.key, 0);
+        let mut scan = rocks.scan(&table.family(), &table.chunk(self.kind, from), Some(&table.chunks_end(self.kind)), Caching::Bypass)?;
+        (self.ahead, self.unread) = (VecDeque::new(), None);
+        while let Some((key, chunk)) = scan.item()? {
+            let TableEntry::Chunk(_, place) = TableEntry::parse(key)? else {
+                return Err(StorageError::corrupt("table", format!("{table:?} is out of order")));
+            };
+            bytes += chunk.len() + AHEAD_CHUNK_BYTES;
+            if bytes > self.ahead_bytes_max && self.ahead.len() >= chunks_min {
+                self.unread = Some(place);
+                break;
+            }
+            self.ahead.push_back((place, chunk.into()));
+            scan.advance();
+        }
         Ok(())
+    }
+
+    /// Returns the chunk at `place`, where the cursor is, and advances past it.
+    fn take_chunk(&mut self, rocks: &Rocks, place: ChunkPosition) -> Result<Box<[u8]>> {
+        if self.ahead.is_empty() {
+            self.read_ahead(rocks, place, 1)?;
+        }
+        let chunk = self.ahead.pop_front().filter(|(found, _)| *found == place).map(|(_, chunk)| chunk);
+        chunk.ok_or_else(|| StorageError::Refused("a table expired while it was merged".into()))
     }
 
     /// Appends the series' samples in the range if the cursor is at that series, and advances past it. Stops at more than `samples_max`.
@@ -427,28 +440,25 @@ impl<'a> TableCursor<'a> {
         samples_max: usize,
         samples: &mut SeriesSamples,
     ) -> Result<()> {
-        while let Some(place) = self.place.filter(|place| (place.metric, place.series) == series)
+        while let Some(place) = self.place().filter(|place| (place.metric, place.series) == series)
             && samples.timestamps.len() <= samples_max
         {
-            if let Some((_, chunk)) = self.scan.item()? {
-                match self.kind {
-                    ChunkKind::Floats => {
-                        let wanted = WantedTimes::Range(*range.start(), *range.end());
-                        self.table.decode(&state.db.rocks, chunk, wanted, &mut samples.timestamps, &mut samples.values)?;
-                    }
-                    ChunkKind::Histograms => {
-                        let from = samples.histograms.rows.len();
-                        let reread = state.reread(&samples.histograms, &TableChunks { table: self.table, kind: self.kind }, place, chunk);
-                        samples.histograms.add(chunk, bucket_start(self.table.key.bucket), range.clone(), reread)?;
-                        for place in from..samples.histograms.rows.len() {
-                            samples.timestamps.push(samples.histograms.rows[place].time_ms);
-                            samples.values.push(histogram::mark_of_place(place));
-                        }
+            let chunk = self.take_chunk(&state.db.rocks, place)?;
+            match self.kind {
+                ChunkKind::Floats => {
+                    let wanted = WantedTimes::Range(*range.start(), *range.end());
+                    self.table.decode(&state.db.rocks, &chunk, wanted, &mut samples.timestamps, &mut samples.values)?;
+                }
+                ChunkKind::Histograms => {
+                    let from = samples.histograms.rows.len();
+                    let reread = state.reread(&samples.histograms, &TableChunks { table: self.table, kind: self.kind }, place, &chunk);
+                    samples.histograms.add(&chunk, bucket_start(self.table.key.bucket), range.clone(), reread)?;
+                    for place in from..samples.histograms.rows.len() {
+                        samples.timestamps.push(samples.histograms.rows[place].time_ms);
+                        samples.values.push(histogram::mark_of_place(place));
                     }
                 }
             }
-            self.scan.advance();
-            self.load()?;
         }
         Ok(())
     }

@@ -405,7 +405,7 @@ impl Shard {
     /// false.
     pub fn day_bytes(&self, day: i64, now_ms: i64, should_continue: &dyn Fn() -> bool) -> Result<DayBytes> {
         let state = self.state();
-        state.record_damage(state.limit_tables_of_day(day, should_continue).and_then(|()| state.day_bytes(day, now_ms, should_continue)))
+        state.record_damage(state.day_bytes(day, now_ms, should_continue))
     }
 
     /// See [`crate::Engine::roll_up_within`]; returns the days. Also removes deleted data from days that are already rolled up.

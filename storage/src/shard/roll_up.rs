@@ -159,7 +159,6 @@ impl ShardState {
 
     /// Rolls up a pending day, unless another thread has. The image must hold the entry that ordered it.
     fn roll_up(&self, day: i64, order: RollUpOrder, bytes_max: &dyn Fn() -> u64, should_continue: &dyn Fn() -> bool) -> Result<()> {
-        self.limit_tables_of_day(day, should_continue)?;
         let _one_at_a_time = self.tables.compacting();
         if self.series.applied().pending_days.get(&day) != Some(&order) {
             return Ok(());

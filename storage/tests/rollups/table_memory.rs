@@ -5,7 +5,8 @@ use model::histogram::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Span};
 use tern_storage::batch::{BatchBuilder, ConflictPolicy};
 use tern_storage::histogram::Encoded;
 use tern_storage::index::DAY_MS;
-use tern_storage::{EngineOptions, Reader, StorageError};
+use tern_storage::rollup::Resolution;
+use tern_storage::{Engine, EngineOptions, HashKey, Reader, StorageError, labels};
 
 use crate::allocator::{peak_of, used};
 use crate::world::{FIRST_DAY, World, open_with, options};
@@ -158,4 +159,49 @@ fn the_estimate_of_a_seal_covers_histograms_that_grow_on_disk() {
     let written = world.shard.raw_bytes(FIRST_DAY);
     assert!((3 * memory..=estimate).contains(&written), "{memory} bytes became {written}, {estimate} were expected");
     assert_eq!(world.shard.seal_disk_bytes(), 0);
+}
+
+/// RocksDB's blocks are not the allocator's to count.
+fn resident_bytes() -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<usize>().ok());
+    kib.unwrap() << 10
+}
+
+/// Each of the day's tables has half a megabyte in one block, of a series of its own.
+#[test]
+fn the_memory_of_a_days_compaction_or_rollup_does_not_grow_with_its_tables() {
+    const TABLES: i64 = 156;
+    let (folder, mut world) = (tempfile::tempdir().unwrap(), World::new());
+    world.engine = Engine::open(folder.path(), EngineOptions { spill_bytes: 1 << 20, recent_bytes_max: 0, ..options() }).unwrap();
+    world.engine.set_hash_key(HashKey([7; 16])).unwrap();
+    world.shard = world.engine.open_shard(0).unwrap();
+    let counts = Counts::Integer { count: 1, zero_count: 0, positive: vec![1], negative: Vec::new() };
+    let (schema, positive_spans) = (CUSTOM_BUCKETS_SCHEMA, vec![Span { offset: 0, length: 1 }]);
+    let custom_values = (0..u16::MAX).map(f64::from).collect();
+    let wide = Histogram { sum: 1.0, schema, counts, positive_spans, custom_values, ..Histogram::stale() };
+    let days = [FIRST_DAY, FIRST_DAY + 1];
+    for table in 0..TABLES {
+        let (mut builder, mut canonical) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        labels::canonicalize(&mut vec![("__name__", "wide"), ("n", &table.to_string())], &mut canonical).unwrap();
+        let series = builder.define(&canonical);
+        days.iter().for_each(|day| builder.push_defined_histogram(series, day * DAY_MS + 1 + table % 12 * DAY_MS / 12, &wide.encoded()));
+        world.apply(builder);
+        world.seal();
+    }
+    assert_eq!(world.shard.tables().len() as i64, 2 * TABLES);
+    let (before, greatest) = (resident_bytes(), std::cell::Cell::new(0));
+    let measure = || {
+        greatest.set(greatest.get().max(resident_bytes().saturating_sub(before)));
+        true
+    };
+    assert_eq!(world.shard.compact_day(days[1], &measure).unwrap(), TABLES as u64);
+    assert!(greatest.get() < 64 << 20, "the compaction took {} MiB", greatest.get() >> 20);
+    assert_eq!(world.roll_up((FIRST_DAY + 3) * DAY_MS + 3_600_000, &measure).unwrap(), 1);
+    assert!(greatest.get() < 64 << 20, "the rollup took {} MiB", greatest.get() >> 20);
+    for series in 0..TABLES as u32 {
+        let mut reader = world.shard.reader().with_rollups(Resolution::FiveMinutes);
+        reader.read(series, 0, i64::MAX, &mut Vec::new(), &mut Vec::new()).unwrap();
+        assert!(reader.histograms().iter().map(|(_, histogram)| histogram).eq([&wide; 2]), "series {series}");
+    }
 }
