@@ -119,7 +119,7 @@ impl DryRuns {
             // A damaged local replica must not fail the write.
             match position.ok().flatten().and_then(|position| batch::split_at(&payload, position).ok()) {
                 Some([first, rest]) => Part { payload: first.into(), is_slow: true, is_too_slow, rest: Some(rest.into()) },
-                None => Part { payload, is_slow: took > QUICK_TIME_MAX, is_too_slow, rest: None },
+                None => Part { is_slow: took > QUICK_TIME_MAX || reader.may_be_slow_elsewhere(&payload), payload, is_too_slow, rest: None },
             }
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("measure a write: {error}")))

@@ -32,7 +32,7 @@ use crate::tombstones::{DeletedIntervals, Tombstones};
 use crate::waiting::RwLock;
 pub(crate) use block::BLOCK_BYTES;
 pub(crate) use generation::HeadSamples;
-use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, SampleOrder, Stripe};
+use stripe::{AppendContext, AppendOutcome, FrozenStripe, STRIPE_SERIES, Stripe};
 
 /// The outcome of the samples of one batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -253,10 +253,9 @@ impl Head {
         }
     }
 
-    /// The samples from `from` on that need a lookup on disk. `is_known` is set for them, and for those newer than their series, which
-    /// cannot be on disk even if earlier samples of the batch make them late. So one call serves the rest of the batch, unless a frozen
-    /// generation is released meanwhile.
-    pub fn late_samples(
+    /// The samples from `from` on that need a lookup on disk; `is_known` is set for them. One call serves the rest of the batch, unless a
+    /// frozen generation is released meanwhile.
+    fn late_samples(
         &self,
         columns: &Columns,
         from: usize,
@@ -279,21 +278,23 @@ impl Head {
             let stripe = stripes[number as usize].read();
             let hidden = |place: u32, time: i64, seal: u64| tombstones.hides(first + place, time, seal);
             while let Some((series, time)) = samples.next_if(|&(series, _)| series < series_count && series / STRIPE_SERIES == number) {
-                let sample_order = stripe.sample_order(series - first, time, &hidden);
-                is_known.push(sample_order != SampleOrder::NoLookup);
-                late.extend((sample_order == SampleOrder::MaybeOnDisk).then_some((series, time)));
+                let needs_lookup = stripe.needs_lookup(series - first, time, &hidden);
+                is_known.push(needs_lookup);
+                late.extend(needs_lookup.then_some((series, time)));
             }
         }
         late
     }
 
-    /// Whether a sample is not newer than its series, at a time for which `has_table` is true. It decodes nothing; any thread may ask.
-    pub fn has_late(&self, columns: &Columns, has_table: impl Fn(i64) -> bool) -> bool {
+    /// Whether `is_wanted` is true for the time of a sample that is not newer than its series. It is also given the sizes of the series'
+    /// histograms in the head, in bytes. It decodes nothing; any thread may ask.
+    pub fn has_late(&self, columns: &Columns, mut is_wanted: impl FnMut(i64, &mut dyn Iterator<Item = usize>) -> bool) -> bool {
         let (stripes, mut timestamps) = (self.stripes.read(), columns.timestamps.iter());
         columns.targets.chunk_by(|left, right| left / STRIPE_SERIES == right / STRIPE_SERIES).any(|run| {
             let stripe = stripes.get((run[0] / STRIPE_SERIES) as usize).map(RwLock::read);
-            let is_late = |series: u32, time| stripe.as_ref().is_some_and(|stripe| time <= stripe.time_max(series % STRIPE_SERIES));
-            run.iter().zip(timestamps.by_ref()).any(|(&series, &time)| is_late(series, time) && has_table(time))
+            run.iter().map(|series| series % STRIPE_SERIES).zip(timestamps.by_ref()).any(|(place, &time)| {
+                stripe.as_ref().is_some_and(|stripe| time <= stripe.time_max(place) && is_wanted(time, &mut stripe.histogram_sizes(place)))
+            })
         })
     }
 

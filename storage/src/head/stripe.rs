@@ -45,17 +45,6 @@ pub(crate) enum AppendOutcome {
     NeedsLookup,
 }
 
-/// How a sample's timestamp relates to the samples in the head.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SampleOrder {
-    /// It is newer than everything of its series.
-    Newest,
-    /// The head has a sample at this time, or the series is gone: there is nothing to look up on disk.
-    NoLookup,
-    /// It is not the newest and not in the head; the disk may have a sample at this time.
-    MaybeOnDisk,
-}
-
 /// The state of one series.
 #[derive(Clone, Copy)]
 struct Entry {
@@ -81,6 +70,9 @@ pub(crate) struct FrozenStripe {
 #[derive(Default)]
 pub(crate) struct Stripe {
     entries: Vec<Entry>,
+    /// By series, the newest time that may be frozen or on disk; at most its `time_max`. Later series have nothing there. Without it a
+    /// batch could make its own samples late, and cause lookups that no dry run foresees.
+    sealed_max: Vec<i64>,
     open: Generation,
     frozen: Vec<Arc<FrozenStripe>>,
     /// Series that the index might not list as active on the day of their newest time, because a deletion removed that sample or the day.
@@ -103,6 +95,8 @@ impl Stripe {
     pub fn restore_time_max(&mut self, place: u32, time_max: i64) {
         let known = &mut self.entries[place as usize].time_max;
         *known = time_max.max(*known);
+        self.sealed_max.resize(self.entries.len(), i64::MIN);
+        self.sealed_max[place as usize] = self.time_max(place);
     }
 
     /// The newest time ever applied to a series that is not removed.
@@ -235,6 +229,7 @@ impl Stripe {
         }
         let older = match in_head.or_else(|| self.find_frozen(place, timestamp_ms, context.hidden)) {
             Some(older) => Some(older),
+            None if timestamp_ms > self.sealed_max(place) => None,
             None => match (context.sealed)(context.position, place, timestamp_ms) {
                 Some(sealed) => sealed,
                 None => return AppendOutcome::NeedsLookup,
@@ -257,17 +252,22 @@ impl Stripe {
         frozen.filter_map(|frozen| frozen.find(place, timestamp_ms)).next()
     }
 
-    /// Classifies a sample's timestamp without reading the disk.
-    pub fn sample_order(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> SampleOrder {
-        let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else {
-            return SampleOrder::NoLookup;
-        };
-        if timestamp_ms > entry.time_max {
-            return SampleOrder::Newest;
-        }
-        let is_in_head =
-            self.open.find(place, &entry.chain, timestamp_ms).is_some() || self.find_frozen(place, timestamp_ms, hidden).is_some();
-        if is_in_head { SampleOrder::NoLookup } else { SampleOrder::MaybeOnDisk }
+    fn sealed_max(&self, place: u32) -> i64 {
+        self.sealed_max.get(place as usize).copied().unwrap_or(i64::MIN)
+    }
+
+    /// Whether only the disk can tell if a series has a sample at this time.
+    pub fn needs_lookup(&self, place: u32, timestamp_ms: i64, hidden: &dyn Fn(u32, i64, u64) -> bool) -> bool {
+        let Some(entry) = self.entries.get(place as usize).filter(|entry| entry.time_max != REMOVED) else { return false };
+        timestamp_ms <= self.sealed_max(place)
+            && self.open.find(place, &entry.chain, timestamp_ms).is_none()
+            && self.find_frozen(place, timestamp_ms, hidden).is_none()
+    }
+
+    /// The encoded bytes of each histogram that a series has here.
+    pub fn histogram_sizes(&self, place: u32) -> impl Iterator<Item = usize> {
+        let generations = self.frozen.iter().map(|frozen| &frozen.generation).chain([&self.open]);
+        generations.flat_map(move |generation| generation.histograms.range((place, i64::MIN)..=(place, i64::MAX))).map(|(_, it)| it.len())
     }
 
     /// Whether all series of the stripe were removed: nothing can be appended.
@@ -303,6 +303,7 @@ impl Stripe {
         if (start_ms..=end_ms).contains(&entry.time_max) {
             // Nothing is left from the range's start on, so a sample there is new.
             entry.time_max = start_ms.saturating_sub(1);
+            self.sealed_max.get_mut(place as usize).into_iter().for_each(|sealed_max| *sealed_max = entry.time_max.min(*sealed_max));
             self.maybe_inactive.insert(place);
         }
         let removed = u64::from(self.open.arena.remove(&mut entry.chain, start_ms, end_ms))
@@ -321,9 +322,11 @@ impl Stripe {
             }
             let is_in_head =
                 has_frozen || entry.chain.count > 0 || self.open.out_of_order.range(place, i64::MIN, i64::MAX).next().is_some();
-            match is_in_head {
-                true => drop(self.maybe_inactive.insert(place)),
-                false => entry.time_max = i64::MIN,
+            if is_in_head {
+                self.maybe_inactive.insert(place);
+            } else {
+                entry.time_max = i64::MIN;
+                self.sealed_max.get_mut(place as usize).into_iter().for_each(|sealed_max| *sealed_max = i64::MIN);
             }
         }
     }
@@ -339,6 +342,7 @@ impl Stripe {
         let generation = std::mem::take(&mut self.open);
         if generation.samples > 0 {
             let entries = self.entries.clone();
+            self.sealed_max = entries.iter().map(|entry| entry.time_max).collect();
             self.entries.iter_mut().for_each(|entry| entry.chain = Chain::EMPTY);
             self.frozen.push(Arc::new(FrozenStripe { seal, entries, generation }));
         }
@@ -399,7 +403,7 @@ impl Stripe {
     /// Total bytes of memory.
     pub fn memory_bytes(&self) -> usize {
         let frozen = self.frozen.iter().map(|frozen| frozen.memory_bytes()).sum::<usize>();
-        self.entries.capacity() * size_of::<Entry>() + self.open.memory_bytes() + frozen
+        self.entries.capacity() * size_of::<Entry>() + self.sealed_max.capacity() * size_of::<i64>() + self.open.memory_bytes() + frozen
     }
 }
 

@@ -6,5 +6,6 @@ mod world;
 mod life_cycle;
 mod interruptions;
 mod late_samples;
+mod dry_runs;
 mod memory;
 mod table_memory;

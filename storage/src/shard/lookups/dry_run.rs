@@ -1,6 +1,7 @@
 //! Does the lookups of a batch without applying it, so that a batch that would hold up its shard can be split before it is proposed.
 //!
 //! It runs beside `apply`, on a replica that may be behind. So it is an estimate, and decides nothing about what is stored.
+//! Replicas seal at different moments, so a sample that is in the head here may need a lookup elsewhere.
 
 use hashbrown::HashMap;
 
@@ -19,11 +20,29 @@ const STEP_SAMPLES_MAX: usize = 256;
 /// Larger batches take too long for [`Reader::kept_without_reads`].
 const SMALL_BATCH_SAMPLES: usize = 2048;
 const SMALL_BATCH_BYTES: usize = 32 << 10;
+/// Reading so many bytes of sealed histograms takes about two milliseconds.
+const QUICK_HISTOGRAM_BYTES: usize = 1 << 20;
+/// What a histogram counts for at least, so that few are visited.
+const HISTOGRAM_BYTES_MIN: usize = 256;
+
+/// For `Head::has_late`: true once the series of the late samples have [`QUICK_HISTOGRAM_BYTES`] in the head together.
+fn exceeds_quick_bytes() -> impl FnMut(i64, &mut dyn Iterator<Item = usize>) -> bool {
+    let mut bytes = 0;
+    move |_, mut sizes| {
+        Iterator::any(&mut sizes, |size| {
+            bytes += size.max(HISTOGRAM_BYTES_MIN);
+            bytes > QUICK_HISTOGRAM_BYTES
+        })
+    }
+}
 
 impl Reader {
     /// Whether applying this encoded batch now may need lookups. It reads no table. False for a malformed batch.
     pub fn needs_lookups(&self, batch: &[u8]) -> bool {
         let Ok(peeked) = batch::peek(batch) else { return false };
+        if peeked.is_filtered && self.state.head.has_late(&peeked.known, exceeds_quick_bytes()) {
+            return true;
+        }
         let is_small = peeked.known.len() <= SMALL_BATCH_SAMPLES && batch.len() <= SMALL_BATCH_BYTES;
         let kept = if peeked.is_filtered { is_small.then(|| self.kept_without_reads(batch)).flatten() } else { Some(peeked.known) };
         let Some(kept) = kept else { return true };
@@ -32,9 +51,16 @@ impl Reader {
         // A series that is sent with labels may exist by now. Looking it up would take too long here.
         let new_range = peeked.new.timestamps.iter().min().zip(peeked.new.timestamps.iter().max());
         let first_ms = || kept.timestamps.iter().chain(&peeked.new.timestamps).copied().min().unwrap_or(i64::MAX);
-        self.state.head.has_late(&kept, has_table)
+        let mut exceeds = exceeds_quick_bytes();
+        self.state.head.has_late(&kept, |time_ms, sizes| has_table(time_ms) || exceeds(time_ms, sizes))
             || new_range.is_some_and(|(&from_ms, &to_ms)| tables.between(from_ms, to_ms).next().is_some())
             || (!tables.rolled.0.is_empty() && tables.rolled.days_between(first_ms(), i64::MAX).next().is_some())
+    }
+
+    /// Whether this encoded batch may be slow on a replica that has sealed what is still in the head here. [`Self::dry_run`] cannot measure
+    /// that. It implies [`Self::needs_lookups`].
+    pub fn may_be_slow_elsewhere(&self, batch: &[u8]) -> bool {
+        batch::peek(batch).is_ok_and(|peeked| self.state.head.has_late(&peeked.known, exceeds_quick_bytes()))
     }
 
     /// The samples that pass the batch's filter, if that can be told from the newest sample of each series, and without waiting for `apply`.
@@ -138,7 +164,8 @@ impl Reader {
 
     fn look_up_late(&self, columns: &Columns, policy: ConflictPolicy) -> Result<()> {
         let Some(first_ms) = columns.timestamps.iter().copied().min() else { return Ok(()) };
-        let late = self.state.head.late_samples(columns, 0, self.state.series.count(), &self.tables().tombstones, &mut Vec::new());
+        let samples = columns.targets.iter().copied().zip(columns.timestamps.iter().copied());
+        let late = Vec::from_iter(samples.filter(|&(series, time_ms)| time_ms <= self.state.head.time_max(series)));
         self.state.look_up(&late, columns, policy, self.cancellation.is_canceled.as_ref(), &mut SealedValues::default())?;
         self.state.count_downsampled(columns, first_ms, &self.cancellation).map(drop)
     }
