@@ -151,7 +151,7 @@ impl Settings {
     }
 
     /// As in RocksDB, writes are slowed down before they are stopped: in the second half of the first step, and more as less of it is left.
-    /// So a heavy client takes minutes to fill it. In bytes per second.
+    /// So heavy clients take minutes to fill it. In bytes per second.
     pub(crate) fn delayed_write_rate(&self, shard: &storage::Shard) -> Option<u64> {
         const SECONDS_TO_FILL: u64 = 40;
         const RATE_MIN: u64 = 128 << 10;

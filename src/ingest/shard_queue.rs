@@ -22,6 +22,10 @@ const LARGE_BATCHES_MAX: usize = 2;
 const CLIENT_WEIGHT_MAX: u64 = 32 << 10;
 /// How often a delayed batch checks whether the seals have caught up.
 const DELAY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Among so many delayed clients, a batch up to this size divided by their number is committed first, and delays the client's next one.
+const ON_CREDIT_BYTES: u64 = 1 << 20;
+/// The longest delay for one batch. It outlasts the seal that caused it.
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// One per shard.
 pub struct ShardQueue {
@@ -78,20 +82,30 @@ impl ShardQueue {
         Some(Unqueued { queue: self, client: client.clone(), weight })
     }
 
-    /// Limits a client's large batches to `rate` bytes per second while there is one, and its small ones apart from them.
-    /// `None` after the timeout.
+    /// Limits all batches to `rate` bytes per second while there is one. The delayed clients share it equally, each with its large batches
+    /// apart from its small ones. `None` after the timeout.
     pub async fn delay(&self, client: &Client, is_large: bool, bytes: u64, rate: impl Fn() -> Option<u64>) -> Option<()> {
-        let mut arrived = None;
+        let (mut arrived, mut own_until) = (None, None);
         while let Some(rate) = rate() {
             let now = Instant::now();
-            let until = {
-                let (key, mut delayed) = ((client.clone(), is_large), self.delayed_until.lock());
-                let Some(until) = delayed.get(&key).filter(|until| **until > now) else {
-                    delayed.retain(|_, until| *until > now);
-                    delayed.insert(key, now + Duration::from_secs_f64(bytes as f64 / rate as f64));
-                    break;
-                };
-                *until
+            let until = match own_until {
+                Some(until) if until <= now => break,
+                Some(until) => until,
+                None => {
+                    let (key, mut delayed) = ((client.clone(), is_large), self.delayed_until.lock());
+                    if let Some(until) = delayed.get(&key).filter(|until| **until > now) {
+                        *until
+                    } else {
+                        delayed.retain(|_, until| *until > now);
+                        let shared_bytes = bytes * (delayed.len() as u64 + 1);
+                        let until = now + Duration::from_secs_f64(shared_bytes as f64 / rate as f64).min(DELAY_MAX);
+                        delayed.insert(key, until);
+                        if delayed.len() == 1 || shared_bytes <= ON_CREDIT_BYTES {
+                            break;
+                        }
+                        *own_until.insert(until)
+                    }
+                }
             };
             if now >= self.deadline(*arrived.get_or_insert(now)) {
                 return None;
@@ -198,5 +212,24 @@ mod tests {
         };
         assert_eq!(tokio::join!(second_of(1, 2000), second_of(1, 60_000), second_of(2, 2000)), (Some(0), Some(2), Some(0)));
         assert_eq!([second_of(1, 1).await, second_of(1, 2000).await, second_of(1, 2000).await], [Some(2), None, Some(15)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_delayed_clients_share_one_rate_and_a_light_one_does_not_wait() {
+        const RATE: u64 = 128 << 10;
+        let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
+        let flood = async |client| {
+            let mut bytes = 0;
+            while start.elapsed() < 6 * TIMEOUT {
+                bytes += queue.delay(&Client::numbered(client), SMALL, 60_000, || Some(RATE)).await.map_or(0, |()| 60_000);
+            }
+            bytes
+        };
+        let light = async {
+            tokio::time::sleep(TIMEOUT).await;
+            queue.delay(&Client::numbered(0), SMALL, 200, || Some(RATE)).now_or_never()
+        };
+        let (bytes, light) = tokio::join!(join_all((1..=200).map(flood)), light);
+        assert!(bytes.iter().sum::<u64>() < 2 * 60 * RATE && light == Some(Some(())), "{bytes:?}");
     }
 }
