@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -209,12 +210,17 @@ impl Node {
 
     /// When it returns, the local replica has applied everything that was acknowledged, anywhere, before the call.
     pub async fn barrier(&self, shard: ShardId, deadline: Instant) -> Result<(), ReadError> {
-        self.context.barriers.pass(group_of(shard), deadline).await
+        self.barrier_within(shard, deadline, None).await
+    }
+
+    /// [`Self::barrier`] for a caller that can ask another replica: a follower that lags fails with `Lagging` after `lag_max`.
+    pub async fn barrier_within(&self, shard: ShardId, deadline: Instant, lag_max: Option<Duration>) -> Result<(), ReadError> {
+        self.context.barriers.pass(group_of(shard), deadline, lag_max).await
     }
 
     /// [`Self::barrier`] for the meta group.
     pub async fn meta_barrier(&self, deadline: Instant) -> Result<(), ReadError> {
-        self.context.barriers.pass(META_GROUP, deadline).await
+        self.context.barriers.pass(META_GROUP, deadline, None).await
     }
 
     /// The local replica of a shard, if there is one.
@@ -229,7 +235,7 @@ impl Node {
         self.context.common.engine.shard(shard)
     }
 
-    /// While the seals of the local replica fall behind, the bytes per second to which each client's writes should be limited.
+    /// While the seals of the local replica fall behind, the bytes per second to which this node's writes should be limited.
     pub fn delayed_write_rate(&self, shard: ShardId) -> Option<u64> {
         self.context.common.settings.delayed_write_rate(&*self.context.common.engine.shard(shard)?)
     }

@@ -104,7 +104,7 @@ impl PeerService {
         let replica = match selection.consistency() {
             wire::Consistency::Strong => {
                 let confirmed = deadline.min(Instant::now() + BARRIER_TIMEOUT);
-                fresh_replica(node, selection.shard, confirmed).await.map_err(|error| barrier_status(&error))?
+                fresh_replica(node, selection.shard, confirmed, None).await.map_err(|error| barrier_status(&error))?
             }
             wire::Consistency::Eventual => full_replica(node, selection.shard),
         };

@@ -14,6 +14,10 @@ use crate::config::Consistency;
 use crate::query::failure::QueryFailure;
 use crate::self_metrics::SelfMetrics;
 
+/// A follower that has not caught up by then is not waited for. Entries can cost it far more than the leader, which has acknowledged them:
+/// replicas differ in their disks, and in what they have sealed.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
 /// One entry per shard; `None` means the shard is read from a peer. Cheap to clone.
 #[derive(Clone)]
 pub struct Replicas {
@@ -48,7 +52,10 @@ impl Replicas {
             match node.is_damaged(shard) && node.has_others() {
                 // Peers have an intact copy.
                 true => Ok(None),
-                false => fresh_replica(node, shard, start + timeout).await,
+                false => match fresh_replica(node, shard, start + timeout, Some(LAG_MAX)).await {
+                    Err(ReadError::Lagging { .. }) if node.shard_map().replicas(shard).len() > 1 => Ok(None),
+                    fresh => fresh,
+                },
             }
         }))
         .await;
@@ -84,9 +91,15 @@ impl Replicas {
 }
 
 /// The local replica after a read barrier. `None` if there is none or if it was replaced during the barrier, whatever the barrier's result.
-pub async fn fresh_replica(node: &Node, shard: ShardId, deadline: Instant) -> Result<Option<Arc<Shard>>, ReadError> {
+/// See [`Node::barrier_within`] for `lag_max`.
+pub async fn fresh_replica(
+    node: &Node,
+    shard: ShardId,
+    deadline: Instant,
+    lag_max: Option<Duration>,
+) -> Result<Option<Arc<Shard>>, ReadError> {
     let Some(before) = full_replica(node, shard) else { return Ok(None) };
-    let confirmed = node.barrier(shard, deadline.into()).await;
+    let confirmed = node.barrier_within(shard, deadline.into(), lag_max).await;
     match node.replica(shard).is_some_and(|after| Arc::ptr_eq(&before, &after)) {
         true => confirmed.map(|()| Some(before)),
         false => Ok(None),

@@ -1,4 +1,5 @@
 //! A failed sync ends the process with an error, because the state of the disk is then unknown. The next start reads what is really there.
+//! A read that hangs on one node does not hold up its queries of a shard that others have.
 //!
 //! strace makes the system call fail in the running process. If it is not installed, the test proves nothing and says so.
 
@@ -20,8 +21,8 @@ struct Fault {
 }
 
 impl Fault {
-    async fn inject(process: u32, call: &str) -> anyhow::Result<Self> {
-        let inject = format!("inject={call}:error=EIO");
+    async fn inject(process: u32, call: &str, fault: &str) -> anyhow::Result<Self> {
+        let inject = format!("inject={call}:{fault}");
         let trace = format!("trace={call}");
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject, "-p", &process.to_string()]);
@@ -77,7 +78,7 @@ async fn survives(call: &str, flush: bool, reason: &str) -> TestResult {
     let at = recent_second();
     expect_status(&cluster.client(1).ingest(&batch("before", at)).await?, 204);
     let process = cluster.process_ids()[1];
-    let fault = Fault::inject(process, call).await?;
+    let fault = Fault::inject(process, call, "error=EIO").await?;
     // Two of three acknowledge it.
     expect_status(&cluster.client(1).ingest(&batch("meanwhile", at)).await?, 204);
     if flush {
@@ -109,4 +110,27 @@ async fn a_failed_sync_of_the_log_ends_the_process() -> TestResult {
 #[tokio::test]
 async fn a_failed_sync_while_sealing_ends_the_process() -> TestResult {
     survives("fsync", true, "storage failed").await
+}
+
+#[tokio::test]
+async fn a_follower_that_lags_in_applying_asks_other_replicas() -> TestResult {
+    if !has_strace() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start_with(TERN, 3, &["--raft-balance-after", "0s"]).await?;
+    let at = recent_second();
+    let sample = |at| serde_json::json!([element("m", &[], at, 1)]);
+    expect_status(&cluster.client(2).ingest(&sample(at)).await?, 204);
+    assert_eq!(cluster.client(2).number("count_over_time(m[1h])", at as f64).await?, Some(1.0));
+    assert!(cluster.client(2).post("/debug/flush", &[], "").await?.status < 300);
+    // Afterwards it leads nothing, and has the sample only on disk.
+    cluster.kill(2)?;
+    cluster.wait_led_by_others(1, 2).await?;
+    cluster.start_node(2)?;
+    cluster.wait_ready().await?;
+    let fault = Fault::inject(cluster.process_ids()[1], "pread64", "delay_enter=60s").await?;
+    expect_status(&cluster.client(1).ingest(&sample(at - 1)).await?, 204);
+    assert_eq!(cluster.client(2).number("count_over_time(m[1h])", at as f64).await?, Some(2.0));
+    drop(fault);
+    cluster.finish()
 }

@@ -75,7 +75,7 @@ impl Controller {
     /// One round as the leader.
     async fn lead(&mut self) {
         // A new leader may not have applied its whole log, and a deposed one may not have stepped down yet.
-        if self.context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT).await.is_err() {
+        if self.context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT, None).await.is_err() {
             return;
         }
         let state = self.context.state();

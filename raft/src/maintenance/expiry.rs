@@ -49,7 +49,7 @@ pub async fn run(context: Arc<NodeContext>) {
 pub(super) async fn present_time(context: &Arc<NodeContext>) -> Option<AgreedTime> {
     let term = context.groups.get(META_GROUP)?.view().term;
     AgreedTime::of(&context.state()).filter(|time| time.term == term)?;
-    context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT).await.ok()?;
+    context.barriers.pass(META_GROUP, Instant::now() + BARRIER_TIMEOUT, None).await.ok()?;
     AgreedTime::of(&context.state()).filter(|time| time.term == term)
 }
 

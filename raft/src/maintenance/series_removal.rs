@@ -87,7 +87,7 @@ async fn remove(context: &Arc<NodeContext>, shard: ShardId) -> Result<usize, Nod
 
 /// The series without samples, as of everything that is in the log now.
 async fn without_samples(context: &Arc<NodeContext>, shard: ShardId, among: Option<Vec<u32>>) -> Result<Vec<u32>, NodeError> {
-    let passed = context.barriers.pass(group_of(shard), Instant::now() + TIMEOUT).await;
+    let passed = context.barriers.pass(group_of(shard), Instant::now() + TIMEOUT, None).await;
     passed.map_err(|error| NodeError::Refused(error.to_string()))?;
     let replica = context.common.engine.shard(shard).ok_or(NodeError::ShuttingDown)?;
     let found = runtime::blocking(move || replica.series_without_samples(among.as_deref(), SERIES_AT_ONCE)).await;

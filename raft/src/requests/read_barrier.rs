@@ -39,15 +39,16 @@ impl ReadBarriers {
         Arc::new(Self { common, open_groups, leaders, queues: BarrierQueues::default(), closing })
     }
 
-    /// When it returns, the local replica has applied everything that was acknowledged before the call.
-    pub async fn pass(self: &Arc<Self>, group: GroupId, deadline: Instant) -> Result<(), ReadError> {
+    /// When it returns, the local replica has applied everything that was acknowledged before the call. A follower that still has entries
+    /// to apply after `lag_max` fails before the deadline.
+    pub async fn pass(self: &Arc<Self>, group: GroupId, deadline: Instant, lag_max: Option<Duration>) -> Result<(), ReadError> {
         tokio::select! {
-            passed = self.pass_until(group, deadline) => passed,
+            passed = self.pass_until(group, deadline, lag_max) => passed,
             () = self.leaders.quorum_missing(group) => Err(ReadError::NoQuorum { shard: shard_of(group).unwrap_or(u32::MAX) }),
         }
     }
 
-    async fn pass_until(self: &Arc<Self>, group: GroupId, deadline: Instant) -> Result<(), ReadError> {
+    async fn pass_until(self: &Arc<Self>, group: GroupId, deadline: Instant, lag_max: Option<Duration>) -> Result<(), ReadError> {
         let shard = shard_of(group).unwrap_or(u32::MAX);
         let local = self.open_groups.get(group).ok_or(ReadError::NoReplica { shard })?;
         if local.leads_alone() {
@@ -65,6 +66,7 @@ impl ReadBarriers {
             Ok(Ok(index)) => index,
             _ => return Err(ReadError::NoQuorum { shard }),
         };
+        let deadline = lag_max.filter(|_| !local.leads()).map_or(deadline, |lag_max| deadline.min(Instant::now() + lag_max));
         if !tokio::time::timeout_at(deadline, local.wait_applied(index)).await.map_err(|_| ReadError::Lagging { shard })? {
             return Err(ReadError::ShuttingDown);
         }
