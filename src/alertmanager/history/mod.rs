@@ -27,8 +27,8 @@ const PIECE_BYTES: usize = 32 << 10;
 pub(super) const BYTES_MAX: usize = 16 << 20;
 /// The limit for the recorded alerts of one notification.
 const ALERTS_MAX: usize = 20_000;
-/// A longer group key is truncated.
-const ROUTE_BYTES_MAX: usize = 1 << 10;
+/// A longer group key or error is truncated: senders of alerts and receivers choose them.
+const TEXT_BYTES_MAX: usize = 1 << 10;
 /// Expired pieces that are deleted at a time. Alerts that still fire are recorded again, so this must be bounded.
 const FORGOTTEN_AT_ONCE: usize = 10;
 /// The approximate limit for the events of one scan. The next scan continues.
@@ -151,7 +151,9 @@ impl History {
 
     /// Records a notification attempt.
     pub fn record_attempt(&mut self, mut attempt: Attempt) {
-        attempt.route.truncate(attempt.route.floor_char_boundary(ROUTE_BYTES_MAX));
+        for text in [&mut attempt.route, &mut attempt.error] {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        }
         let mut alerts = attempt.take_alerts();
         for alerts in &mut alerts {
             if let Some(first) = alerts.iter().nth(ALERTS_MAX).copied() {
@@ -316,6 +318,13 @@ mod tests {
             error: text(),
             next_ms: None,
         }
+    }
+
+    #[test]
+    fn a_long_error_of_a_receiver_takes_little_of_the_history() {
+        let mut history = History::default();
+        history.record_attempt(Attempt { error: "é".repeat(1 << 19), ..attempt(1, 0, AttemptResult::Refused) });
+        assert!(commit(&mut history, &mut BTreeMap::new()) < 2 * TEXT_BYTES_MAX);
     }
 
     /// Applies the changes as a commit would, and returns the size of the values.
