@@ -9,6 +9,7 @@ use hyper::header::{self, HeaderName, HeaderValue};
 use super::address::{Address, Origin};
 use super::answer::{Provenance, Response};
 use super::destinations::{Destinations, Failure, is_guarded, is_this_machine};
+use super::read_ahead::OUT_OF_MEMORY;
 use super::request::Request;
 use super::transport::Transport;
 
@@ -107,6 +108,7 @@ fn redirect(request: &mut Request, status: u16, next: Address) {
 fn without_quotes(failure: Failure) -> String {
     match failure {
         Failure::Forbidden(rule) => rule.to_owned(),
+        Failure::Failed(cause) if cause.ends_with(OUT_OF_MEMORY) => OUT_OF_MEMORY.to_owned(),
         Failure::Failed(_) => "the address that a redirect led to did not answer; configure that address itself to see why".to_owned(),
     }
 }
@@ -124,6 +126,11 @@ mod tests {
     fn is_allowed(configured: &str, server: &str, next: &str, found: &str) -> bool {
         let destinations = destinations(&address(configured).origin, &[server.parse().ok()], &address(next).origin);
         destinations.check(found.parse().expect("an address")).is_ok()
+    }
+
+    #[test]
+    fn after_a_redirect_this_node_is_still_blamed_for_its_own_lack_of_memory() {
+        assert_eq!(without_quotes(Failure::Failed(format!("http2 error: {OUT_OF_MEMORY}"))), OUT_OF_MEMORY);
     }
 
     #[test]
