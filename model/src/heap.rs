@@ -31,9 +31,14 @@ pub fn set_holder_bytes_max(bytes: usize) {
     HOLDER_BYTES_MAX.store(bytes, Ordering::Relaxed);
 }
 
+/// The limit of [`may_hold`].
+pub fn holder_bytes_max() -> usize {
+    HOLDER_BYTES_MAX.load(Ordering::Relaxed)
+}
+
 /// Whether the process has room for one client, job, rule group or query that has `held` bytes and is about to allocate `more`.
 pub fn may_hold(held: usize, more: usize) -> bool {
-    held.saturating_add(more.saturating_mul(FREE_MULTIPLE)) <= HOLDER_BYTES_MAX.load(Ordering::Relaxed)
+    held.saturating_add(more.saturating_mul(FREE_MULTIPLE)) <= holder_bytes_max()
 }
 
 /// Sets [`is_scarce`].

@@ -20,7 +20,7 @@ use super::configuration::{Document, OwnFile, hash};
 use super::history::{Episode, HistoryQuery, episodes};
 use super::keys::{CONFIG, HISTORY};
 use super::leadership::Leadership;
-use super::listings::{LISTINGS_MAX, Listings, is_listing};
+use super::listings::{LISTINGS_MAX, Listings, is_listing, room_bytes};
 use super::metrics::{ClusterGauges, ManagerMetrics};
 use super::reading::{Heavy, read_on_blocking_thread};
 use super::scheduler::Queue;
@@ -176,7 +176,7 @@ impl AlertManager {
 
     async fn call_leader(&self, call: wire::ApiCall) -> Result<wire::ApiAnswer, String> {
         let answer = self.at_leader(|leader| {
-            let call = call.clone();
+            let call = wire::ApiCall { room_bytes: Some(room_bytes() as u64), ..call.clone() };
             async move {
                 match leader {
                     Leader::Here(leadership) => self.call_here(&leadership, call).await,
@@ -254,7 +254,7 @@ impl AlertManager {
     }
 
     async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
-        let wire::ApiCall { path, query, sender, .. } = call;
+        let wire::ApiCall { path, query, sender, room_bytes: of_caller, .. } = call;
         let heavy = (!query.is_empty()).then(|| Heavy::Read(sender.clone()));
         let parameters = read_on_blocking_thread(heavy, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
         let slot = if is_listing(&path) { self.listers.acquire(sender).await.ok() } else { None };
@@ -262,7 +262,8 @@ impl AlertManager {
         let read = move || {
             // Held until the work ends, even if the client has disconnected.
             let _slot = slot;
-            api::read(&snapshot, &server, &path, &parameters, now_ms)
+            let of_caller = of_caller.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
+            api::read(&snapshot, &server, &path, &parameters.with_room(room_bytes().min(of_caller)), now_ms)
         };
         read_on_blocking_thread(None, read).await.map_err(Status::internal)
     }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use model::heap;
 use proto::alerting::ApiAnswer;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +37,11 @@ pub struct Listings {
 /// Whether the response to a GET of this path grows with the number of alerts or silences, or with the configuration.
 pub fn is_listing(path: &str) -> bool {
     matches!(path, "/alerts" | "/alerts/groups" | "/silences" | "/status")
+}
+
+/// The longest list that this node has memory for now. All lists together are one holder, and each may be copied once on its way.
+pub fn room_bytes() -> usize {
+    heap::holder_bytes_max() / (2 * (LISTINGS_MAX + 1))
 }
 
 impl Listings {

@@ -181,6 +181,26 @@ async fn stalled_uploads_are_ended_when_the_node_needs_their_memory() -> TestRes
     cluster.finish()
 }
 
+/// At least one of the two nodes does not run the alert manager.
+#[tokio::test]
+async fn a_full_node_refuses_long_lists_of_alerts_and_not_short_ones() -> TestResult {
+    let flags = ["--memory-limit", &format!("{LIMIT_MIB}MiB"), "--query-bytes-in-flight-max", UNLIMITED];
+    let cluster = Cluster::start_with(TERN, 3, &flags).await?;
+    let alert = |number| json!({"labels": {"alertname": format!("a{number}")}, "annotations": {"text": "x".repeat(4000)}});
+    let alerts = json!(Vec::from_iter((0..1500).map(alert))).to_string();
+    expect_status(&cluster.client(1).post("/api/v2/alerts", &[("content-type", "application/json")], alerts).await?, 200);
+    for node in [1, 2] {
+        let (client, stalled) = (cluster.client(node), fill_with_requests(&cluster.node(node)?.http.address()).await?);
+        let refused = client.get("/api/v2/alerts", &[]).await?;
+        assert!(refused.status == 503 && refused.text().contains("so long a list"), "{:.200}", refused.text());
+        expect_status(&client.get("/api/v2/alerts", &[("filter", "alertname=a7")]).await?, 200);
+        drop(stalled);
+        let all = || async { client.get("/api/v2/alerts", &[]).await.ok().filter(|answer| answer.status == 200).ok_or_else(String::new) };
+        wait::until("the memory to be free again", LIMIT, all).await?;
+    }
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn a_scrape_over_http2_that_a_full_node_gives_up_is_lost_and_its_target_is_not_down() -> TestResult {
     let (folder, listener) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0").await?);

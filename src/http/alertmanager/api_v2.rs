@@ -39,8 +39,8 @@ pub async fn write(
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(str::to_string);
     let random = rand::random::<[u8; 16]>().to_vec().into();
     let sender = client.to_string();
-    let call = ApiCall { method: method.to_string(), path: format!("/{path}"), query: String::new(), content_type, body, random, sender };
-    answer(&app, call).await
+    let (method, path) = (method.to_string(), format!("/{path}"));
+    answer(&app, ApiCall { method, path, content_type, body, random, sender, ..ApiCall::default() }).await
 }
 
 async fn answer(app: &App, call: ApiCall) -> Response {
@@ -48,14 +48,11 @@ async fn answer(app: &App, call: ApiCall) -> Response {
     if let Some(advice) = other_systems::known_advice(&format!("/api/v2{:.100}", call.path)) {
         return refusal(StatusCode::NOT_FOUND, advice);
     }
-    match app.alertmanager.call(call).await {
-        Ok(answer) => response(answer),
-        Err(cause) => {
-            let mut response = refusal(StatusCode::SERVICE_UNAVAILABLE, &cause);
-            add_retry_after(&mut response);
-            response
-        }
+    let mut response = app.alertmanager.call(call).await.map_or_else(|cause| refusal(StatusCode::SERVICE_UNAVAILABLE, &cause), response);
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        add_retry_after(&mut response);
     }
+    response
 }
 
 fn response(answer: ApiAnswer) -> Response {

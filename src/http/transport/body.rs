@@ -200,7 +200,8 @@ trait BodyMemory {
 
 impl BodyMemory for HeldBytes {
     fn grow(&mut self, bytes: usize) -> Result<(), BodyError> {
-        Ok(HeldBytes::grow(self, bytes)?)
+        HeldBytes::grow(self, bytes)?;
+        Ok(HeldBytes::fits(self).then_some(()).ok_or(OverBudget::MemoryLimit)?)
     }
 
     fn fits(&self) -> bool {

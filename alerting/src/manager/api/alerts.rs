@@ -155,7 +155,7 @@ impl Serialize for GettableAlert<'_> {
 /// `GET /alerts`: all firing alerts, sorted by fingerprint.
 pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result<Reply, Reply> {
     let listing = Listing::new(snapshot, parameters, now_ms)?;
-    Ok(Reply::ok(&listing.alerts(parameters)?))
+    Ok(parameters.list(&listing.alerts(parameters)?))
 }
 
 /// `GET /alerts/groups`: one element per group and receiver, sorted by labels. A firing alert is in the group of each of its routes.
@@ -179,7 +179,7 @@ pub fn groups(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Resu
         alerts.sort_by_cached_key(|&GettableAlert { record, .. }| notification_order(&record.alert.labels));
         found.push(GettableGroup { listing: &listing, node: &nodes[index], labels, alerts, budget: &budget });
     }
-    Ok(Reply::ok(&found))
+    Ok(parameters.list(&found))
 }
 
 /// The labels of the group's route, rendered as a notification would have them.

@@ -27,9 +27,17 @@ pub struct Reply {
 impl Reply {
     /// Serializes the body. A body larger than 160 MiB becomes an error reply.
     pub fn ok(body: &impl Serialize) -> Self {
-        let mut bytes = BoundedBytes(Vec::new());
-        match serde_json::to_writer(&mut bytes, body) {
-            Ok(()) => Reply { status: 200, body: Some(bytes.0), allow: None },
+        Reply::within(body, BODY_BYTES_MAX)
+    }
+
+    /// Like [`Self::ok`], with status 503 if the body has more than `room_bytes`.
+    fn within(body: &impl Serialize, room_bytes: usize) -> Self {
+        let mut bounded = BoundedBytes { bytes: Vec::new(), bytes_max: room_bytes.min(BODY_BYTES_MAX) };
+        match serde_json::to_writer(&mut bounded, body) {
+            Ok(()) => Reply { status: 200, body: Some(bounded.bytes), allow: None },
+            Err(_) if room_bytes < BODY_BYTES_MAX => {
+                Reply::refusal(503, "a node is too near its memory_limit for so long a list; try again, or ask for less with a filter")
+            }
             Err(_) => Reply::refusal(400, format!("the answer is larger than {} MiB; ask for less with a filter", BODY_BYTES_MAX >> 20)),
         }
     }
@@ -63,14 +71,17 @@ pub fn filter_work() -> Work {
     Work::new(FILTER_STEPS_MAX)
 }
 
-struct BoundedBytes(Vec<u8>);
+struct BoundedBytes {
+    bytes: Vec<u8>,
+    bytes_max: usize,
+}
 
 impl std::io::Write for BoundedBytes {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.0.len() + bytes.len() > BODY_BYTES_MAX {
+        if self.bytes.len() + bytes.len() > self.bytes_max {
             return Err(std::io::ErrorKind::OutOfMemory.into());
         }
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -88,6 +99,7 @@ pub struct Parameters {
     receiver: Result<Option<Matcher>, String>,
     /// Filters receivers by label.
     receiver_matchers: Result<Vec<Matcher>, String>,
+    room_bytes: usize,
 }
 
 struct Pairs(Vec<(String, String)>);
@@ -118,7 +130,17 @@ impl Parameters {
         let (filter, receiver_matchers) = (matchers("filter"), matchers("receiver_matchers"));
         let receiver = pairs.all("receiver").last().filter(|pattern| !pattern.is_empty());
         let receiver = receiver.map(|text| patterns.compile(text, || new_matcher("", MatchOp::Regex, text))).transpose();
-        Parameters { pairs, filter, receiver, receiver_matchers }
+        Parameters { pairs, filter, receiver, receiver_matchers, room_bytes: usize::MAX }
+    }
+
+    /// Refuses a list of more than `room_bytes` with status 503. For nodes that are short of memory.
+    pub fn with_room(self, room_bytes: usize) -> Self {
+        Parameters { room_bytes, ..self }
+    }
+
+    /// The reply with what was `found`, if there is room for it.
+    pub fn list(&self, found: &impl Serialize) -> Reply {
+        Reply::within(found, self.room_bytes)
     }
 
     /// A boolean parameter that defaults to true. Any value other than the words for true means false.

@@ -50,7 +50,7 @@ pub fn list(snapshot: &Snapshot, parameters: &Parameters, now_ms: i64) -> Result
             found.push(GettableSilence(silence, now_ms));
         }
     }
-    Ok(Reply::ok(&found))
+    Ok(parameters.list(&found))
 }
 
 /// Rejects an id that is not a UUID, before it is looked up.
