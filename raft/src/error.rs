@@ -42,7 +42,7 @@ pub enum WriteError {
     NeedsLookups,
     /// Only from [`crate::Node::write_without_lookups`]: the leader's [`crate::Node::delayed_write_rate`], divided by the batch's
     /// [`storage::Reader::head_growth_factor`]. Nothing was written.
-    #[error("seals are behind, and each client may write {rate} bytes per second")]
+    #[error("seals are behind, and each node may write {rate} bytes per second")]
     Delayed { rate: u64 },
     /// This node is stopping; retry on another one.
     #[error("this node is shutting down")]

@@ -173,6 +173,28 @@ fn a_leader_whose_seals_are_behind_tells_other_nodes_the_rate_for_writes() {
 }
 
 #[test]
+fn a_batch_of_many_samples_in_few_bytes_waits_for_a_seal_before_small_ones_do() {
+    support::run(async {
+        let seal_check_interval = Duration::from_secs(3600);
+        let settings = Settings { seal_bytes: 1 << 20, head_step_bytes_min: 16 << 20, seal_check_interval, ..settings() };
+        let cluster = Cluster::found(21_720, 1, settings).await;
+        let write = async |payload| cluster.node(1).write(0, payload, tokio::time::Instant::now() + Duration::from_secs(5)).await;
+        let late_samples = |round: i64| {
+            let mut builder = storage::batch::BatchBuilder::new(storage::batch::ConflictPolicy::Reject);
+            (0..20_000).for_each(|at| builder.push(0, 1_699_000_000_000 - round * 20_000 - at, 1.0));
+            Some(bytes::Bytes::from(builder.encode())).filter(|payload| payload.len() < 64 << 10).unwrap()
+        };
+        write(support::batch("first")).await.unwrap();
+        let mut round = 0;
+        while write(late_samples(round)).await.is_ok() {
+            round += 1;
+        }
+        write(support::batch("small")).await.unwrap();
+        cluster.stop().await;
+    });
+}
+
+#[test]
 fn a_leader_without_memory_for_series_refuses_only_new_ones() {
     support::run(async {
         let cluster = Cluster::found(21_160, 3, Settings { series_bytes_max: 100_000, ..settings() }).await;

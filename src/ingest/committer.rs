@@ -26,6 +26,8 @@ use crate::system::mutex::Mutex;
 
 /// What a sample counts against its client's rate while seals are behind, beyond its bytes in the batch.
 const HEAD_SAMPLE_BYTES: u64 = 8;
+/// A batch that still waits this long after the leader has named a rate asks again: the seal may be over.
+const LEADERS_RATE_TIME: Duration = Duration::from_secs(1);
 
 const LOOKUP_TOO_SLOW: &str =
     "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
@@ -154,19 +156,18 @@ impl Committer {
         // Rules and all light jobs are one client, so their small writes are exempt.
         let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
         let factor = if is_limited { self.head_growth_factor(shard, &payload).await } else { 1 };
-        let delay = |of_leader: Option<u64>| {
-            let rate = move || of_leader.or_else(|| Some(self.node.delayed_write_rate(shard)? / factor)).filter(|_| is_limited);
-            queue.delay(commit.client, is_large, bytes, rate)
-        };
         let seals_behind = || WriteFailure::Unavailable(SEALS_BEHIND.to_owned());
-        delay(None).await.ok_or_else(seals_behind)?;
+        let local_rate = || Some(self.node.delayed_write_rate(shard)? / factor).filter(|_| is_limited);
+        queue.delay(commit.client, is_large, bytes, local_rate).await.ok_or_else(seals_behind)?;
         let mut outcome = PartOutcome::default();
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
+        // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
+        let (mut asks_leader, mut is_slow_at_leader, mut delayed_since) = (!has_dry_run || !self.node.leads(shard), false, None);
         loop {
-            let Part { payload: part, is_slow, is_too_slow, rest } = match has_dry_run {
-                true => self.first_part(shard, payload, commit.client.id()).await?,
-                false => Part::quick(payload),
+            let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {
+                true => self.first_part(shard, payload.clone(), commit.client.id()).await?,
+                false => Part::quick(payload.clone()),
             };
             if is_too_slow && commit.has_one_sender {
                 // A sender would drop the whole request after a 400. A scrape is not retried, and is recorded as lost.
@@ -174,7 +175,7 @@ impl Committer {
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }
             // New series count against their limit only once they are applied, so few may be under way.
-            let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow, commit).await?;
+            let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow || is_slow_at_leader, commit).await?;
             let is_full = match label_bytes {
                 0 => false,
                 _ if has_many_labels => Box::pin(self.wait_for_series_limits(shard, had_room, commit, &turn)).await?,
@@ -184,18 +185,32 @@ impl Committer {
             if is_full {
                 return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
             }
-            let written = match has_dry_run {
-                true => self.node.write(shard, part.clone(), turn.deadline).await,
-                false => self.node.write_without_lookups(shard, part.clone(), turn.deadline).await,
-            };
-            if matches!(written, Err(WriteError::NeedsLookups | WriteError::Delayed { .. })) {
-                drop(turn);
-                if let Err(WriteError::Delayed { rate }) = written {
-                    delay(Some(rate)).await.ok_or_else(seals_behind)?;
+            let mut written = None;
+            if std::mem::take(&mut asks_leader) {
+                match self.node.write_without_lookups(shard, part.clone(), turn.deadline).await {
+                    Err(WriteError::NeedsLookups) if has_lookups => {}
+                    Err(WriteError::NeedsLookups) => {
+                        (is_slow_at_leader, has_dry_run) = (has_dry_run, true);
+                        continue;
+                    }
+                    Err(WriteError::Delayed { rate }) => {
+                        drop(turn);
+                        let asked = Instant::now();
+                        if delayed_since.get_or_insert(asked).elapsed() > self.timeout {
+                            return Err(seals_behind());
+                        }
+                        let rate = || (is_limited && asked.elapsed() < LEADERS_RATE_TIME).then_some(rate);
+                        queue.delay(commit.client, is_large, bytes, rate).await.ok_or_else(seals_behind)?;
+                        (asks_leader, has_dry_run) = (asked.elapsed() >= LEADERS_RATE_TIME, true);
+                        continue;
+                    }
+                    answer => written = Some(answer),
                 }
-                (payload, has_dry_run) = (part, true);
-                continue;
             }
+            let written = match written {
+                Some(written) => written,
+                None => self.node.write(shard, part.clone(), turn.deadline).await,
+            };
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
             let written = written.map_err(unavailable)?;
             queue.committed(turn);

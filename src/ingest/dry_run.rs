@@ -32,6 +32,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A whole batch, or the first part of a split one.
 pub struct Part {
     pub payload: Bytes,
+    /// Whether the replica that was asked may have to read stored samples for it.
+    pub has_lookups: bool,
     /// Whether it must queue like a large batch.
     pub is_slow: bool,
     /// Whether it must not be proposed; see [`SAMPLE_TIME_MAX`].
@@ -43,12 +45,12 @@ pub struct Part {
 impl Part {
     /// A whole batch without lookups.
     pub fn quick(payload: Bytes) -> Part {
-        Part { payload, is_slow: false, is_too_slow: false, rest: None }
+        Part { payload, has_lookups: false, is_slow: false, is_too_slow: false, rest: None }
     }
 }
 
 impl From<Part> for wire::DryRunAnswer {
-    fn from(Part { payload, is_slow, is_too_slow, rest }: Part) -> wire::DryRunAnswer {
+    fn from(Part { payload, is_slow, is_too_slow, rest, .. }: Part) -> wire::DryRunAnswer {
         wire::DryRunAnswer { is_slow, is_too_slow, parts: rest.map_or_else(Vec::new, |rest| vec![payload, rest]) }
     }
 }
@@ -73,8 +75,8 @@ pub async fn first_part_elsewhere(peers: &Peers, shard: ShardId, payload: Bytes,
     let stuck = |_| WriteFailure::Unavailable(format!("no replica of shard {shard} has answered in time; try again"));
     let wire::DryRunAnswer { is_slow, is_too_slow, parts } = tokio::time::timeout(WAIT_MAX, asking).await.map_err(stuck)?;
     Ok(match <[Bytes; 2]>::try_from(parts) {
-        Ok([first, rest]) => Part { payload: first, is_slow, is_too_slow, rest: Some(rest) },
-        Err(_) => Part { payload, is_slow, is_too_slow, rest: None },
+        Ok([first, rest]) => Part { payload: first, has_lookups: true, is_slow, is_too_slow, rest: Some(rest) },
+        Err(_) => Part { payload, has_lookups: true, is_slow, is_too_slow, rest: None },
     })
 }
 
@@ -117,10 +119,12 @@ impl DryRuns {
             let is_too_slow = steps == 1 && took > SAMPLE_TIME_MAX;
             permit.into_iter().for_each(|permit| permit.charge(took));
             // A damaged local replica must not fail the write.
-            match position.ok().flatten().and_then(|position| batch::split_at(&payload, position).ok()) {
-                Some([first, rest]) => Part { payload: first.into(), is_slow: true, is_too_slow, rest: Some(rest.into()) },
-                None => Part { is_slow: took > QUICK_TIME_MAX || reader.may_be_slow_elsewhere(&payload), payload, is_too_slow, rest: None },
-            }
+            let (payload, rest) = match position.ok().flatten().and_then(|position| batch::split_at(&payload, position).ok()) {
+                Some([first, rest]) => (first.into(), Some(rest.into())),
+                None => (payload, None),
+            };
+            let is_slow = rest.is_some() || took > QUICK_TIME_MAX || reader.may_be_slow_elsewhere(&payload);
+            Part { payload, has_lookups: true, is_slow, is_too_slow, rest }
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("measure a write: {error}")))
     }

@@ -45,6 +45,8 @@ const POOLED_BYTES_MAX: usize = 64 << 20;
 const POOLED_MAX: usize = 64;
 /// Queue length per slot. One client may use three quarters of the queue.
 const WAITING_FACTOR: usize = 14;
+/// A client whose commit took longer, as one that is slowed down or split does, leaves the reserved slots to others for a while.
+const SLOW_COMMIT_TIME: Duration = Duration::from_millis(500);
 /// After a [`Parser::Linear`] job has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
 const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
 /// A job that decompresses part of a stream ends after this many steps, however little they yield.
@@ -276,7 +278,7 @@ impl Writer {
         // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
         let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
         let committing = Uncancellable::new(async move {
-            let _slot = slot;
+            let began = Instant::now();
             let commit = Commit {
                 client: origins.client(),
                 memory: &memory,
@@ -287,6 +289,10 @@ impl Writer {
             };
             let report = writer.committer.commit(&mut routed, batches, &commit).await;
             writer.keep(routed.into_columns());
+            if origins.client().is_remote() && began.elapsed() > SLOW_COMMIT_TIME {
+                slot.lower_priority(began.elapsed());
+            }
+            drop(slot);
             report.inspect(|report| writer.refusals.record(origins.all(), &report.refusals))
         });
         committing.await

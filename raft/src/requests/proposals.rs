@@ -31,6 +31,8 @@ use crate::types::{Applied, EntryAt, Forgotten, GroupId, META_GROUP, NodeId, Pro
 /// The budget of bytes is counted in units of this size, because a semaphore counts in `u32`.
 const BUDGET_UNIT_BYTES: usize = 1024;
 const SMALL_BATCH_BYTES: usize = 64 << 10;
+/// Regular samples encode to a few bytes, and take up to 64 each in the head.
+const SMALL_BATCH_SAMPLES: usize = 4096;
 /// The pause before retrying a batch whose shard is waiting for a seal.
 const SEAL_WAIT: Duration = Duration::from_millis(200);
 
@@ -77,11 +79,12 @@ impl Proposals {
             }
         }
         // A malformed payload must not enter the log, where every replica would have to handle it.
-        let mut series_bytes = 0;
+        let (mut series_bytes, mut is_large) = (0, proposal.payload.len() > SMALL_BATCH_BYTES);
         let parsed = match group {
             META_GROUP => MetaCommand::decode(&proposal.payload).map(|_| (false, false, false)).map_err(|error| error.to_string()),
             _ => BatchReader::parse(&proposal.payload)
                 .inspect(|batch| series_bytes = batch.definitions().iter().map(|labels| storage::new_series_bytes_max(labels)).sum())
+                .inspect(|batch| is_large |= batch.len() > SMALL_BATCH_SAMPLES)
                 .map(|batch| (grows(&batch), !batch.deletions().is_empty(), matches!(batch.command(), Some(Command::RollUp { .. }))))
                 .map_err(|error| error.to_string()),
         };
@@ -94,7 +97,7 @@ impl Proposals {
         if grows && self.common.space.get() != Space::Ample {
             return Err(Rejected::DiskFull);
         }
-        if grows && self.is_seal_behind(group, proposal.payload.len()) {
+        if grows && self.is_seal_behind(group, is_large) {
             drop(series);
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
@@ -143,10 +146,10 @@ impl Proposals {
         tokio::time::sleep(SEAL_WAIT).await;
     }
 
-    /// Whether the head has outgrown its limit so far that a batch of this size must wait. Large batches wait first.
-    fn is_seal_behind(&self, group: GroupId, batch_bytes: usize) -> bool {
+    /// Whether the head has outgrown its limit so far that a batch must wait. Large batches wait first.
+    fn is_seal_behind(&self, group: GroupId, is_large: bool) -> bool {
         let shard = shard_of(group).and_then(|shard| self.common.engine.shard(shard));
-        shard.is_some_and(|shard| self.common.settings.is_seal_behind(&shard, if batch_bytes > SMALL_BATCH_BYTES { 1 } else { 2 }))
+        shard.is_some_and(|shard| self.common.settings.is_seal_behind(&shard, if is_large { 1 } else { 2 }))
     }
 
     /// Proposes on the group's leader, retrying until the deadline or until the quorum counts as lost.
@@ -200,7 +203,7 @@ impl Proposals {
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
         // A large batch waits for a local seal before it takes from the budget, which all groups share.
-        while payload.len() > SMALL_BATCH_BYTES && self.is_seal_behind(group, payload.len()) {
+        while payload.len() > SMALL_BATCH_BYTES && self.is_seal_behind(group, true) {
             tokio::time::timeout_at(deadline, self.wait_for_seal(group)).await.map_err(|_| WriteError::Overloaded)?;
         }
         // The semaphore serves in order, so a request for more than it has would block all later ones.
