@@ -84,11 +84,20 @@ impl ShardQueue {
 
     /// Limits all batches to `rate` bytes per second while there is one. The delayed clients share it equally, each with its large batches
     /// apart from its small ones. `None` after the timeout.
-    pub async fn delay(&self, client: &Client, is_large: bool, bytes: u64, rate: impl Fn() -> Option<u64>) -> Option<()> {
-        let (mut arrived, mut own_until) = (None, None);
+    ///
+    /// `own_until` is set to the end of a delay that the batch waits for itself. A later call for the batch continues with it.
+    pub async fn delay(
+        &self,
+        client: &Client,
+        is_large: bool,
+        bytes: u64,
+        rate: impl Fn() -> Option<u64>,
+        own_until: &mut Option<Instant>,
+    ) -> Option<()> {
+        let mut arrived = None;
         while let Some(rate) = rate() {
             let now = Instant::now();
-            let until = match own_until {
+            let until = match *own_until {
                 Some(until) if until <= now => break,
                 Some(until) => until,
                 None => {
@@ -208,7 +217,7 @@ mod tests {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
         let rate = || (start.elapsed() < Duration::from_secs(15)).then_some(1000);
         let second_of = async |client, bytes: u64| {
-            queue.delay(&Client::numbered(client), bytes > 1000, bytes, rate).await.map(|()| start.elapsed().as_secs())
+            queue.delay(&Client::numbered(client), bytes > 1000, bytes, rate, &mut None).await.map(|()| start.elapsed().as_secs())
         };
         assert_eq!(tokio::join!(second_of(1, 2000), second_of(1, 60_000), second_of(2, 2000)), (Some(0), Some(2), Some(0)));
         assert_eq!([second_of(1, 1).await, second_of(1, 2000).await, second_of(1, 2000).await], [Some(2), None, Some(15)]);
@@ -221,15 +230,30 @@ mod tests {
         let flood = async |client| {
             let mut bytes = 0;
             while start.elapsed() < 6 * TIMEOUT {
-                bytes += queue.delay(&Client::numbered(client), SMALL, 60_000, || Some(RATE)).await.map_or(0, |()| 60_000);
+                bytes += queue.delay(&Client::numbered(client), SMALL, 60_000, || Some(RATE), &mut None).await.map_or(0, |()| 60_000);
             }
             bytes
         };
         let light = async {
             tokio::time::sleep(TIMEOUT).await;
-            queue.delay(&Client::numbered(0), SMALL, 200, || Some(RATE)).now_or_never()
+            queue.delay(&Client::numbered(0), SMALL, 200, || Some(RATE), &mut None).now_or_never()
         };
         let (bytes, light) = tokio::join!(join_all((1..=200).map(flood)), light);
         assert!(bytes.iter().sum::<u64>() < 2 * 60 * RATE && light == Some(Some(())), "{bytes:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delay_that_is_interrupted_each_second_is_waited_for_once() {
+        let (queue, start, mut own_until) = (ShardQueue::new(TIMEOUT), Instant::now(), None);
+        queue.delay(&Client::numbered(1), LARGE, 60 << 20, || Some(1 << 20), &mut None).await;
+        loop {
+            let asked = Instant::now();
+            let rate = || (asked.elapsed().as_secs() == 0).then_some(1 << 20);
+            queue.delay(&Client::numbered(2), LARGE, 7 << 18, rate, &mut own_until).await;
+            if rate().is_some() {
+                break;
+            }
+        }
+        assert_eq!(start.elapsed().as_secs(), 3);
     }
 }

@@ -45,8 +45,6 @@ const POOLED_BYTES_MAX: usize = 64 << 20;
 const POOLED_MAX: usize = 64;
 /// Queue length per slot. One client may use three quarters of the queue.
 const WAITING_FACTOR: usize = 14;
-/// A client whose commit took longer, as one that is slowed down or split does, leaves the reserved slots to others for a while.
-const SLOW_COMMIT_TIME: Duration = Duration::from_millis(500);
 /// After a [`Parser::Linear`] job has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
 const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
 /// A job that decompresses part of a stream ends after this many steps, however little they yield.
@@ -286,10 +284,12 @@ impl Writer {
                 reports_conflicts: rules.reports_conflicts,
                 had_series_memory,
                 has_one_sender: origins.client().is_remote() || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
+                is_heavy: false.into(),
             };
             let report = writer.committer.commit(&mut routed, batches, &commit).await;
             writer.keep(routed.into_columns());
-            if origins.client().is_remote() && began.elapsed() > SLOW_COMMIT_TIME {
+            // Many such clients would hold the reserved slots too. Those that only suffer from a slow shard keep their priority.
+            if origins.client().is_remote() && commit.is_heavy.into_inner() {
                 slot.lower_priority(began.elapsed());
             }
             drop(slot);
