@@ -28,8 +28,11 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(20);
 const PREEMPTION_INTERVALS: u32 = 12;
 /// But not if a slot was granted within this time: then their turn will come, and the read would lose its work for little.
 const PREEMPTION_PAUSE: Duration = Duration::from_secs(2);
-/// An attempt that holds its slot for longer lowers its client's priority: it was slow to cancel, or waited for another node.
-const ATTEMPT_HELD_MAX: Duration = Duration::from_millis(250);
+/// An attempt that holds its slot for longer lowers its client's priority. Those that are cancelled as too slow do.
+const ATTEMPT_HELD_MAX: Duration = Duration::from_millis(60);
+/// It counts as this many times longer, up to [`ATTEMPT_CHARGE_MAX`]: the priority must stay low until hundreds of clients have had a turn.
+const ATTEMPT_CHARGE_FACTOR: u32 = 15;
+const ATTEMPT_CHARGE_MAX: Duration = Duration::from_secs(3);
 /// How often a read that waits checks whether its client has disconnected.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -59,8 +62,9 @@ struct Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if self.since.elapsed() > self.held_max {
-            self.permit.lower_priority(self.since.elapsed());
+        let held = self.since.elapsed();
+        if held > self.held_max {
+            self.permit.lower_priority(held.max(ATTEMPT_CHARGE_MAX.min(held * ATTEMPT_CHARGE_FACTOR)));
         }
     }
 }
@@ -431,13 +435,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_an_attempt_that_ran_on_its_client_leaves_the_reserved_slot_to_others() {
+    async fn after_an_attempt_that_was_too_slow_its_client_leaves_the_reserved_slot_to_others() {
         use futures::FutureExt;
 
         let attempts = Admission::for_attempts("queries", 4, Duration::from_secs(60));
         let enter = |client| attempts.enter(&Client::numbered(client)).now_or_never();
         let (_shared, mut reserved) = (enter(1), enter(2).expect("free").expect("admitted"));
-        Arc::get_mut(&mut reserved.slot).expect("no clone").since -= Duration::from_secs(10);
+        Arc::get_mut(&mut reserved.slot).expect("no clone").since -= Duration::from_millis(100);
         drop(reserved);
         assert!(enter(2).is_none() && enter(3).is_some());
     }
