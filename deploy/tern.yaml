@@ -186,6 +186,7 @@ ingest:
   # raft.quorum_wait). A write that is only slow goes on: its retry would cost more.
   timeout: 10s
   # Maximum concurrent write requests. Further ones are queued; a client with more than ten times as many queued gets 503.
+  # Of each client, one request that has waited 0.1 s for its shard does not count.
   concurrency: 64
   # Samples further in the future than this are rejected.
   future_limit: 10m

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
+use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -59,6 +60,8 @@ impl<K: Hash + Eq> State<K> {
 #[derive(Default)]
 struct Queue {
     held: usize,
+    /// The arrival of the one among them that does not count in [`State::held`]; see [`Permit::step_aside`].
+    aside: Option<u64>,
     /// When the client arrived or was last served, as [`State::sequence`].
     turn: u64,
     /// By the sequence number of their arrival.
@@ -152,12 +155,16 @@ impl<K: Hash + Eq> FairSemaphore<K> {
             state.waiting -= 1;
         } else {
             queue.held -= 1;
-            state.held -= 1;
+            state.held -= usize::from(queue.aside.take_if(|aside| *aside == arrival).is_none());
         }
         if queue.held == 0 && queue.waiters.is_empty() {
             state.clients.remove(client);
         }
-        let granted = Vec::from_iter(std::iter::from_fn(|| self.grant(state)));
+        self.grant_all(guard);
+    }
+
+    fn grant_all(&self, mut guard: impl DerefMut<Target = State<K>>) {
+        let granted = Vec::from_iter(std::iter::from_fn(|| self.grant(&mut guard)));
         // Unlock first: a woken thread may preempt this one, and would then block on the lock.
         drop(guard);
         // A waiter that has just left gives the permit back when it is dropped.
@@ -208,6 +215,16 @@ impl<K: Hash + Eq> Permit<K> {
     /// Releases the permit, and ends the effect of earlier calls of [`Self::charge`].
     pub fn restore_priority(self) {
         self.semaphore.state.lock().giving_way.remove(&self.client);
+    }
+
+    /// Frees its place for others while the work only waits, unless another permit of the client has done so. The client still counts as
+    /// a holder, and so gets no reserved permit. The limit is exceeded by one for each client at most.
+    pub fn step_aside(&self) {
+        let mut state = self.semaphore.state.lock();
+        let Some(queue) = state.clients.get_mut(&self.client).filter(|queue| queue.aside.is_none()) else { return };
+        queue.aside = Some(self.arrival);
+        state.held -= 1;
+        self.semaphore.grant_all(state);
     }
 
     /// Whether some client holds one of the reserved permits.
@@ -332,5 +349,19 @@ mod tests {
             let state = semaphore.state.lock();
             prop_assert_eq!((state.held, state.waiting, state.clients.len()), (0, 0, 0));
         }
+    }
+
+    #[test]
+    fn permits_that_step_aside_leave_the_reserved_ones_to_clients_without_any() {
+        let semaphore = FairSemaphore::new(4, 100);
+        let at_once = |client: u32| futures::FutureExt::now_or_never(semaphore.acquire(client)).map(Result::unwrap);
+        let mut held = Vec::new();
+        for client in (0..50).chain(0..50) {
+            held.extend(at_once(client).inspect(Permit::step_aside));
+        }
+        assert_eq!(held.len(), 50 + 4);
+        assert!(at_once(99).is_some());
+        drop(held);
+        assert_eq!(Vec::from_iter((0..50).filter_map(at_once)).len(), 5);
     }
 }

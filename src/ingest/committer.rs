@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -29,8 +28,6 @@ use crate::system::mutex::Mutex;
 const HEAD_SAMPLE_BYTES: u64 = 8;
 /// A batch that still waits this long after the leader has named a rate asks again: the seal may be over.
 const LEADERS_RATE_TIME: Duration = Duration::from_secs(1);
-/// See [`Commit::is_heavy`]. A client that writes little waits less, even among hundreds that are slowed down.
-const HEAVY_DELAY: Duration = Duration::from_millis(500);
 
 const LOOKUP_TOO_SLOW: &str =
     "one sample takes too long to compare with stored ones; delete the very large samples of its series near its time";
@@ -49,8 +46,6 @@ pub struct Commit<'a> {
     pub had_series_memory: bool,
     /// Whether all samples are from one client or target, so that refusing them harms nobody else.
     pub has_one_sender: bool,
-    /// Set if the write takes long through its own doing: a batch was split, or had to wait for its client's rate.
-    pub is_heavy: AtomicBool,
 }
 
 /// One per node.
@@ -162,12 +157,9 @@ impl Committer {
         let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
         let factor = if is_limited { self.head_growth_factor(shard, &payload).await } else { 1 };
         let seals_behind = || WriteFailure::Unavailable(SEALS_BEHIND.to_owned());
-        let note_delay = |since: Instant| commit.is_heavy.fetch_or(since.elapsed() > HEAVY_DELAY, Ordering::Relaxed);
-        let (arrived, mut own_until) = (Instant::now(), None);
+        let mut own_until = None;
         let local_rate = || Some(self.node.delayed_write_rate(shard)? / factor).filter(|_| is_limited);
-        let delayed = queue.delay(commit.client, is_large, bytes, local_rate, &mut own_until).await;
-        note_delay(arrived);
-        delayed.ok_or_else(seals_behind)?;
+        queue.delay(commit.client, is_large, bytes, local_rate, &mut own_until).await.ok_or_else(seals_behind)?;
         let mut outcome = PartOutcome::default();
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
@@ -178,7 +170,6 @@ impl Committer {
                 true => self.first_part(shard, payload.clone(), commit.client.id()).await?,
                 false => Part::quick(payload.clone()),
             };
-            commit.is_heavy.fetch_or(rest.is_some(), Ordering::Relaxed);
             if is_too_slow && commit.has_one_sender {
                 // A sender would drop the whole request after a 400. A scrape is not retried, and is recorded as lost.
                 let failure = if commit.client.is_remote() { WriteFailure::Unavailable } else { WriteFailure::Internal };
@@ -210,9 +201,7 @@ impl Committer {
                             return Err(seals_behind());
                         }
                         let rate = || (is_limited && asked.elapsed() < LEADERS_RATE_TIME).then_some(rate);
-                        let delayed = queue.delay(commit.client, is_large, bytes, rate, &mut own_until).await;
-                        note_delay(asked);
-                        delayed.ok_or_else(seals_behind)?;
+                        queue.delay(commit.client, is_large, bytes, rate, &mut own_until).await.ok_or_else(seals_behind)?;
                         (asks_leader, has_dry_run) = (asked.elapsed() >= LEADERS_RATE_TIME, true);
                         continue;
                     }

@@ -45,6 +45,8 @@ const POOLED_BYTES_MAX: usize = 64 << 20;
 const POOLED_MAX: usize = 64;
 /// Queue length per slot. One client may use three quarters of the queue.
 const WAITING_FACTOR: usize = 14;
+/// A commit that takes longer waits for its shard, perhaps for minutes. With one such write each, many clients would hold all slots.
+const STEP_ASIDE_AFTER: Duration = Duration::from_millis(100);
 /// After a [`Parser::Linear`] job has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
 const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
 /// A job that decompresses part of a stream ends after this many steps, however little they yield.
@@ -276,7 +278,6 @@ impl Writer {
         // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
         let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
         let committing = Uncancellable::new(async move {
-            let began = Instant::now();
             let commit = Commit {
                 client: origins.client(),
                 memory: &memory,
@@ -284,15 +285,18 @@ impl Writer {
                 reports_conflicts: rules.reports_conflicts,
                 had_series_memory,
                 has_one_sender: origins.client().is_remote() || matches!(origins.all(), [only] if only.protocol == Protocol::Scrape),
-                is_heavy: false.into(),
             };
-            let report = writer.committer.commit(&mut routed, batches, &commit).await;
+            let stepping_aside = async {
+                tokio::time::sleep(STEP_ASIDE_AFTER).await;
+                slot.step_aside();
+                std::future::pending().await
+            };
+            let report = tokio::select! {
+                biased;
+                report = writer.committer.commit(&mut routed, batches, &commit) => report,
+                never = stepping_aside, if origins.client().is_remote() => never,
+            };
             writer.keep(routed.into_columns());
-            // Many such clients would hold the reserved slots too. Those that only suffer from a slow shard keep their priority.
-            if origins.client().is_remote() && commit.is_heavy.into_inner() {
-                slot.lower_priority(began.elapsed());
-            }
-            drop(slot);
             report.inspect(|report| writer.refusals.record(origins.all(), &report.refusals))
         });
         committing.await
