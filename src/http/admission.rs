@@ -42,7 +42,7 @@ const HEADER_BYTES: usize = 192;
 const QUEUED_BYTES: usize = 18 << 10;
 /// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
-/// A query that has been queued this long gets one attempt ahead of the queue.
+/// A query that has been queued this long gets an attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// A query whose parameters are longer than this gets no attempt.
 const ATTEMPT_BYTES_MAX: usize = 32 << 10;
@@ -50,6 +50,10 @@ const ATTEMPT_BYTES_MAX: usize = 32 << 10;
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 /// The same for a client without a slot, if the query must ask other nodes: it has to wait for an attempt there too.
 const REMOTE_ATTEMPT_TIME: Duration = Duration::from_secs(1);
+/// A client without a slot gets further attempts, because the node may have stalled during the first. The pause begins at this and doubles.
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
+/// Each has four times the time, up to this, which outlasts the wait for a replica that lags.
+const REPEATED_ATTEMPT_TIME_MAX: Duration = Duration::from_millis(1600);
 
 /// A class of requests that share a queue. A full lane does not block the others: during an incident, alerts can be listed while queries
 /// wait.
@@ -205,25 +209,34 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
     let is_quick = may_attempt && read_if_quick(app, &mut parts, &body)?;
     let call = Call { parts, body, next, delivery: delivery.clone(), lane, is_inline: is_quick && lane == Lane::Query };
     let mut turn = pin!(enter(app, admission, &delivery.client));
-    let attempt = async {
-        tokio::time::sleep(ATTEMPT_AFTER).await;
-        if is_quick { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt }.enter(&delivery.client).await
-    };
-    let mut attempt = tokio::select! {
-        biased;
-        admitted = &mut turn => return call.run_in_turn(app, admission, admitted?).await,
-        Ok(attempt) = attempt, if may_attempt => attempt,
-    };
-    // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
-    // It succeeds only if its slot is free again in time: a response that is still being written would keep it while its client stalls.
-    let released = attempt.watch_release();
-    let first = Box::pin(futures::future::join(call.clone().run(app, attempt), released));
-    let asks_peers = (0..app.node.shard_map().shard_count()).any(|shard| app.node.replica(shard).is_none());
-    let time_max = if asks_peers && !admission.is_held_by(&delivery.client) { REMOTE_ATTEMPT_TIME } else { ATTEMPT_TIME };
-    if let Ok((response, ())) = tokio::time::timeout(time_max, first).await {
-        return response;
+    let attempts = if is_quick { &app.lanes.query_attempt } else { &app.lanes.parsing_attempt };
+    let (mut pause, mut time_max) = (ATTEMPT_AFTER, ATTEMPT_TIME);
+    loop {
+        let attempt = async {
+            tokio::time::sleep(pause).await;
+            while pause > ATTEMPT_AFTER && admission.is_held_by(&delivery.client) {
+                tokio::time::sleep(pause).await;
+            }
+            attempts.enter(&delivery.client).await
+        };
+        let mut attempt = tokio::select! {
+            biased;
+            admitted = &mut turn => return call.run_in_turn(app, admission, admitted?).await,
+            Ok(attempt) = attempt, if may_attempt => attempt,
+        };
+        // A query's cost is not known in advance. A short attempt lets a cheap query overtake expensive ones of the same client.
+        // It succeeds only if its slot is free again in time: a response that is still being written would keep it while its client stalls.
+        let released = attempt.watch_release();
+        let running = Box::pin(futures::future::join(call.clone().run(app, attempt), released));
+        let asks_peers = (0..app.node.shard_map().shard_count()).any(|shard| app.node.replica(shard).is_none());
+        if asks_peers && !admission.is_held_by(&delivery.client) {
+            time_max = time_max.max(REMOTE_ATTEMPT_TIME);
+        }
+        if let Ok((response, ())) = tokio::time::timeout(time_max, running).await {
+            return response;
+        }
+        (pause, time_max) = (REPEAT_AFTER.max(2 * pause), REPEATED_ATTEMPT_TIME_MAX.min(4 * time_max));
     }
-    Box::pin(call.run_in_turn(app, admission, turn.await?)).await
 }
 
 async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admitted, Failure> {

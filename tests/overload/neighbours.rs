@@ -215,6 +215,30 @@ async fn a_client_without_a_slot_gets_one_from_a_client_with_two() -> TestResult
     ask_while_all_slots_are_held("application/x-ndjson").await
 }
 
+/// Each of two addresses keeps its only slot for an hour, and the small query's first attempt waits at the read barrier.
+#[tokio::test]
+async fn a_small_query_whose_attempt_meets_a_stall_gets_another() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 3, &["--query-concurrency", "1", "--query-timeout", "1h"]).await?;
+    let url = format!("http://{}/api/v1/query", cluster.node(1)?.http.address());
+    let ask = async |host, query: &str| anyhow::Ok(client_at(host)?.post(&url).form(&[("query", query)]).send().await?.text().await?);
+    let slow = [2, 3].map(|host| ask(host, "sum_over_time(stddev_over_time(sin(vector(time()))[4d:1s])[4d:1s])"));
+    let signal = |signal| [2, 3].into_iter().try_for_each(|node| cluster.signal(node, signal));
+    let small = async {
+        wait::pace(Duration::from_secs(3)).await;
+        signal(Signal::Pause)?;
+        let resuming = async {
+            wait::pace(Duration::from_millis(300)).await;
+            signal(Signal::Resume)
+        };
+        Ok::<_, anyhow::Error>(tokio::try_join!(ask(4, "absent(m)"), resuming)?.0)
+    };
+    tokio::select! {
+        ended = try_join_all(slow) => anyhow::bail!("the slow queries have ended: {ended:?}"),
+        text = tokio::time::timeout(LIMIT, small) => assert!(text??.contains("success")),
+    }
+    cluster.finish()
+}
+
 /// The slow queries would run for an hour. The small one is too long for an attempt.
 async fn ask_while_all_slots_are_held(accept: &str) -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--query-concurrency", "2", "--query-timeout", "1h"]).await?;
