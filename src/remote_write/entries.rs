@@ -1,7 +1,7 @@
 //! Reads the stored samples from a shard's log, relabels them, and divides them into rounds of requests.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use anyhow::Context;
 use formats::stored_series::StoredSeries;
@@ -29,6 +29,17 @@ const KNOWN_ENTRY_BYTES: usize = 128;
 const QUEUED_MAX: usize = 1 << 17;
 /// One read ends after it has queued this many bytes, even within an entry: decoded samples can be far larger than their entry.
 const READ_BYTES_MAX: usize = 64 << 20;
+/// So many readers have a whole fraction of `memory_limit` each: those of one endpoint and three shards. More of them share that much.
+const READERS_WITH_WHOLE_FRACTION: usize = 3;
+
+/// Each [`EntryReader`] of the node holds a clone.
+static READERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
+/// [`memory_limiter::capped`] for one reader.
+fn capped(bytes: usize, divisor: usize) -> usize {
+    let readers = (Arc::strong_count(&READERS) - 1).max(READERS_WITH_WHOLE_FRACTION);
+    memory_limiter::capped(bytes, divisor * readers / READERS_WITH_WHOLE_FRACTION)
+}
 
 /// The transformations that are applied to series before they are sent.
 #[derive(Clone)]
@@ -57,6 +68,7 @@ pub struct EntryReader {
     counted_labels: HashSet<usize>,
     /// Everything before it was read.
     read: Position,
+    _counted: Arc<()>,
 }
 
 fn label_bytes(labels: &Labels) -> usize {
@@ -94,7 +106,18 @@ impl Relabeling {
 impl EntryReader {
     pub fn new(shard: Arc<Shard>, relabeling: Relabeling, from: Position) -> EntryReader {
         let (known, known_bytes, misses, removed, queue, counted_labels) = Default::default();
-        EntryReader { shard, relabeling, known, known_bytes, misses, removed, queue, counted_labels, read: from }
+        EntryReader {
+            shard,
+            relabeling,
+            known,
+            known_bytes,
+            misses,
+            removed,
+            queue,
+            counted_labels,
+            read: from,
+            _counted: Arc::clone(&READERS),
+        }
     }
 
     /// Everything before this position has been read.
@@ -121,7 +144,7 @@ impl EntryReader {
                 if !skipped.is_some_and(Skipped::is_all) {
                     self.read_batch(batch, skipped, &mut next, &mut bytes)?;
                 }
-                if bytes >= memory_limiter::capped(READ_BYTES_MAX, 64) {
+                if bytes >= capped(READ_BYTES_MAX, 64) {
                     self.read = next;
                     return Ok(());
                 }
@@ -159,7 +182,7 @@ impl EntryReader {
                     *bytes += label_bytes(&sample.labels);
                 }
                 self.queue.push_back((position, hash, sample));
-                if *bytes >= memory_limiter::capped(READ_BYTES_MAX, 64) {
+                if *bytes >= capped(READ_BYTES_MAX, 64) {
                     break;
                 }
             }
@@ -173,7 +196,7 @@ impl EntryReader {
         }
         let outgoing = self.shard.labels(series).and_then(|stored| self.relabeling.apply_to_stored(&stored));
         let bytes = KNOWN_ENTRY_BYTES + outgoing.as_ref().map_or(0, |(labels, _)| label_bytes(labels));
-        if self.known_bytes + bytes > memory_limiter::capped(KNOWN_BYTES_MAX, 32) {
+        if self.known_bytes + bytes > capped(KNOWN_BYTES_MAX, 32) {
             self.misses += 1;
             if self.misses <= MISSES_PER_ENTRY * self.known.len() {
                 return outgoing;
