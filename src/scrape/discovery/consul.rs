@@ -37,7 +37,7 @@ pub async fn discover(config: &ConsulSd, client: &WebClient, results: &Discovery
 
 async fn refresh(config: &ConsulSd, client: &WebClient, results: &DiscoveryResults) -> Result<bool, String> {
     let budget = results.budget;
-    let base = format!("{}://{}{}", config.scheme, config.server, config.path_prefix.trim_end_matches('/'));
+    let base = format!("{}://{}{}", config.scheme, config.server.0, config.path_prefix.trim_end_matches('/'));
     let datacenter = match config.datacenter.is_empty() {
         true => own_datacenter(config, client, budget, &base).await?,
         false => config.datacenter.clone(),
@@ -47,7 +47,7 @@ async fn refresh(config: &ConsulSd, client: &WebClient, results: &DiscoveryResul
     let names = {
         let (catalogue, _turn) = get(config, client, budget, &format!("{base}/v1/catalog/services?{conditions}{filter}")).await?;
         let names = || services(&catalogue, &config.services, &config.tags).map(|names| shortest(names, results));
-        in_turn(&config.server, names).await.map_err(|error| error.to_string())?
+        in_turn(&config.server.0, names).await.map_err(|error| error.to_string())?
     };
     let datacenter = &datacenter;
     let instances = |name: String| {
@@ -57,7 +57,7 @@ async fn refresh(config: &ConsulSd, client: &WebClient, results: &DiscoveryResul
         async move {
             let (body, _turn) = get(config, client, budget, &url).await?;
             let blocks = || group(&name, datacenter, &config.tag_separator, &body, budget).map(|group| pack([group]));
-            in_turn(&config.server, blocks).await.map_err(|error| error.to_string())
+            in_turn(&config.server.0, blocks).await.map_err(|error| error.to_string())
         }
     };
     Ok(results.ask_each(names, instances).await)
@@ -95,7 +95,7 @@ async fn get(config: &ConsulSd, client: &WebClient, budget: DiscoveryBudget, url
     if !config.token.is_zero() {
         headers.insert("x-consul-token", header_value(&config.token.0)?);
     }
-    let mut reader = AnswerReader::new(&config.server);
+    let mut reader = AnswerReader::new(&config.server.0);
     let body = in_time(async { reader.read(client.get_ok(url, None, headers).await?, budget.answer_bytes_max()).await }).await?;
     Ok((body, reader))
 }

@@ -34,7 +34,7 @@ type Parameters = BTreeMap<String, String>;
 pub async fn discover(config: &Ec2Sd, client: &WebClient, results: &DiscoveryResults) -> Result<Vec<Block>, String> {
     let region = region(config).await?;
     let keys = keys(config, client, &region, results.budget).await?;
-    let (endpoint, mut budget) = (&config.endpoint, results.budget);
+    let (endpoint, mut budget) = (&config.endpoint.0, results.budget);
     let mut service = Service { client, region: &region, keys, endpoint, budget, reader: AnswerReader::new("ec2") };
     let zones = service.ask("ec2", "2016-11-15", "DescribeAvailabilityZones", Parameters::new()).await;
     // Zones only add a label, and some accounts may not list them.

@@ -188,7 +188,7 @@ impl Check for DnsSd {
 section! {
     /// Services of a Consul catalogue.
     pub struct ConsulSd {
-        server: String = "localhost:8500".to_owned(),
+        server: WebUrl = WebUrl("localhost:8500".to_owned()),
         path_prefix: String = String::new(),
         token: Secret = Secret::default(),
         datacenter: String = String::new(),
@@ -212,7 +212,7 @@ section! {
 
 impl Check for ConsulSd {
     fn check(&mut self, fields: &Fields<'_>, _: &Context) -> Result<(), YamlError> {
-        if self.server.trim().is_empty() {
+        if self.server.is_zero() {
             return Err(fields.error("server", "consul_sd_configs needs a server"));
         }
         let has_user = !self.username.is_empty() || !self.password.is_zero();
@@ -297,7 +297,7 @@ section! {
     pub struct Ec2Sd {
         /// Empty: the region of the instance that this process runs on.
         region: String = String::new(),
-        endpoint: String = String::new(),
+        endpoint: WebUrl = WebUrl::default(),
         access_key: String = String::new(),
         secret_key: Secret = Secret::default(),
         profile: String = String::new(),
@@ -315,6 +315,21 @@ impl Check for Ec2Sd {
         match self.filters.iter().find(|filter| filter.values.is_empty()) {
             Some(filter) => Err(fields.error("filters", format!("the filter {:?} needs values", filter.name))),
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_in_the_address_of_consul_or_ec2_is_not_shown() {
+        fn shown<T: Setting>(text: &str) -> String {
+            format!("{:?}", T::read(&yaml::parse(text).expect("YAML"), &Context::default()).expect("a section").write())
+        }
+        for shown in [shown::<ConsulSd>("server: 'u:hidden@consul:8500'"), shown::<Ec2Sd>("{region: r, endpoint: 'http://u:hidden@ec2'}")] {
+            assert!(shown.contains("u:xxxxx@") && !shown.contains("hidden"), "{shown}");
         }
     }
 }
