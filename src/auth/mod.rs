@@ -21,7 +21,6 @@ pub use roles::{Role, Roles};
 use tls::{FileError, Watched};
 
 use crate::config::AuthSettings;
-use crate::fairness::Client;
 
 /// An authenticated user or token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,8 +74,8 @@ impl Authenticator {
             }
             Credentials::Basic { user, password } => {
                 let (known, hash) = accounts.password_hash(&user).ok_or(AuthFailure::Wrong)?;
-                let client = known.map(|_| Client::Remote { address, account: Some(user.as_str().into()) });
-                let is_right = self.passwords.check(client, &user, hash, password).await.map_err(|_| AuthFailure::Busy)?;
+                let is_right =
+                    self.passwords.check(known.and(Some(address)), &user, hash, password).await.map_err(|_| AuthFailure::Busy)?;
                 match known.filter(|_| is_right) {
                     Some(roles) => Ok(Identity { name: format!("user {user}"), roles }),
                     None => Err(AuthFailure::Wrong),

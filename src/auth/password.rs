@@ -1,13 +1,15 @@
 //! Checks passwords with argon2id: a few at a time, and with a cache of correct ones.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
 use argon2::{ARGON2ID_IDENT, Argon2, Params};
 use ring::hmac;
 
-use crate::fairness::{Client, FairSemaphore, QueueFull};
+use crate::fairness::{FairSemaphore, QueueFull};
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 
@@ -19,26 +21,39 @@ const LANES_MAX: u32 = 16;
 const PASSWORD_BYTES_MAX: usize = 1024;
 /// Cached successful checks. There is one per user, so this is reached only if the file changes all the time.
 const KNOWN_MAX: usize = 20_000;
+/// A wrong password counts as work of this duration, so its address goes last among those of that user for twenty times as long.
+const WRONG_PASSWORD_CHARGE: Duration = Duration::from_secs(3);
+
+/// `None` stands for all users that do not exist.
+type User = Option<Arc<str>>;
 
 pub struct PasswordChecker {
     /// Random per process, so that cache keys cannot be computed or made to collide from outside (CVE-2022-46146).
     secret: hmac::Key,
     known: Mutex<HashSet<[u8; 32]>>,
-    slots: Arc<FairSemaphore<Option<Client>>>,
+    /// A check waits among those of its user, by address, and then for a slot. So a flood for one user takes only that user's share.
+    queues: Mutex<HashMap<User, Arc<FairSemaphore<IpAddr>>>>,
+    slots: Arc<FairSemaphore<User>>,
+    /// `auth.password_concurrency` and `auth.password_queue`.
+    concurrency: usize,
+    queue_max: usize,
 }
 
 impl PasswordChecker {
-    pub fn new(concurrency: usize, queue: usize) -> PasswordChecker {
+    pub fn new(concurrency: usize, queue_max: usize) -> PasswordChecker {
         let secret: [u8; 32] = rand::random();
         PasswordChecker {
             secret: hmac::Key::new(hmac::HMAC_SHA256, &secret),
             known: Mutex::default(),
-            slots: FairSemaphore::new(concurrency, queue),
+            queues: Mutex::default(),
+            slots: FairSemaphore::new(concurrency, usize::MAX),
+            concurrency,
+            queue_max,
         }
     }
 
-    /// Whether the password matches the hash. `client` is `None` for unknown users, who all share one queue.
-    pub async fn check(&self, client: Option<Client>, user: &str, hash: &str, password: String) -> Result<bool, QueueFull> {
+    /// Whether the password matches the hash. `address` is `None` for unknown users, who all count as one client.
+    pub async fn check(&self, address: Option<IpAddr>, user: &str, hash: &str, password: String) -> Result<bool, QueueFull> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Ok(false);
         }
@@ -46,22 +61,29 @@ impl PasswordChecker {
         if self.known.lock().contains(&tag) {
             return Ok(true);
         }
-        let slot = self.slots.acquire(client).await?;
+        let known_user = address.map(|_| user.into());
+        let turn = self.queue_of(&known_user).acquire(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())).await?;
+        let slot = self.slots.acquire(known_user).await?;
         // Another request with the same password may have been checked meanwhile.
         if self.known.lock().contains(&tag) {
             return Ok(true);
         }
         let hash = hash.to_string();
-        // The task holds the permit, so a client that disconnects does not free it for another check.
+        // The task holds the permits, so a client that disconnects does not free them for another check.
         let checking = spawn_blocking(move || {
-            let _slot = slot;
-            fits(&password, &hash)
+            let (_slot, is_right) = (slot, fits(&password, &hash));
+            turn.charge(if is_right { Duration::ZERO } else { WRONG_PASSWORD_CHARGE });
+            is_right
         });
         let is_right = checking.await.unwrap_or(false);
         if is_right {
             self.remember(tag);
         }
         Ok(is_right)
+    }
+
+    fn queue_of(&self, user: &User) -> Arc<FairSemaphore<IpAddr>> {
+        Arc::clone(self.queues.lock().entry(user.clone()).or_insert_with(|| FairSemaphore::new(self.concurrency, self.queue_max)))
     }
 
     fn remember(&self, tag: [u8; 32]) {
@@ -116,6 +138,8 @@ pub fn hash_password(password: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
 
     #[tokio::test]
@@ -127,7 +151,7 @@ mod tests {
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         assert_eq!(checker.known.lock().len(), 1);
         // With no permit left, only the cached password is accepted.
-        let _held = checker.slots.acquire(None).await.expect("free");
+        let _held = checker.queue_of(&None).acquire(Ipv4Addr::UNSPECIFIED.into()).await.expect("free");
         assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {
             assert_eq!(checker.check(None, user, &hash, password.into()).await, Err(QueueFull));
@@ -147,9 +171,32 @@ mod tests {
     async fn users_that_do_not_exist_keep_nobody_out() {
         let checker = PasswordChecker::new(1, 0);
         let hash = hash_password("right").expect("hashed");
-        let _held = checker.slots.acquire(None).await.expect("free");
+        let _held = checker.queue_of(&None).acquire(Ipv4Addr::UNSPECIFIED.into()).await.expect("free");
         assert_eq!(checker.check(None, "nobody", &hash, "x".into()).await, Err(QueueFull));
-        assert_eq!(checker.check(Some(Client::numbered(1)), "a", &hash, "right".into()).await, Ok(true));
+        assert_eq!(checker.check(Some([10, 0, 0, 1].into()), "a", &hash, "right".into()).await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn a_flood_from_many_addresses_delays_neither_another_user_nor_later_the_same_one() {
+        let (checker, hash) = (Arc::new(PasswordChecker::new(1, 64)), hash_password("right").expect("hashed"));
+        let checked = Arc::new(AtomicUsize::new(0));
+        let mut flood = tokio::task::JoinSet::new();
+        for host in 1..=40 {
+            let (checker, hash, checked) = (Arc::clone(&checker), hash.clone(), Arc::clone(&checked));
+            flood.spawn(async move {
+                while checker.check(Some([10, 0, 0, host].into()), "flooded", &hash, "wrong".into()).await == Ok(false) {
+                    checked.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        for (user, after) in [("another", 1), ("flooded", 45)] {
+            while checked.load(Ordering::Relaxed) < after {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            let before = checked.load(Ordering::Relaxed);
+            assert_eq!(checker.check(Some([10, 0, 1, 1].into()), user, &hash, "right".into()).await, Ok(true));
+            assert!(checked.load(Ordering::Relaxed) - before < 20, "{user} has waited for a round of all addresses");
+        }
     }
 
     #[test]

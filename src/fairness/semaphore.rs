@@ -53,7 +53,10 @@ struct State<K> {
 
 impl<K: Hash + Eq> State<K> {
     fn forget_past(&mut self) {
-        self.giving_way.retain(|_, until| *until > Instant::now());
+        if !self.giving_way.is_empty() {
+            let now = Instant::now();
+            self.giving_way.retain(|_, until| *until > now);
+        }
     }
 }
 
