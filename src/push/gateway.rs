@@ -29,9 +29,9 @@ use crate::ingest::writer::{WriteRules, Writer};
 use crate::system::blocking::spawn_blocking;
 use crate::system::inline_pause::InlinePause;
 
-/// Concurrent pushes. Each is an entry in the meta group's log, which alerts also depend on.
+/// Concurrent pushes of each size class. Each is an entry in the meta group's log, which alerts also depend on.
 const CONCURRENCY: usize = 16;
-/// How many of them may change large groups. Their commits wait for each other, and meanwhile they hold locks that others need.
+/// How many of the large ones may commit at once. Their commits wait for each other, and meanwhile they hold locks that others need.
 const LARGE_CONCURRENCY: usize = 3;
 const WAITING_MAX: usize = 2048;
 /// Locks that groups share by their hash.
@@ -70,7 +70,9 @@ pub struct Gateway {
     pub(super) timeout: Duration,
     writer: Arc<Writer>,
     decompressed_bytes_max: usize,
-    places: Arc<FairSemaphore<Client>>,
+    small_places: Arc<FairSemaphore<Client>>,
+    /// For pushes that are large or go to a large group. They wait for `large_changes`, so small ones must not wait for them.
+    large_places: Arc<FairSemaphore<Client>>,
     large_changes: Arc<FairSemaphore<Client>>,
     /// An optimization only: they avoid commits that would conflict.
     locks: Vec<Mutex<()>>,
@@ -96,7 +98,8 @@ impl Gateway {
             settings: settings.push.clone(),
             timeout: settings.ingest.timeout,
             decompressed_bytes_max: settings.ingest.decompressed_bytes,
-            places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
+            small_places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
+            large_places: FairSemaphore::new(CONCURRENCY, WAITING_MAX),
             large_changes: FairSemaphore::new(LARGE_CONCURRENCY, usize::MAX),
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             growth: Mutex::new(()),
@@ -108,15 +111,32 @@ impl Gateway {
     /// An invalid body sets `push_failure_time_seconds` and fails. Its valid series are stored, and no series is removed.
     pub async fn change(self: &Arc<Self>, request: Request, body: Option<Body>) -> Result<(), PushFailure> {
         let deadline = Instant::now() + self.timeout;
-        let Ok(Ok(place)) = timeout_at(deadline, self.places.acquire(request.origin.client.clone())).await else { return Err(too_busy()) };
+        let key = keys::key_of(&request.grouping, &self.node.meta().hash_key);
+        let expected = self.size_class(&key, body.as_ref().map_or(0, |body| body.bytes.len()));
+        let mut place = self.place(&request.origin.client, expected, deadline).await?;
         let (gateway, request) = (Arc::clone(self), Arc::new(request));
         let (pushed, memory) = self.read(&request, body).await?;
+        if expected == SizeClass::Small && self.size_class(&key, pushed.bytes) == SizeClass::Large {
+            drop(place);
+            place = self.place(&request.origin.client, SizeClass::Large, deadline).await?;
+        }
         // The task holds its permit and runs to the end, even if the client disconnects.
         let task = tokio::spawn(async move {
             let _held = (place, memory);
             gateway.apply_and_report(request, pushed, deadline).await
         });
         task.await.map_err(|error| PushFailure::Internal(format!("push: {error}")))?
+    }
+
+    /// The size class of a change: the whole group is committed.
+    fn size_class(&self, key: &str, pushed_bytes: usize) -> SizeClass {
+        let stored_bytes = self.node.meta().kv.get(key).map_or(0, |entry| Head::of(&entry.value).bytes as usize);
+        SizeClass::of(Some(stored_bytes.max(pushed_bytes)))
+    }
+
+    async fn place(&self, client: &Client, size_class: SizeClass, deadline: Instant) -> Result<Permit<Client>, PushFailure> {
+        let places = if size_class == SizeClass::Large { &self.large_places } else { &self.small_places };
+        timeout_at(deadline, places.acquire(client.clone())).await.ok().and_then(Result::ok).ok_or_else(too_busy)
     }
 
     async fn read(&self, request: &Arc<Request>, body: Option<Body>) -> Result<(Pushed, Reservation), PushFailure> {
@@ -211,8 +231,7 @@ impl Gateway {
 
     /// Waits until a group may be changed. The result is held until the change is committed.
     async fn lock_group(&self, key: &str, pushed_bytes: usize, client: &Client) -> (Option<Permit<Client>>, MutexGuard<'_, ()>) {
-        let stored_bytes = self.node.meta().kv.get(key).map_or(0, |entry| Head::of(&entry.value).bytes as usize);
-        let turn = match SizeClass::of(Some(stored_bytes.max(pushed_bytes))) {
+        let turn = match self.size_class(key, pushed_bytes) {
             SizeClass::Large => self.large_changes.acquire(client.clone()).await.ok(),
             SizeClass::Small => None,
         };

@@ -57,6 +57,31 @@ async fn a_change_overtakes_the_large_ones_of_another_client() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_small_push_overtakes_those_of_many_clients_to_a_large_group() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--ingest-timeout", "5m"]).await?;
+    let address = cluster.node(1)?.http.address();
+    let post = async |client: &reqwest::Client, job: &str, body: String| {
+        client.post(format!("http://{address}/metrics/job/{job}")).body(body).send().await?.error_for_status()
+    };
+    let (light, heavy) = (client_at(1)?, (2..102).map(client_at).collect::<anyhow::Result<Vec<_>>>()?);
+    post(&light, "large", series("m", 5000, 50)).await?;
+    let (done, progress) = (AtomicUsize::new(0), tokio::sync::Semaphore::new(0));
+    let backlog = heavy.iter().map(async |client| {
+        post(client, "large", series("other", 1, 1)).await?;
+        progress.add_permits(1);
+        anyhow::Ok(done.fetch_add(1, Ordering::Relaxed))
+    });
+    let overtaking = async {
+        let _under_way = progress.acquire_many(5).await?;
+        post(&light, "small", series("m", 1, 1)).await?;
+        Ok(done.load(Ordering::Relaxed))
+    };
+    let (_, ahead) = tokio::try_join!(try_join_all(backlog), overtaking)?;
+    assert!(ahead < 50, "it waited for {ahead} pushes");
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn targets_that_are_down_share_their_writes() -> TestResult {
     let configuration = Configuration::new(&json!({"scrape_configs": [job("down", "1s", "127.0.0.1:1", 1000)]}).to_string())?;
     let cluster = scraping::cluster(1, &configuration.path()).await?;
