@@ -48,6 +48,49 @@ pub struct Commit<'a> {
     pub has_one_sender: bool,
 }
 
+/// The wait of one batch while seals are behind; see [`ShardQueue::delay`].
+struct Delay<'a> {
+    queue: &'a ShardQueue,
+    client: &'a Client,
+    is_large: bool,
+    is_exempt: bool,
+    bytes: u64,
+    own_until: Option<tokio::time::Instant>,
+    /// When the leader first named a rate.
+    since: Option<Instant>,
+}
+
+impl<'a> Delay<'a> {
+    fn of(batch: &ShardBatch, queue: &'a ShardQueue, client: &'a Client) -> Delay<'a> {
+        let (is_large, bytes) = (batch.is_large(), batch.payload.len() as u64 + HEAD_SAMPLE_BYTES * batch.weight());
+        // Rules and all light jobs are one client, so their small writes are exempt.
+        Delay { queue, client, is_large, is_exempt: !is_large && *client == Client::Node, bytes, own_until: None, since: None }
+    }
+
+    /// Waits for the batch's time at `rate`, or until there is none.
+    async fn wait(&mut self, rate: impl Fn() -> Option<u64>) -> Result<(), WriteFailure> {
+        if self.is_exempt {
+            return Ok(());
+        }
+        self.queue.delay(self.client, self.is_large, self.bytes, rate, &mut self.own_until).await.ok_or_else(seals_behind)
+    }
+
+    /// Waits for at most [`LEADERS_RATE_TIME`], and returns whether that was enough. Fails `timeout` after its first call.
+    async fn wait_at_leaders_rate(&mut self, rate: u64, timeout: Duration) -> Result<bool, WriteFailure> {
+        let asked = Instant::now();
+        if self.since.get_or_insert(asked).elapsed() > timeout {
+            return Err(seals_behind());
+        }
+        let is_recent = || asked.elapsed() < LEADERS_RATE_TIME;
+        self.wait(|| is_recent().then_some(rate)).await?;
+        Ok(is_recent())
+    }
+}
+
+fn seals_behind() -> WriteFailure {
+    WriteFailure::Unavailable(SEALS_BEHIND.to_owned())
+}
+
 /// One per node.
 pub struct Committer {
     node: Arc<Node>,
@@ -150,21 +193,16 @@ impl Committer {
 
     /// Commits a batch, in parts if its lookups take long. Returns the log entry of the last part. See [`Routed::had_room`].
     async fn commit_batch(&self, batch: ShardBatch, had_room: Option<bool>, commit: &Commit<'_>) -> Result<Written, WriteFailure> {
-        let has_many_labels = batch.has_many_labels();
-        let (is_large, weight, ShardBatch { shard, samples, label_bytes, mut payload, .. }) = (batch.is_large(), batch.weight(), batch);
+        let (shard, is_large, mut payload) = (batch.shard, batch.is_large(), batch.payload.clone());
         let queue = Arc::clone(self.queues.lock().entry(shard).or_insert_with(|| Arc::new(ShardQueue::new(self.timeout))));
-        // Rules and all light jobs are one client, so their small writes are exempt.
-        let (is_limited, bytes) = (is_large || *commit.client != Client::Node, payload.len() as u64 + HEAD_SAMPLE_BYTES * weight);
-        let factor = if is_limited { self.head_growth_factor(shard, &payload).await } else { 1 };
-        let seals_behind = || WriteFailure::Unavailable(SEALS_BEHIND.to_owned());
-        let mut own_until = None;
-        let local_rate = || Some(self.node.delayed_write_rate(shard)? / factor).filter(|_| is_limited);
-        queue.delay(commit.client, is_large, bytes, local_rate, &mut own_until).await.ok_or_else(seals_behind)?;
+        let mut delay = Delay::of(&batch, &queue, commit.client);
+        let factor = if delay.is_exempt { 1 } else { self.head_growth_factor(shard, &payload).await };
+        delay.wait(|| Some(self.node.delayed_write_rate(shard)? / factor)).await?;
         let mut outcome = PartOutcome::default();
         // A dry run on another node adds a third to the cost of a usual write, so it is done only if the leader asks for it.
         let mut has_dry_run = self.node.replica_for_estimates(shard).is_some();
         // Replicas seal at different moments, so the local one does not know the leader's head, or what the leader must read from disk.
-        let (mut asks_leader, mut is_slow_at_leader, mut delayed_since) = (!has_dry_run || !self.node.leads(shard), false, None);
+        let (mut asks_leader, mut is_slow_at_leader) = (!has_dry_run || !self.node.leads(shard), false);
         loop {
             let Part { payload: part, has_lookups, is_slow, is_too_slow, rest } = match has_dry_run {
                 true => self.first_part(shard, payload.clone(), commit.client.id()).await?,
@@ -176,41 +214,25 @@ impl Committer {
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }
             // New series count against their limit only once they are applied, so few may be under way.
-            let turn = self.turn(shard, &queue, weight + label_bytes as u64, is_large || is_slow || is_slow_at_leader, commit).await?;
-            let is_full = match label_bytes {
-                0 => false,
-                _ if has_many_labels => Box::pin(self.wait_for_series_limits(shard, had_room, commit, &turn)).await?,
-                _ => self.has_become_full(shard, had_room == Some(true), commit).await == Some(true),
+            let weight = batch.weight() + batch.label_bytes as u64;
+            let turn = self.turn(shard, &queue, weight, is_large || is_slow || is_slow_at_leader, commit).await?;
+            self.check_series_limits(&batch, had_room, commit, &turn).await?;
+            let answer = match std::mem::take(&mut asks_leader) {
+                true => Some(self.node.write_without_lookups(shard, part.clone(), turn.deadline).await),
+                false => None,
             };
-            // On retry, new series are rejected and reported, and existing ones are stored.
-            if is_full {
-                return Err(WriteFailure::Unavailable(SERIES_FULL.to_string()));
-            }
-            let mut written = None;
-            if std::mem::take(&mut asks_leader) {
-                match self.node.write_without_lookups(shard, part.clone(), turn.deadline).await {
-                    Err(WriteError::NeedsLookups) if has_lookups => {}
-                    Err(WriteError::NeedsLookups) => {
-                        (is_slow_at_leader, has_dry_run) = (has_dry_run, true);
-                        continue;
-                    }
-                    Err(WriteError::Delayed { rate }) => {
-                        drop(turn);
-                        let asked = Instant::now();
-                        if delayed_since.get_or_insert(asked).elapsed() > self.timeout {
-                            return Err(seals_behind());
-                        }
-                        let rate = || (is_limited && asked.elapsed() < LEADERS_RATE_TIME).then_some(rate);
-                        queue.delay(commit.client, is_large, bytes, rate, &mut own_until).await.ok_or_else(seals_behind)?;
-                        (asks_leader, has_dry_run) = (asked.elapsed() >= LEADERS_RATE_TIME, true);
-                        continue;
-                    }
-                    answer => written = Some(answer),
+            let written = match answer {
+                Some(Err(WriteError::NeedsLookups)) if !has_lookups => {
+                    (is_slow_at_leader, has_dry_run) = (has_dry_run, true);
+                    continue;
                 }
-            }
-            let written = match written {
+                Some(Err(WriteError::Delayed { rate })) => {
+                    drop(turn);
+                    (asks_leader, has_dry_run) = (!delay.wait_at_leaders_rate(rate, self.timeout).await?, true);
+                    continue;
+                }
+                None | Some(Err(WriteError::NeedsLookups)) => self.node.write(shard, part.clone(), turn.deadline).await,
                 Some(written) => written,
-                None => self.node.write(shard, part.clone(), turn.deadline).await,
             };
             self.metrics.ingest.batch_bytes.add(part.len() as u64);
             let written = written.map_err(unavailable)?;
@@ -218,10 +240,26 @@ impl Committer {
             merge(&mut outcome, written.outcome);
             match rest {
                 Some(rest) => payload = rest,
-                None if is_accounted(&outcome, samples) => return Ok(Written { outcome, entry: written.entry }),
+                None if is_accounted(&outcome, batch.samples) => return Ok(Written { outcome, entry: written.entry }),
                 None => return Err(unaccounted(shard, &outcome)),
             }
         }
+    }
+
+    /// Fails if the batch has new series and a limit was reached meanwhile. A retry then stores the existing series, and names the rest.
+    async fn check_series_limits(
+        &self,
+        batch: &ShardBatch,
+        had_room: Option<bool>,
+        commit: &Commit<'_>,
+        turn: &Turn<'_>,
+    ) -> Result<(), WriteFailure> {
+        let is_full = match batch.label_bytes {
+            0 => false,
+            _ if batch.has_many_labels() => Box::pin(self.wait_for_series_limits(batch.shard, had_room, commit, turn)).await?,
+            _ => self.has_become_full(batch.shard, had_room == Some(true), commit).await == Some(true),
+        };
+        if is_full { Err(WriteFailure::Unavailable(SERIES_FULL.to_owned())) } else { Ok(()) }
     }
 
     /// Whether a limit on series was reached after the request's lookups. `None` if only other nodes can tell, and none does in time.
