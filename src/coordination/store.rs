@@ -122,7 +122,7 @@ struct Write {
 
 impl BatchWriter {
     pub fn new(node: Arc<Node>) -> BatchWriter {
-        BatchWriter(Batcher::new(TRANSACTION_BYTES, move |batch| write_batch(Arc::clone(&node), batch)))
+        BatchWriter(Batcher::new(TRANSACTION_BYTES, Duration::MAX, move |batch| write_batch(Arc::clone(&node), batch)))
     }
 
     /// Like [`write`], for one change.

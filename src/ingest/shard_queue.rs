@@ -30,6 +30,8 @@ const DELAY_MAX: Duration = Duration::from_secs(60);
 /// One per shard.
 pub struct ShardQueue {
     turns: Arc<FairSemaphore<Client>>,
+    /// One more turn, for [`Client::Node`]: rules and scrapes would otherwise wait for a round of all clients with each slow batch.
+    own_turn: Arc<FairSemaphore<Client>>,
     /// `ingest.timeout`
     timeout: Duration,
     /// When a queued batch was last committed. Others do not count: while seals are behind, only small ones are committed.
@@ -68,7 +70,8 @@ impl Drop for Unqueued<'_> {
 impl ShardQueue {
     pub fn new(timeout: Duration) -> ShardQueue {
         let (committed, unqueued, delayed_until) = Default::default();
-        ShardQueue { turns: FairSemaphore::new(LARGE_BATCHES_MAX, usize::MAX), timeout, committed, unqueued, delayed_until }
+        let [turns, own_turn] = [LARGE_BATCHES_MAX, 1].map(|permits| FairSemaphore::new(permits, usize::MAX));
+        ShardQueue { turns, own_turn, timeout, committed, unqueued, delayed_until }
     }
 
     /// `None` if the client has too much weight under way. The node's own writes have other bounds.
@@ -130,7 +133,13 @@ impl ShardQueue {
         if !is_large && let Some(unqueued) = self.skip_queue(client, weight) {
             return Some(Turn { deadline: arrived + self.timeout, permit: None, _unqueued: Some(unqueued) });
         }
-        let mut acquiring = std::pin::pin!(self.turns.acquire(client.clone()));
+        let mut acquiring = std::pin::pin!(async {
+            tokio::select! {
+                biased;
+                permit = self.own_turn.acquire(Client::Node), if *client == Client::Node => permit,
+                permit = self.turns.acquire(client.clone()) => permit,
+            }
+        });
         loop {
             let deadline = self.deadline(arrived);
             match tokio::time::timeout_at(deadline, &mut acquiring).await {
@@ -180,7 +189,7 @@ mod tests {
     async fn a_backlog_that_takes_longer_than_the_timeout_is_written_up_to_its_small_last_batches() {
         let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
         assert_eq!(join_all((0..64).map(|_| write(&queue, &[LARGE, LARGE, LARGE, SMALL], Duration::from_secs(1)))).await, [true; 64]);
-        assert!(start.elapsed() > 9 * TIMEOUT);
+        assert!(start.elapsed() > 6 * TIMEOUT);
     }
 
     #[tokio::test]
@@ -193,6 +202,18 @@ mod tests {
         assert!(at_once(&other).len() >= 8);
         drop(under_way);
         assert!(queue.unqueued.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_node_itself_does_not_wait_for_a_round_of_all_clients() {
+        let (queue, start) = (ShardQueue::new(TIMEOUT), Instant::now());
+        let flood = (1..=100).map(Client::numbered).map(async |client| {
+            let turn = queue.turn(&client, 1, LARGE).await.expect("in time");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            queue.committed(turn);
+        });
+        let own = async { (write(&queue, &[LARGE; 3], Duration::from_secs(1)).await, start.elapsed().as_secs()) };
+        assert_eq!(tokio::join!(biased; join_all(flood), own).1, (true, 3));
     }
 
     #[tokio::test(start_paused = true)]

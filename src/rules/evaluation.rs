@@ -24,7 +24,7 @@ use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
 use crate::fairness::{Client, FairBudget};
-use crate::ingest::origin::{Origin, Protocol};
+use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
@@ -125,7 +125,7 @@ impl Evaluator {
             if unwritten.is_full() || unwritten.may_be_read_by(rule) {
                 self.samples.record_replaced(&written, unwritten.samples());
                 written.add(unwritten.samples());
-                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, since).await {
+                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, &mut running)).await {
                     return outcome;
                 }
             }
@@ -145,11 +145,11 @@ impl Evaluator {
             }
         }
         self.samples.record_replaced(&written, unwritten.samples());
-        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, since).await {
+        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, &mut running)).await {
             return outcome;
         }
         let ended = state.finish_iteration(&group.group, eval_ms, rules == Rules::All);
-        if self.write_stale_markers(&group.id.name, ended.clone()).await {
+        if self.write_stale_markers(&group.id.name, ended.clone(), &mut running).await {
             memory.release_ended_series();
         } else {
             state.keep_stale_markers(&ended);
@@ -215,14 +215,14 @@ impl Evaluator {
         unwritten: &mut Unwritten,
         (state, memory): (&mut GroupState, &mut GroupMemory),
         outcome: &mut Outcome,
-        since: &mut Instant,
+        (since, running): (&mut Instant, &mut RunningGroup<'_>),
     ) -> bool {
         let Unwritten { rules, .. } = std::mem::take(unwritten);
         if rules.is_empty() {
             return true;
         }
         let all = rules.iter().flat_map(|(.., samples)| samples).cloned().collect();
-        let written = self.write(all, None).await;
+        let written = self.write(all, None, running).await;
         *since = Instant::now();
         let Err(fault) = written else { return true };
         outcome.has_changes = true;
@@ -233,7 +233,7 @@ impl Evaluator {
                     state.keep_stale_markers(&samples);
                     Some(error.clone())
                 }
-                EvalError::Rule(_) => self.write(samples, Some(&name)).await.err().map(EvalError::text),
+                EvalError::Rule(_) => self.write(samples, Some(&name), running).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
@@ -405,7 +405,7 @@ impl Evaluator {
     }
 
     /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
-    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>) -> Result<(), EvalError> {
+    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>, running: &mut RunningGroup<'_>) -> Result<(), EvalError> {
         if samples.is_empty() {
             return Ok(());
         }
@@ -413,9 +413,10 @@ impl Evaluator {
         let origin = rule.map(|name| Arc::new(Origin::new(Protocol::Rule, Client::Node, format!("rule {name}"))));
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let written = match &origin {
-                Some(origin) => self.samples.write_alone(Arc::clone(&samples), origin.into()).await,
-                None => self.samples.write(Arc::clone(&samples)).await,
+            let (is_shared, samples) = (!running.writes_alone() && origin.is_none(), Arc::clone(&samples));
+            let written = match is_shared {
+                true => running.write(self.samples.write(samples)).await,
+                false => running.write(self.samples.write_alone(samples, origin.as_ref().map(Origins::from).unwrap_or_default())).await,
             };
             match written {
                 Ok(None) => return Ok(()),
@@ -428,8 +429,8 @@ impl Evaluator {
     }
 
     /// Writes the stale markers of a group. Returns false if the cluster is unavailable; rejected markers are only logged.
-    pub async fn write_stale_markers(&self, group: &str, markers: Vec<Sample>) -> bool {
-        let written = self.write(markers, None).await;
+    pub async fn write_stale_markers(&self, group: &str, markers: Vec<Sample>, running: &mut RunningGroup<'_>) -> bool {
+        let written = self.write(markers, None, running).await;
         if let Err(EvalError::Rule(error)) = &written {
             tracing::warn!(group, %error, "failed to write stale markers");
         }

@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -100,16 +101,18 @@ impl Drop for ExtraPermit<'_> {
 pub struct GroupFlows {
     quick: Flow,
     pub slow: Flow,
+    /// Whether a write took over [`SLOW`] in the last iteration that wrote.
+    wrote_slowly: Arc<AtomicBool>,
 }
 
 impl GroupFlows {
     /// See [`Flow::resume`].
     pub fn resume(&self) -> GroupFlows {
-        GroupFlows { quick: self.quick.resume(), slow: self.slow.resume() }
+        GroupFlows { quick: self.quick.resume(), slow: self.slow.resume(), wrote_slowly: Arc::clone(&self.wrote_slowly) }
     }
 }
 
-/// The queries of one iteration of a group. Once they have waited and run for [`SLOW`] together, another group may run in its place.
+/// The queries and writes of one iteration of a group. Once they have waited and run for [`SLOW`] together, another group may run in its place.
 pub struct RunningGroup<'a> {
     pub began: Instant,
     /// How long its queries have run, with an estimate for those that got no slot.
@@ -117,13 +120,15 @@ pub struct RunningGroup<'a> {
     pub flows: GroupFlows,
     permits: &'a GroupPermits,
     until_slow: Duration,
+    /// `None` before the first write.
+    writes_alone: Option<bool>,
     extra_permit: OnceLock<ExtraPermit<'a>>,
 }
 
 impl<'a> RunningGroup<'a> {
     pub fn new(permits: &'a GroupPermits, flows: &GroupFlows) -> RunningGroup<'a> {
-        let (query_time, extra_permit) = Default::default();
-        RunningGroup { began: Instant::now(), query_time, flows: flows.resume(), permits, until_slow: SLOW, extra_permit }
+        let (query_time, writes_alone, extra_permit) = Default::default();
+        RunningGroup { began: Instant::now(), query_time, flows: flows.resume(), permits, until_slow: SLOW, writes_alone, extra_permit }
     }
 
     /// Waits for a slot for a quick query.
@@ -153,6 +158,29 @@ impl<'a> RunningGroup<'a> {
         self.flows.slow.charge(began.elapsed());
         self.query_time += began.elapsed();
         (output, began.elapsed())
+    }
+
+    /// Whether the next write must not be shared with other groups, because a recent one was slow.
+    pub fn writes_alone(&mut self) -> bool {
+        *self.writes_alone.get_or_insert_with(|| self.flows.wrote_slowly.swap(false, Ordering::Relaxed))
+    }
+
+    /// Waits for a write.
+    pub async fn write<F: Future>(&mut self, write: F) -> F::Output {
+        let (began, mut write) = (tokio::time::Instant::now(), pin!(write));
+        let output = match tokio::time::timeout(self.until_slow, &mut write).await {
+            Ok(output) => output,
+            Err(_) => {
+                self.give_way();
+                write.await
+            }
+        };
+        self.until_slow = self.until_slow.saturating_sub(began.elapsed());
+        if began.elapsed() > SLOW {
+            self.writes_alone = Some(true);
+            self.flows.wrote_slowly.store(true, Ordering::Relaxed);
+        }
+        output
     }
 
     /// Lets another group run in its place from now on.
@@ -286,6 +314,22 @@ mod tests {
     use super::*;
     use crate::fairness::FairBudget;
     use crate::rules::memory::GroupMemory;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_with_a_slow_write_lets_another_run_and_then_writes_alone() {
+        let (permits, flows) = (GroupPermits::new(1), GroupFlows::default());
+        let mut iterations = Vec::new();
+        for seconds in [[0, 0], [5, 0], [0, 5], [0, 0], [0, 0]] {
+            let mut running = RunningGroup::new(&permits, &flows);
+            let mut alone = Vec::new();
+            for seconds in seconds {
+                alone.push(running.writes_alone());
+                running.write(tokio::time::sleep(Duration::from_secs(seconds))).await;
+            }
+            iterations.push((alone == [true, true], running.extra_permit.get().is_some()));
+        }
+        assert_eq!(iterations, [(false, false), (false, true), (true, true), (true, false), (false, false)]);
+    }
 
     #[test]
     fn a_step_holds_its_result_and_ends_with_its_group() {

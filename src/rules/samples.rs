@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use alerting::rules::NOTIFY_LABEL;
 use bytes::Bytes;
@@ -32,6 +33,8 @@ const SAMPLE_BYTES: usize = 32;
 
 /// The size limit of a write that several groups share.
 const BATCH_BYTES: usize = 256 << 10;
+/// The longest time for which a shared write delays the next one.
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(100);
 /// A larger result is split into several writes. Series share their labels in memory, but a write copies them.
 const WRITE_BYTES: usize = 8 << 20;
 
@@ -78,7 +81,7 @@ pub fn staged_bytes(sample: &Sample) -> usize {
 impl SampleWriter {
     pub fn new(writer: Arc<Writer>) -> SampleWriter {
         let shared = Arc::clone(&writer);
-        SampleWriter { writer, batcher: Batcher::new(BATCH_BYTES, move |parts| write_together(Arc::clone(&shared), parts)) }
+        SampleWriter { writer, batcher: Batcher::new(BATCH_BYTES, BATCH_WAIT_MAX, move |parts| write_together(Arc::clone(&shared), parts)) }
     }
 
     /// Returns when the samples are replicated, so that the next query sees them. Unlike [`Self::write_alone`], it does not record
