@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use parking_lot::Mutex;
 
 use crate::disk::damage;
 use crate::fault::{Result, StorageError};
@@ -21,6 +20,7 @@ use crate::state_db::keys::{
     FAMILY_META, FAMILY_RAW_PREFIX, FAMILY_ROLLUPS, FAMILY_SERIES, Owner, bucket_of, day_of_bucket, day_of_family,
 };
 use crate::state_db::{EngineOptions, StateDb};
+use crate::waiting::Mutex;
 
 /// The storage engine of a node: its shards and the database that they share.
 pub struct Engine {
@@ -484,5 +484,27 @@ impl SnapshotImport {
         let _turn = engine.replacing.lock();
         let installed = self.writer.complete().and_then(|state| engine.install(state, || self.writer.set_installed()));
         installed.inspect_err(|error| engine.db.damages.report_database(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn an_async_worker_hands_over_its_tasks_before_it_waits_for_a_sync() {
+        static CALLS: AtomicUsize = AtomicUsize::new(0);
+        let directory = tempfile::tempdir().unwrap();
+        let engine = Engine::open(directory.path(), EngineOptions::default()).unwrap();
+        crate::set_block_in_place(|work| {
+            CALLS.fetch_add(1, Ordering::Relaxed);
+            work();
+        });
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        assert!(CALLS.swap(0, Ordering::Relaxed) > 0);
+        engine.import(0).unwrap();
+        assert!(CALLS.load(Ordering::Relaxed) > 0);
     }
 }

@@ -25,7 +25,7 @@ thread_local! {
     static BLOCK_IN_PLACE: Cell<Option<BlockInPlace>> = const { Cell::new(None) };
 }
 
-/// From now on, the calling thread passes long waits for a shard's locks, and deletions, to `run`, which must call its argument once.
+/// From now on, the calling thread passes long waits for locks, syncs and deletions to `run`, which must call its argument once.
 /// It is meant for `tokio::task::block_in_place`, which moves the other tasks of an async worker to a new thread.
 pub fn set_block_in_place(run: BlockInPlace) {
     BLOCK_IN_PLACE.set(Some(run));
@@ -72,6 +72,10 @@ impl<T> Mutex<T> {
 
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         self.0.try_lock()
+    }
+
+    pub fn into_inner(self) -> T {
+        self.0.into_inner()
     }
 }
 

@@ -204,7 +204,8 @@ pub async fn receive(
         }
         return Ok(head.data(Image::Meta(image.freeze())));
     };
-    let mut import = engine.import(shard).map_err(io::Error::other)?;
+    let engine = Arc::clone(engine);
+    let mut import = blocking(move || engine.import(shard)).await?;
     while let Some(frame) = frames.next().await {
         let data = frame.map_err(io::Error::other)?.data;
         import = blocking(move || import.push(&data).map(|()| import)).await?;

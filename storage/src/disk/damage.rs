@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::fault::{DATABASE, Result, StorageError};
 use crate::labels::ShardId;
+use crate::waiting::block_in_place;
 
 const NOTE: &str = "damaged";
 /// Bytes of a reason that are kept.
@@ -28,7 +29,7 @@ pub(crate) fn leave_note(directory: &Path, reason: &str) -> Result<()> {
         file.sync_all()?;
         File::open(directory)?.sync_all()
     };
-    write().map_err(|e| StorageError::file("note damage in", &path, e))
+    block_in_place(write).map_err(|e| StorageError::file("note damage in", &path, e))
 }
 
 /// `Corrupt` when there is a note.

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::Path;
 
 use crate::fault::{Result, StorageError};
+use crate::waiting::block_in_place;
 
 /// Writes a file beside its final name, syncs it, renames it, and syncs the directory.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> Result<()> {
@@ -16,7 +17,7 @@ pub fn write_durably(path: &Path, bytes: &[u8]) -> Result<()> {
         std::fs::rename(&temporary, path)?;
         sync_directory_of(path)
     };
-    write().map_err(|e| StorageError::file("write", path, e))
+    block_in_place(write).map_err(|e| StorageError::file("write", path, e))
 }
 
 /// Makes the creation, renaming or removal of a file durable.

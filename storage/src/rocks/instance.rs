@@ -2,6 +2,8 @@
 //!
 //! The log is hardly ever compacted, because its entries are soon purged in bulk: RocksDB's levels would write each of them several times.
 //! `LogDb::reclaim` compacts it when that frees enough space.
+//!
+//! Calls that sync go through [`block_in_place`]: on an async worker, a slow disk would otherwise cut the node off from its peers.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -15,7 +17,7 @@ use rocksdb::{
     Options, ReadOptions, SstFileWriter, WriteOptions,
 };
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
 use super::batch::{Action, Batch, Change};
 use super::delete_scheduler::limit_deletions;
@@ -24,6 +26,7 @@ use super::{
 };
 use crate::disk::temporary_file::TemporaryFile;
 use crate::fault::{DATABASE, Result, StorageError, TABLE_FILE};
+use crate::waiting::{Mutex, block_in_place};
 
 type RocksDb = DBWithThreadMode<MultiThreaded>;
 
@@ -148,7 +151,7 @@ impl Instance {
             return Ok(());
         }
         let options = if is_bulk(name) { &self.bulk } else { &self.small };
-        self.database.create_cf(name, options).map_err(|e| failed("create family", e))?;
+        block_in_place(|| self.database.create_cf(name, options)).map_err(|e| failed("create family", e))?;
         self.keep_handle(name);
         Ok(())
     }
@@ -157,7 +160,7 @@ impl Instance {
     fn remove(&self, name: &str) -> Result<()> {
         // Freeing the last handle deletes the family's files, so that must not happen under the lock.
         let Some(_handle) = self.handles.write().remove(name) else { return Ok(()) };
-        self.database.drop_cf(name).map_err(|e| failed("drop family", e))
+        block_in_place(|| self.database.drop_cf(name)).map_err(|e| failed("drop family", e))
     }
 
     /// An open family.
@@ -218,12 +221,12 @@ impl Database for Instance {
     }
 
     fn sync_wal(&self) -> Result<()> {
-        self.database.flush_wal(true).map_err(|e| failed("sync log", e))
+        block_in_place(|| self.database.flush_wal(true)).map_err(|e| failed("sync log", e))
     }
 
     fn flush(&self, family: &str) -> Result<()> {
         let family = self.family(family)?;
-        self.database.flush_cf(&family).map_err(|e| failed("flush family", e))
+        block_in_place(|| self.database.flush_cf(&family)).map_err(|e| failed("flush family", e))
     }
 
     fn scan(&self, family: &str, from: &[u8], to: Option<&[u8]>, caching: Caching) -> Result<Scan<'_>> {
@@ -260,17 +263,18 @@ impl Database for Instance {
         let family = self.family(family)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        self.database.ingest_external_file_cf_opts(&family, &options, paths).map_err(|e| failed("ingest files", e))
+        block_in_place(|| self.database.ingest_external_file_cf_opts(&family, &options, paths.clone()))
+            .map_err(|e| failed("ingest files", e))
     }
 
     fn checkpoint(&self, directory: &Path) -> Result<()> {
         let checkpoint = Checkpoint::new(&self.database).map_err(|e| failed("begin a checkpoint", e))?;
-        checkpoint.create_checkpoint(directory).map_err(|e| failed("create a checkpoint", e))
+        block_in_place(|| checkpoint.create_checkpoint(directory)).map_err(|e| failed("create a checkpoint", e))
     }
 
     fn remove_files(&self, family: &str, from: &[u8], to: &[u8]) -> Result<()> {
         let family = self.family(family)?;
-        self.database.delete_file_in_range_cf(&family, from, to).map_err(|e| failed("remove files", e))
+        block_in_place(|| self.database.delete_file_in_range_cf(&family, from, to)).map_err(|e| failed("remove files", e))
     }
 
     fn compact(&self, family: &str, from: &[u8], to: &[u8]) -> Result<()> {
@@ -278,13 +282,14 @@ impl Database for Instance {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
-        self.database.compact_range_cf_opt(&family, Some(from), Some(to), &options);
+        block_in_place(|| self.database.compact_range_cf_opt(&family, Some(from), Some(to), &options));
         Ok(())
     }
 
     fn set_auto_compaction(&self, family: &str, is_on: bool) -> Result<()> {
         let option = [("disable_auto_compactions", if is_on { "false" } else { "true" })];
-        self.database.set_options_cf(&self.family(family)?, &option).map_err(|e| failed("set options", e))
+        let family = self.family(family)?;
+        block_in_place(|| self.database.set_options_cf(&family, &option)).map_err(|e| failed("set options", e))
     }
 
     fn sorted_file(&self, file: TemporaryFile) -> Result<SortedFile<'_>> {

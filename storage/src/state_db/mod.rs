@@ -16,8 +16,6 @@ pub mod table_writer;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-
 use crate::disk::damage::{self, Damages};
 use crate::disk::space::FreeSpace;
 use crate::fault::{Result, StorageError};
@@ -31,6 +29,7 @@ use crate::state_db::rollups::RollupRetention;
 use crate::state_db::table_memory::TableMemory;
 use crate::state_db::table_writer::SortedFiles;
 use crate::state_db::window::ReadAheadCache;
+use crate::waiting::Mutex;
 
 const FACT_HASH_KEY: &[u8] = b"hash key";
 const FACT_EXPIRED: &[u8] = b"expired";
