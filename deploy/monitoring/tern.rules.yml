@@ -38,6 +38,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Node {{ $labels.instance }} takes no writes for lack of disk space."
+      - alert: TernDiskSlow
+        expr: tern_disk_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of node {{ $labels.instance }} takes seconds to write the Raft log."
       - alert: TernDiskFillsUp
         expr: tern_disk_free_bytes / tern_disk_bytes < 0.3 and predict_linear(tern_disk_free_bytes[6h], 2 * 86400) < 0
         for: 30m

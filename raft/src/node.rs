@@ -436,7 +436,7 @@ impl Node {
     }
 
     /// Whether the node is a member, has opened all groups assigned to it, and each of them has a leader and has caught up with its state
-    /// before the restart.
+    /// before the restart. Not while it lags by seconds in the meta group.
     pub fn is_ready(&self) -> bool {
         self.context.is_ready()
     }

@@ -359,7 +359,7 @@ fn check_append(group: &Group, request: wire::AppendRequest) -> Result<AppendReq
     Ok(request)
 }
 
-/// A follower takes only small requests while its disk is nearly full or its seals are far behind; the leader continues with the other
+/// A follower takes only small requests while its disk is nearly full or its log or seals are far behind; the leader continues with the other
 /// replicas. Entries that it has already do not count: a new leader sends some of them to find where the logs agree.
 fn check_capacity(common: &Common, group: &Group, request: &wire::AppendRequest) -> Result<(), Status> {
     if request.entries.is_empty() {
@@ -375,6 +375,8 @@ fn check_capacity(common: &Common, group: &Group, request: &wire::AppendRequest)
         None
     } else if common.space.get() >= Space::Critical {
         Some("the disk of this node is nearly full")
+    } else if common.writer.is_behind(2) {
+        Some("entries arrive faster than the disk of this node writes them")
     } else {
         shard().filter(|shard| common.settings.is_seal_behind(shard, 3)).map(|_| "samples arrive faster than this node seals them to disk")
     };

@@ -117,7 +117,7 @@ struct FailureDetector {
 struct LiveNode {
     last_answer: Instant,
     is_ready: bool,
-    /// It has disk space and follows the meta group.
+    /// Its disk is neither full nor slow, and it follows the meta group.
     is_healthy: bool,
     /// Since when it has answered and reached its targets without interruption.
     can_scrape_since: Option<Instant>,
@@ -152,7 +152,8 @@ impl FailureDetector {
                 // saw.
                 let was_removed = !listed.evaluators.is_empty() && !listed.evaluators.contains(id);
                 let due_index = self.due_index.unwrap_or_else(|| if was_removed { self.committed[0].1 } else { 0 });
-                let is_healthy = !status.disk_full && meta_group(status).is_some_and(|group| group.applied_index >= due_index);
+                let is_healthy =
+                    !status.disk_full && !status.disk_slow && meta_group(status).is_some_and(|group| group.applied_index >= due_index);
                 self.nodes.insert(*id, LiveNode { last_answer: now, is_ready: status.ready, is_healthy, can_scrape_since });
             }
         }

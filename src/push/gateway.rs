@@ -259,8 +259,7 @@ impl Gateway {
 
     /// A linearizable read of the store.
     pub(super) async fn current(&self, deadline: Instant) -> Result<Arc<Kv>, PushFailure> {
-        let unavailable = |_| PushFailure::Unavailable("no majority of the meta group can be reached".to_owned());
-        store::read(&self.node, deadline).await.map_err(unavailable)
+        Ok(store::read(&self.node, deadline).await?)
     }
 
     pub(super) async fn write(&self, origins: Origins, staged: SampleColumns) -> Result<WriteReport, PushFailure> {

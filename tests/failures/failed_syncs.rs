@@ -1,5 +1,5 @@
 //! A failed sync ends the process with an error, because the state of the disk is then unknown. The next start reads what is really there.
-//! A read that hangs on one node does not hold up its queries of a shard that others have.
+//! A read that hangs on one node does not hold up its queries of a shard that others have. A node whose syncs hang hands over its work.
 //!
 //! strace makes the system call fail in the running process. If it is not installed, the test proves nothing and says so.
 
@@ -132,5 +132,28 @@ async fn a_follower_that_lags_in_applying_asks_other_replicas() -> TestResult {
     expect_status(&cluster.client(1).ingest(&sample(at - 1)).await?, 204);
     assert_eq!(cluster.client(2).number("count_over_time(m[1h])", at as f64).await?, Some(2.0));
     drop(fault);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn a_node_whose_disk_hangs_gives_up_its_leaderships_and_is_not_ready() -> TestResult {
+    if !has_strace() {
+        return Ok(());
+    }
+    let mut cluster = three_nodes().await?;
+    let (at, slow) = (recent_second(), cluster.leaders(1).await?[0].1);
+    let other = slow % 3 + 1;
+    let fault = Fault::inject(cluster.process_ids()[slow as usize - 1], "fdatasync", "delay_enter=600s").await?;
+    expect_status(&cluster.client(other).ingest(&batch("meanwhile", at)).await?, 204);
+    cluster.wait_led_by_others(other, slow).await?;
+    expect_status(&cluster.client(other).post("/metrics/job/pushed", &[], "pushed 1\n").await?, 200);
+    wait::until("the node to say that it is not ready", LIMIT, || async {
+        let status = cluster.client(slow).get("/-/ready", &[]).await.map_err(|error| error.to_string())?.status;
+        if status == 503 { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await?;
+    drop(fault);
+    cluster.wait_ready().await?;
+    assert_eq!(cluster.client(slow).number("count(meanwhile)", at as f64).await?, Some(500.0));
     cluster.finish()
 }

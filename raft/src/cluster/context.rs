@@ -27,6 +27,9 @@ pub struct NodeContext {
     pub shard_map: watch::Receiver<Arc<ShardMap>>,
     pub closing: CancellationToken,
     pub ready: AtomicBool,
+    /// Both are set by `crate::maintenance::pressure`.
+    pub disk_slow: AtomicBool,
+    pub lags_in_meta: AtomicBool,
     /// Why the node must stop; set when `tern recover` has created a new cluster without it.
     pub left_behind: watch::Sender<Option<String>>,
     /// When the node started, in Unix milliseconds by its own clock.
@@ -62,6 +65,8 @@ impl NodeContext {
             shard_map,
             closing,
             ready,
+            disk_slow: AtomicBool::new(false),
+            lags_in_meta: AtomicBool::new(false),
             left_behind: watch::Sender::default(),
             started_ms,
             time,
@@ -88,7 +93,7 @@ impl NodeContext {
     }
 
     pub fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Acquire)
+        self.ready.load(Ordering::Acquire) && !self.lags_in_meta.load(Ordering::Relaxed)
     }
 }
 

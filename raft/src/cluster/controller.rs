@@ -134,8 +134,8 @@ impl Controller {
             } else {
                 liveness.answering_since = None;
             }
-            // A node with a full disk answers, but must not be given replicas or leaderships.
-            let health = match statuses.get(&node).is_some_and(|status| status.disk_full) {
+            // A node with a full or slow disk answers, but must not be given replicas or leaderships.
+            let health = match statuses.get(&node).is_some_and(|status| status.disk_full || status.disk_slow) {
                 true => Health::Suspect,
                 false => liveness.health(now, self.context.common.settings.replace_after),
             };

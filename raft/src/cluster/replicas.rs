@@ -166,7 +166,7 @@ impl ReplicaManager {
     /// A node is ready when every group has a leader, it knows the cluster's time (a wrong clock would reject valid samples), and the
     /// founders' directory ids are replicated. It stays ready during an election, which delays requests on all nodes alike.
     fn update_readiness(&self, wanted: &BTreeSet<GroupId>) {
-        let was_ready = self.context.is_ready();
+        let was_ready = self.context.ready.load(Ordering::Acquire);
         let timeout = match was_ready {
             true => NO_LEADER_TIMEOUT,
             false => self.context.leader_timeout(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -45,6 +46,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         groups: context.groups.all().iter().map(|group| group_status(group, context.leader_timeout())).collect(),
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
+        disk_slow: context.disk_slow.load(Ordering::Relaxed),
         clock_ms: Some(runtime::clock_ms()),
         cluster_time_ms: context.time.leader_time_ms(),
         damaged_groups: damaged_groups(context),
@@ -182,7 +184,7 @@ pub fn transferee(group: &wire::GroupStatus, candidates: &BTreeMap<NodeId, wire:
     let voters = group.lags.iter().filter(|lag| group.voters.contains(&lag.node_id));
     let ranks = voters.filter_map(|lag| {
         let status = candidates.get(&lag.node_id)?;
-        Some((lag.entries > CATCH_UP_ENTRIES_MAX, status.disk_full, !status.ready, lag.entries, lag.node_id))
+        Some((lag.entries > CATCH_UP_ENTRIES_MAX, status.disk_full, status.disk_slow, !status.ready, lag.entries, lag.node_id))
     });
     ranks.min().map(|(.., entries, node)| (node, entries))
 }

@@ -13,13 +13,16 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
 use storage::{LogBatch, LogDb};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::log::record::LogRecord;
 use crate::runtime::{self, DiskWork, Host};
@@ -27,6 +30,8 @@ use crate::types::{GroupId, TypeConfig};
 
 /// A part of a large value has at most 1/N of the maximum batch size.
 const PARTS_PER_BATCH: usize = 8;
+/// See [`LogWriter::is_behind`].
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// The notification to send when a request is durable.
 pub enum Completion {
@@ -58,6 +63,24 @@ pub enum Request {
     Barrier { completion: Completion },
 }
 
+impl Request {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Append { records, .. } => records.iter().map(|record| record.batch_ids.len() + record.payload.len()).sum(),
+            Self::Meta { value, .. } | Self::Part { value, .. } => value.len(),
+            _ => 0,
+        }
+    }
+}
+
+/// The requests that are submitted and not yet durable.
+#[derive(Default)]
+struct Backlog {
+    bytes: AtomicUsize,
+    /// When the oldest one that is being written was submitted.
+    since: Mutex<Option<Instant>>,
+}
+
 /// Called when the disk fails. The process aborts; tests record the failure instead.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 
@@ -66,12 +89,13 @@ pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 #[derive(Clone)]
 pub struct LogWriter {
     thread: Arc<WriterThread>,
+    backlog: Arc<Backlog>,
     part_bytes: usize,
 }
 
 struct WriterThread {
     /// `None` only during drop: closing the queue ends the thread.
-    queue: Option<mpsc::UnboundedSender<Request>>,
+    queue: Option<mpsc::UnboundedSender<(Instant, Request)>>,
     handle: Option<thread::JoinHandle<()>>,
     db: Arc<LogDb>,
 }
@@ -81,10 +105,11 @@ impl LogWriter {
     pub fn start(db: Arc<LogDb>, batch_bytes_max: usize, on_fatal: OnFatal) -> std::io::Result<Self> {
         let (queue, requests) = mpsc::unbounded_channel();
         let part_bytes = batch_bytes_max.div_ceil(PARTS_PER_BATCH);
-        let worker = Worker { db: Arc::clone(&db), requests, batch_bytes_max };
+        let backlog = Arc::<Backlog>::default();
+        let worker = Worker { db: Arc::clone(&db), requests, backlog: Arc::clone(&backlog), batch_bytes_max };
         if let Some(host) = runtime::host() {
             runtime::spawn(worker.run_as_task(host, on_fatal));
-            return Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: None, db }), part_bytes });
+            return Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: None, db }), backlog, part_bytes });
         }
         let handle = thread::Builder::new().name("log-writer".into()).spawn(move || {
             // A panic must not leave a process behind whose writes are never answered.
@@ -94,7 +119,7 @@ impl LogWriter {
                 Err(_) => on_fatal("the log writer panicked"),
             }
         })?;
-        Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: Some(handle), db }), part_bytes })
+        Ok(Self { thread: Arc::new(WriterThread { queue: Some(queue), handle: Some(handle), db }), backlog, part_bytes })
     }
 
     /// Exits the process, which cannot run without its log.
@@ -110,9 +135,21 @@ impl LogWriter {
         &self.thread.db
     }
 
+    /// Whether what waits for the disk takes over `factor` times its limit. Nothing else bounds it: the other replicas commit entries
+    /// without this one's sync, even if it leads.
+    pub fn is_behind(&self, factor: usize) -> bool {
+        self.backlog.bytes.load(Ordering::Relaxed) > factor * BACKLOG_BYTES_MAX
+    }
+
+    /// How long the oldest request that is not yet durable has waited.
+    pub fn delay(&self) -> Duration {
+        self.backlog.since.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Queues one request. The thread outlives every handle unless the disk failed, and then the process exits.
     pub fn submit(&self, request: Request) {
-        let sent = self.thread.queue.as_ref().map(|queue| queue.send(request));
+        self.backlog.bytes.fetch_add(request.bytes(), Ordering::Relaxed);
+        let sent = self.thread.queue.as_ref().map(|queue| queue.send((Instant::now(), request)));
         if !matches!(sent, Some(Ok(()))) {
             tracing::error!("the log writer has stopped");
         }
@@ -163,7 +200,8 @@ fn stopped() -> std::io::Error {
 /// The thread's own state.
 struct Worker {
     db: Arc<LogDb>,
-    requests: mpsc::UnboundedReceiver<Request>,
+    requests: mpsc::UnboundedReceiver<(Instant, Request)>,
+    backlog: Arc<Backlog>,
     batch_bytes_max: usize,
 }
 
@@ -202,11 +240,12 @@ impl Worker {
     }
 
     /// Collects the queued requests into one round.
-    fn gather(&mut self, first: Request) -> SyncRound {
+    fn gather(&mut self, (submitted, first): (Instant, Request)) -> SyncRound {
+        *self.backlog.since.lock() = Some(submitted);
         let mut round = SyncRound::default();
         round.add(first);
         while round.bytes < self.batch_bytes_max
-            && let Ok(next) = self.requests.try_recv()
+            && let Ok((_, next)) = self.requests.try_recv()
         {
             round.add(next);
         }
@@ -225,6 +264,8 @@ impl Worker {
         if round.must_sync {
             self.db.sync()?;
         }
+        self.backlog.bytes.fetch_sub(round.bytes, Ordering::Relaxed);
+        *self.backlog.since.lock() = None;
         for completion in round.completions {
             completion.complete();
         }
@@ -234,10 +275,10 @@ impl Worker {
 
 impl SyncRound {
     fn add(&mut self, request: Request) {
+        self.bytes += request.bytes();
         match request {
             Request::Append { group, records, written, sequence, completion } => {
                 for record in records {
-                    self.bytes += record.batch_ids.len() + record.payload.len();
                     self.batch.put_entry(group, record.index, record.term, &record.parts());
                 }
                 self.readable.push((written, sequence));
@@ -252,14 +293,10 @@ impl SyncRound {
                 }
             }
             Request::Meta { group, key, value, completion } => {
-                self.bytes += value.len();
                 self.batch.put_meta(group, key, &value);
                 self.complete(completion);
             }
-            Request::Part { group, number, value } => {
-                self.bytes += value.len();
-                self.batch.put_part(group, number, &value);
-            }
+            Request::Part { group, number, value } => self.batch.put_part(group, number, &value),
             Request::KeepParts { group, kept } => self.batch.keep_parts(group, kept),
             Request::Barrier { completion } => self.complete(completion),
         }

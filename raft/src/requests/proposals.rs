@@ -102,6 +102,11 @@ impl Proposals {
             self.wait_for_seal(group).await;
             return Err(Rejected::Unknown);
         }
+        if self.common.writer.is_behind(if is_large { 1 } else { 2 }) {
+            drop(series);
+            tokio::time::sleep(SEAL_WAIT).await;
+            return Err(Rejected::Unknown);
+        }
         if !self.common.space.admits(proposal.payload.len() as u64) {
             tokio::time::sleep(SEAL_WAIT).await;
             return Err(Rejected::DiskFull);

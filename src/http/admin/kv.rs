@@ -88,7 +88,7 @@ pub async fn delete(
 /// Waits until this node has applied all earlier writes to the store.
 pub async fn catch_up(app: &App) -> Result<(), Failure> {
     let deadline = Instant::now() + app.settings.query.barrier_timeout;
-    app.node.meta_barrier(deadline).await.map_err(|_| Failure::new(Kind::Unavailable, "no majority of the meta group can be reached"))
+    app.node.meta_barrier(deadline).await.map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))
 }
 
 pub async fn change(app: &App, key: &str, conditions: Vec<KvCondition>, change: KvChange) -> Result<Response, Failure> {
