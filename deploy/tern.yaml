@@ -107,8 +107,8 @@ raft:
   # The interval between a leader's heartbeats. A shorter one detects a dead leader sooner and costs more messages.
   heartbeat: 75ms
   # A follower starts an election when it has not heard from the leader for the maximum plus a random time between minimum and maximum.
-  # The minimum is also the timeout of heartbeats and votes, so it must be well above the round-trip time between nodes. Across
-  # continents, raise both on all nodes.
+  # The minimum is also the timeout of heartbeats and pre-votes, so it must be well above the round-trip time between nodes. Across
+  # continents, raise both on all nodes. After each failed election the next one gets twice the time, up to 10 s, for slow disks.
   election_timeout_min: 275ms
   election_timeout_max: 550ms
   # When a shard has two log entries in flight, further writes are merged into one entry, for at most this time and up to this size.

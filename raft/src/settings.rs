@@ -8,6 +8,8 @@ pub(crate) const MERGE_FROM_ENTRIES: usize = 2;
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// A stream whose request stays unanswered this long is closed and reopened.
 pub(crate) const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a candidate waits for a vote, which the voter syncs first. A late vote counts if no later election has begun.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shutdown waits this long for other nodes to take over its leaderships.
 pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 

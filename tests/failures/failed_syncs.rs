@@ -157,3 +157,20 @@ async fn a_node_whose_disk_hangs_gives_up_its_leaderships_and_is_not_ready() -> 
     assert_eq!(cluster.client(slow).number("count(meanwhile)", at as f64).await?, Some(500.0));
     cluster.finish()
 }
+
+#[tokio::test]
+async fn leaders_are_elected_although_a_sync_takes_longer_than_the_election_timeout() -> TestResult {
+    if !has_strace() {
+        return Ok(());
+    }
+    let mut cluster = three_nodes().await?;
+    let leader = cluster.leaders(1).await?[0].1;
+    let mut faults = Vec::new();
+    for (_, process) in (1..).zip(cluster.process_ids()).filter(|(number, _)| *number != leader) {
+        faults.push(Fault::inject(process, "fdatasync", "delay_enter=700ms").await?);
+    }
+    cluster.kill(leader)?;
+    cluster.wait_led_by_others(leader % 3 + 1, leader).await?;
+    drop(faults);
+    cluster.finish()
+}

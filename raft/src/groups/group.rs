@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::error::NodeError;
+use crate::groups::elections;
 use crate::log::log_readers::LogReaders;
 use crate::log::log_store::LogStore;
 use crate::log::log_writer::LogWriter;
@@ -127,12 +128,12 @@ impl Group {
         let network = NetworkFactory { group: id, peers, settings, snapshots: Arc::clone(&snapshots) };
         // Do not campaign in the meta group until the shards are replayed: its leader cannot run the alert manager before that.
         let replayed = (id == META_GROUP).then(|| common.replayed.subscribe()).filter(|replayed| !*replayed.borrow());
-        let enable_elect = may_campaign(&log) && replayed.is_none();
+        let enable_elect = elections::may_campaign(&log) && replayed.is_none();
         let config = Arc::new(openraft::Config { enable_elect, ..raft_config(id, &common.settings)? });
         let raft = Raft::new(common.node, config, network, log.clone(), machine)
             .await
             .map_err(|error| NodeError::Group { group: id, reason: error.to_string() })?;
-        allow_campaigns_later(&raft, &log, replayed);
+        runtime::spawn(elections::run(raft.clone(), log.clone(), replayed, common.settings.election_timeout_max));
         let recovered = watch_recovery(raft.clone(), opened_at);
         let is_closed = Arc::<AtomicBool>::default();
         let view = watch_view(id, raft.clone(), Arc::clone(&is_closed), common.stopped.clone());
@@ -374,26 +375,6 @@ fn raft_config(id: GroupId, settings: &Settings) -> Result<openraft::Config, Nod
         ..Default::default()
     };
     config.validate().map_err(|error| NodeError::Refused(format!("settings of Raft: {error}")))
-}
-
-/// A replica that has left the group and rejoins it receives the log from the start, including old memberships. In one of them it may be
-/// the only voter, and would elect itself beside the real leader. So it waits until its log is as new as the one that it had.
-fn may_campaign(log: &LogStore) -> bool {
-    log.forgotten() <= log.last_id()
-}
-
-fn allow_campaigns_later(raft: &Raft, log: &LogStore, replayed: Option<watch::Receiver<bool>>) {
-    let (raft, log) = (raft.clone(), log.clone());
-    runtime::spawn(async move {
-        if let Some(mut replayed) = replayed
-            && replayed.wait_for(|has_replayed| *has_replayed).await.is_err()
-        {
-            return;
-        }
-        if raft.wait(None).metrics(|_| may_campaign(&log), "caught up with the wiped log").await.is_ok() {
-            raft.runtime_config().elect(true);
-        }
-    });
 }
 
 /// Becomes true, and stays so, when the replica has committed and applied the log that it had when it was opened, or the part of it that a

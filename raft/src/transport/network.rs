@@ -30,7 +30,7 @@ use tonic::{Code, Status};
 
 use crate::convert::{self, InvalidMessage, VoteKind};
 use crate::rate_limited_log::RateLimitedLog;
-use crate::settings::{STREAM_IDLE_TIMEOUT, Settings};
+use crate::settings::{STREAM_IDLE_TIMEOUT, Settings, VOTE_TIMEOUT};
 use crate::state_machine::snapshot::{Snapshot, SnapshotData};
 use crate::transport::peers::{Lane, MESSAGE_BYTES_MAX, PeerChannel, Peers};
 use crate::transport::transfer::{self, SnapshotsUnderWay};
@@ -270,7 +270,7 @@ impl NetStreamAppend<TypeConfig> for Network {
 
 impl NetVote<TypeConfig> for Network {
     async fn vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, CallError> {
-        self.ask_vote(request, VoteKind::Vote, option.hard_ttl()).await
+        self.ask_vote(request, VoteKind::Vote, option.hard_ttl().max(VOTE_TIMEOUT)).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, CallError> {
