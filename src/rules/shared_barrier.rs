@@ -12,7 +12,7 @@ use crate::query::failure::QueryFailure;
 use crate::query::replicas::Replicas;
 use crate::query::runner::Runner;
 
-/// An older barrier is not reused, because its replicas may have moved.
+/// A barrier that ended longer ago is not reused, because its replicas may have moved.
 pub const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The latest barrier of this node.
@@ -25,6 +25,7 @@ pub struct SharedBarrier {
 /// A failure is shared like a success.
 struct BarrierResult {
     began: Instant,
+    ended: Instant,
     replicas: Result<Replicas, QueryFailure>,
 }
 
@@ -32,12 +33,12 @@ impl SharedBarrier {
     /// Returns replicas that have all writes acknowledged before `since`.
     pub async fn pass(&self, queries: &Runner, since: Instant, deadline: Instant) -> Result<Replicas, QueryFailure> {
         let mut newest = self.newest.lock().await;
-        if let Some(passed) = newest.as_ref().filter(|passed| passed.began >= since && passed.began.elapsed() < AGE_MAX) {
+        if let Some(passed) = newest.as_ref().filter(|passed| passed.began >= since && passed.ended.elapsed() < AGE_MAX) {
             return passed.replicas.clone();
         }
         let began = Instant::now();
         let replicas = queries.read_barrier(Consistency::Strong, deadline).await.map(|(replicas, _)| replicas);
-        *newest = Some(BarrierResult { began, replicas: replicas.clone() });
+        *newest = Some(BarrierResult { began, ended: Instant::now(), replicas: replicas.clone() });
         replicas
     }
 }

@@ -3,10 +3,12 @@
 //! Concurrent callers share one round ([`crate::requests::barrier_queue`], [`crate::requests::confirmation`]). Groups that a round cannot
 //! confirm soon fall back to ReadIndex on their leader.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::ReadPolicy;
+use parking_lot::Mutex;
 use proto::raft as wire;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -25,18 +27,24 @@ use crate::types::{EntryAt, GroupId, shard_of};
 /// A leader that does not confirm a read within this time is asked again.
 const READ_INDEX_ATTEMPT: Duration = Duration::from_millis(700);
 
+/// For so long after a follower has lagged, it gets only [`SHORT_LAG_MAX`] to catch up: every read would otherwise wait for it in vain.
+const LAGGING_TIME: Duration = Duration::from_secs(10);
+const SHORT_LAG_MAX: Duration = Duration::from_millis(20);
+
 /// The read barriers of all groups on this node.
 pub struct ReadBarriers {
     common: Common,
     open_groups: Arc<OpenGroups>,
     leaders: Arc<Leaders>,
     queues: BarrierQueues,
+    /// When each replica last failed to catch up within a whole `lag_max`.
+    lagged_at: Mutex<HashMap<GroupId, Instant>>,
     closing: CancellationToken,
 }
 
 impl ReadBarriers {
     pub fn new(common: Common, open_groups: Arc<OpenGroups>, leaders: Arc<Leaders>, closing: CancellationToken) -> Arc<Self> {
-        Arc::new(Self { common, open_groups, leaders, queues: BarrierQueues::default(), closing })
+        Arc::new(Self { common, open_groups, leaders, queues: BarrierQueues::default(), lagged_at: Mutex::default(), closing })
     }
 
     /// When it returns, the local replica has applied everything that was acknowledged before the call. A follower that still has entries
@@ -66,8 +74,17 @@ impl ReadBarriers {
             Ok(Ok(index)) => index,
             _ => return Err(ReadError::NoQuorum { shard }),
         };
-        let deadline = lag_max.filter(|_| !local.leads()).map_or(deadline, |lag_max| deadline.min(Instant::now() + lag_max));
-        if !tokio::time::timeout_at(deadline, local.wait_applied(index)).await.map_err(|_| ReadError::Lagging { shard })? {
+        let has_lagged = || self.lagged_at.lock().get(&group).is_some_and(|at| at.elapsed() < LAGGING_TIME);
+        let lag_max = lag_max.filter(|_| !local.leads()).map(|lag_max| if has_lagged() { SHORT_LAG_MAX } else { lag_max });
+        let began = Instant::now();
+        let deadline = lag_max.map_or(deadline, |lag_max| deadline.min(began + lag_max));
+        let Ok(is_open) = tokio::time::timeout_at(deadline, local.wait_applied(index)).await else {
+            if lag_max.is_some_and(|lag_max| lag_max > SHORT_LAG_MAX && began.elapsed() >= lag_max) {
+                self.lagged_at.lock().insert(group, Instant::now());
+            }
+            return Err(ReadError::Lagging { shard });
+        };
+        if !is_open {
             return Err(ReadError::ShuttingDown);
         }
         let applied = local.applied();
