@@ -494,7 +494,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_async_worker_hands_over_its_tasks_before_it_waits_for_a_sync() {
+    fn an_async_worker_hands_over_its_tasks_before_it_syncs_or_reads_the_log() {
         static CALLS: AtomicUsize = AtomicUsize::new(0);
         let directory = tempfile::tempdir().unwrap();
         let engine = Engine::open(directory.path(), EngineOptions::default()).unwrap();
@@ -505,6 +505,10 @@ mod tests {
         engine.set_hash_key(HashKey([7; 16])).unwrap();
         assert!(CALLS.swap(0, Ordering::Relaxed) > 0);
         engine.import(0).unwrap();
-        assert!(CALLS.load(Ordering::Relaxed) > 0);
+        assert!(CALLS.swap(0, Ordering::Relaxed) > 0);
+        let log = crate::LogDb::open_in_memory(&MemoryDisk::new(), Default::default()).unwrap();
+        CALLS.store(0, Ordering::Relaxed);
+        log.read_entries(0, 0..1, usize::MAX).unwrap();
+        assert_eq!(CALLS.load(Ordering::Relaxed), 1);
     }
 }

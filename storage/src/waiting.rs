@@ -25,7 +25,7 @@ thread_local! {
     static BLOCK_IN_PLACE: Cell<Option<BlockInPlace>> = const { Cell::new(None) };
 }
 
-/// From now on, the calling thread passes long waits for locks, syncs and deletions to `run`, which must call its argument once.
+/// From now on, the calling thread passes long waits for locks, syncs, reads of the log and deletions to `run`, which must call its argument once.
 /// It is meant for `tokio::task::block_in_place`, which moves the other tasks of an async worker to a new thread.
 pub fn set_block_in_place(run: BlockInPlace) {
     BLOCK_IN_PLACE.set(Some(run));

@@ -36,6 +36,7 @@ use crate::fault::{Result, StorageError};
 use crate::log_db::high_water::{HighWater, HighWaterMarks, Mark};
 use crate::rocks::memory_disk::MemoryDisk;
 use crate::rocks::{Caching, Durability, FAMILY_DEFAULT, LogTuning, Rocks};
+use crate::waiting::block_in_place;
 
 pub use batch::LogBatch;
 use batch::MarkChange;
@@ -227,7 +228,8 @@ impl LogDb {
     ///
     /// Errors: `Corrupt` when a checksum does not match.
     pub fn read_entries(&self, group: u64, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
-        self.record_damage(self.scan_entries(group, range, bytes_max))
+        // Raft reads on the threads that carry heartbeats, and old entries are in no cache.
+        self.record_damage(block_in_place(|| self.scan_entries(group, range.clone(), bytes_max)))
     }
 
     fn scan_entries(&self, group: u64, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
