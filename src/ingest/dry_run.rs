@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::query as wire;
 use storage::labels::ShardId;
-use storage::{IsCanceled, Shard, batch};
+use storage::{BlockReads, IsCanceled, Shard, batch};
 use tokio::runtime::Handle;
 use tonic::Code;
 
@@ -18,9 +18,11 @@ use crate::ingest::write_report::WriteFailure;
 use crate::peers::Peers;
 use crate::system::cpu_time::{CpuTimer, thread_cpu_time};
 
-/// The CPU time for the lookups of one part, unless a single sample needs more.
+/// The time for the lookups of one part, unless a single sample needs more.
 const PART_TIME_MAX: Duration = Duration::from_millis(40);
-/// A batch is refused if one sample needs more than this.
+/// What the read of a block adds to the CPU time. Waiting is not measured: this node may have cached what other replicas read from disk.
+const BLOCK_READ_TIME: Duration = Duration::from_micros(250);
+/// A batch is refused if one sample needs more CPU time than this.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(500);
 /// A batch whose lookups take longer queues like a large one.
 const QUICK_TIME_MAX: Duration = Duration::from_millis(2);
@@ -106,13 +108,13 @@ impl DryRuns {
     async fn run(&self, replica: Arc<Shard>, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
         let permit = self.threads.acquire(client).await;
         let job = self.runtime.spawn_blocking(move || {
-            let (mut timer, mut steps) = (None, 0);
+            let (mut timer, mut steps, reads) = (None, 0, BlockReads::start());
             // Late enough that a first step which is canceled counts as too slow.
             let (mut reader, until) = (replica.reader(), thread_cpu_time().map(|now| now + 2 * SAMPLE_TIME_MAX));
             reader.cancel_when(&(Arc::new(move || thread_cpu_time() > until) as IsCanceled));
             let position = reader.dry_run(&payload, || {
                 steps += usize::from(timer.is_some());
-                timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX)
+                timer.get_or_insert_with(CpuTimer::start).exceeds(PART_TIME_MAX.saturating_sub(BLOCK_READ_TIME * reads.count()))
             });
             let took = timer.map_or(Duration::ZERO, |timer| timer.elapsed());
             // The first step has one sample.
@@ -123,9 +125,48 @@ impl DryRuns {
                 Some([first, rest]) => (first.into(), Some(rest.into())),
                 None => (payload, None),
             };
-            let is_slow = rest.is_some() || took > QUICK_TIME_MAX || reader.may_be_slow_elsewhere(&payload);
+            let is_slow =
+                rest.is_some() || took + BLOCK_READ_TIME * reads.count() > QUICK_TIME_MAX || reader.may_be_slow_elsewhere(&payload);
             Part { payload, has_lookups: true, is_slow, is_too_slow, rest }
         });
         job.await.map_err(|error| WriteFailure::Internal(format!("measure a write: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::batch::{BatchBuilder, BatchReader, ConflictPolicy};
+    use storage::{Engine, EngineOptions, HashKey};
+
+    use super::*;
+
+    const START_MS: i64 = 20_029 * 86_400_000;
+    const SERIES: u32 = 400;
+
+    #[tokio::test]
+    async fn late_samples_in_many_blocks_are_split_although_the_blocks_are_quick_to_read_here() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || {
+            let engine = Engine::open(directory.path(), EngineOptions::default()).unwrap();
+            engine.set_hash_key(HashKey([7; 16])).unwrap();
+            engine.open_shard(0).unwrap()
+        };
+        let shard = open();
+        // Each series fills a block with values that do not compress.
+        for number in 0..SERIES {
+            let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+            storage::labels::canonicalize(&mut vec![("__name__", "x"), ("n", &number.to_string())], &mut labels).unwrap();
+            let series = samples.define(&labels);
+            (0..5000).for_each(|second| samples.push_defined(series, START_MS + 1000 * second, rand::random()));
+            shard.apply(u64::from(number) + 1, &batch::join(&[samples.encode().into()])).unwrap();
+        }
+        shard.freeze().unwrap().persist().unwrap();
+        // A new table is in memory too.
+        drop(shard);
+        let mut late = BatchBuilder::new(ConflictPolicy::Reject);
+        (0..SERIES).for_each(|series| late.push(series, START_MS + 1, 1.0));
+        let part = DryRuns::new(Handle::current()).first_part(open(), late.encode().into(), 0).await.unwrap();
+        let samples = BatchReader::parse(&part.payload).unwrap().len() as u32;
+        assert!(part.is_slow && BLOCK_READ_TIME * samples <= PART_TIME_MAX, "{samples} samples");
     }
 }

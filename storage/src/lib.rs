@@ -48,6 +48,7 @@ pub use index::{LabelTable, new_series_bytes_max};
 pub use labels::{HashKey, SeriesHash, SeriesId, ShardId};
 pub use log_db::high_water::Mark;
 pub use log_db::{LogBatch, LogDb, LogEntry, LogOptions, ShortenedLog};
+pub use rocks::block_reads::BlockReads;
 pub use rocks::memory_disk::{MemoryDisk, Syncs};
 pub use series_map::UNKNOWN_SERIES;
 pub use shard::Shard;

@@ -10,6 +10,7 @@
 
 mod batch;
 pub mod memory_disk;
+pub mod block_reads;
 mod delete_scheduler;
 mod instance;
 
