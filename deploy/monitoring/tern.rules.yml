@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} takes no writes for lack of disk space."
       - alert: TernDiskSlow
-        expr: tern_disk_slow == 1
+        expr: tern_log_delay_seconds > 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -67,7 +67,7 @@ tests:
       - {series: 'tern_disk_bytes{instance="a"}', values: '1000x120'}
       - {series: 'tern_disk_free_bytes{instance="a"}', values: '299-2x120'}
       - {series: 'tern_disk_full{instance="a"}', values: '0x119 1'}
-      - {series: 'tern_disk_slow{instance="a"}', values: '0x115 1x4'}
+      - {series: 'tern_log_delay_seconds{instance="a"}', values: '0x115 2x4'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing",alertname="TernDiskSlow"})', eval_time: 10h, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: 'count(ALERTS{alertstate="firing",alertname="TernDiskFillsUp"})', eval_time: 9h, exp_samples: [{labels: '{}', value: 1}]}

@@ -130,8 +130,13 @@ async fn a_follower_that_lags_in_applying_asks_other_replicas() -> TestResult {
     cluster.wait_ready().await?;
     let fault = Fault::inject(cluster.process_ids()[1], "pread64", "delay_enter=60s").await?;
     expect_status(&cluster.client(1).ingest(&sample(at - 1)).await?, 204);
-    assert_eq!(cluster.client(2).number("count_over_time(m[1h])", at as f64).await?, Some(2.0));
+    for _ in 0..30 {
+        assert_eq!(cluster.client(2).number("count_over_time(m[1h])", at as f64).await?, Some(2.0));
+    }
     drop(fault);
+    let page = cluster.client(2).get("/metrics", &[]).await?.text();
+    let waited = page.lines().find_map(|line| line.strip_prefix("tern_query_barrier_seconds_sum ")).context("no sum")?;
+    assert!(waited.parse::<f64>()? < 30.0, "each query has waited its whole second for the replica");
     cluster.finish()
 }
 
@@ -167,10 +172,27 @@ async fn leaders_are_elected_although_a_sync_takes_longer_than_the_election_time
     let leader = cluster.leaders(1).await?[0].1;
     let mut faults = Vec::new();
     for (_, process) in (1..).zip(cluster.process_ids()).filter(|(number, _)| *number != leader) {
-        faults.push(Fault::inject(process, "fdatasync", "delay_enter=700ms").await?);
+        faults.push(Fault::inject(process, "fdatasync", "delay_enter=400ms").await?);
     }
     cluster.kill(leader)?;
     cluster.wait_led_by_others(leader % 3 + 1, leader).await?;
     drop(faults);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn leaders_stay_while_all_disks_are_slow() -> TestResult {
+    if !has_strace() {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(TERN, 3, &["--raft-balance-after", "0s", "--ingest-timeout", "1m"]).await?;
+    let faults = cluster.process_ids().into_iter().map(|process| Fault::inject(process, "fdatasync", "delay_enter=2s"));
+    let faults = futures::future::try_join_all(faults).await?;
+    let at = recent_second();
+    for name in ["first", "second"] {
+        expect_status(&cluster.client(1).ingest(&batch(name, at)).await?, 204);
+    }
+    drop(faults);
+    assert_eq!(cluster.log_lines("transferring leadership")?, Vec::<String>::new());
     cluster.finish()
 }

@@ -47,6 +47,7 @@ pub fn node_status(context: &NodeContext) -> wire::NodeStatus {
         members: members.collect(),
         disk_full: context.common.space.get() != Space::Ample,
         disk_slow: context.disk_slow.load(Ordering::Relaxed),
+        log_delay_ms: Some(context.common.writer.recent_delay().as_millis() as u64),
         clock_ms: Some(runtime::clock_ms()),
         cluster_time_ms: context.time.leader_time_ms(),
         damaged_groups: damaged_groups(context),

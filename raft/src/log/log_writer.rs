@@ -79,6 +79,8 @@ struct Backlog {
     bytes: AtomicUsize,
     /// When the oldest one that is being written was submitted.
     since: Mutex<Option<Instant>>,
+    /// How long the oldest request of the last sync had waited when it ended.
+    last_delay: Mutex<Duration>,
 }
 
 /// Called when the disk fails. The process aborts; tests record the failure instead.
@@ -144,6 +146,11 @@ impl LogWriter {
     /// How long the oldest request that is not yet durable has waited.
     pub fn delay(&self) -> Duration {
         self.backlog.since.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// [`Self::delay`], or what it was at the end of the last sync if that is more.
+    pub fn recent_delay(&self) -> Duration {
+        self.delay().max(*self.backlog.last_delay.lock())
     }
 
     /// Queues one request. The thread outlives every handle unless the disk failed, and then the process exits.
@@ -263,6 +270,8 @@ impl Worker {
     fn sync(&self, round: SyncRound) -> Result<(), storage::StorageError> {
         if round.must_sync {
             self.db.sync()?;
+            let since = *self.backlog.since.lock();
+            *self.backlog.last_delay.lock() = since.map_or(Duration::ZERO, |since| since.elapsed());
         }
         self.backlog.bytes.fetch_sub(round.bytes, Ordering::Relaxed);
         *self.backlog.since.lock() = None;

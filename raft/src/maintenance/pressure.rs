@@ -21,9 +21,11 @@ use crate::types::{META_GROUP, NodeId};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a transfer may take before it is retried.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The disk is slow once a write of the log has waited this long, and stays so for [`SLOW_DISK_TIME`].
+/// The disk is slow once a write of the log has waited this long while a majority's are quick. It stays so for [`SLOW_DISK_TIME`].
 const LOG_DELAY_MAX: Duration = Duration::from_secs(3);
 const SLOW_DISK_TIME: Duration = Duration::from_secs(30);
+/// A disk is quick if writes of the log wait less than this. An election that needs a slower one takes seconds, and is not worth it.
+const QUICK_DELAY_MS_MAX: u64 = 300;
 /// How long a follower of the meta group may take to apply a committed entry.
 const META_LAG_MAX: Duration = Duration::from_secs(3);
 
@@ -31,7 +33,10 @@ const META_LAG_MAX: Duration = Duration::from_secs(3);
 pub async fn run(context: Arc<NodeContext>) {
     let (mut disk, mut lag) = (SlowDisk::default(), Lag::default());
     while context.closing.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-        let is_slow = disk.observe(context.common.writer.delay());
+        if disk.is_delayed(context.common.writer.delay()) && are_others_quick(&context).await {
+            disk.slow_until = Some(Instant::now() + SLOW_DISK_TIME);
+        }
+        let is_slow = disk.slow_until.is_some_and(|until| Instant::now() < until);
         match (context.disk_slow.swap(is_slow, Ordering::Relaxed), is_slow) {
             (false, true) => {
                 tracing::warn!("the disk takes over {LOG_DELAY_MAX:?} to write the Raft log; other nodes take over this one's work")
@@ -52,18 +57,25 @@ pub async fn run(context: Arc<NodeContext>) {
 #[derive(Default)]
 struct SlowDisk {
     was_delayed: bool,
-    until: Option<Instant>,
+    slow_until: Option<Instant>,
 }
 
 impl SlowDisk {
-    /// Whether the disk counts as slow. One long `delay` does not suffice: the whole process may have been paused.
-    fn observe(&mut self, delay: Duration) -> bool {
+    /// Whether this `delay` and the one before are too long. One does not suffice: the whole process may have been paused.
+    fn is_delayed(&mut self, delay: Duration) -> bool {
         let is_delayed = delay > LOG_DELAY_MAX;
-        if std::mem::replace(&mut self.was_delayed, is_delayed) && is_delayed {
-            self.until = Some(Instant::now() + SLOW_DISK_TIME);
-        }
-        self.until.is_some_and(|until| Instant::now() < until)
+        std::mem::replace(&mut self.was_delayed, is_delayed) && is_delayed
     }
+}
+
+async fn are_others_quick(context: &NodeContext) -> bool {
+    let Some(meta) = context.groups.get(META_GROUP) else { return false };
+    is_majority_quick(&status::group_status(&meta, context.leader_timeout()).voters, &status::of_others(context).await)
+}
+
+fn is_majority_quick(voters: &[NodeId], statuses: &BTreeMap<NodeId, NodeStatus>) -> bool {
+    let is_quick = |voter: &&NodeId| statuses.get(voter).and_then(|status| status.log_delay_ms).is_some_and(|ms| ms < QUICK_DELAY_MS_MAX);
+    voters.iter().filter(is_quick).count() > voters.len() / 2
 }
 
 /// A commit index that the replica has not applied yet, and since when it is known.
@@ -103,7 +115,8 @@ async fn hand_over_all(context: &NodeContext) {
     let is_full = context.common.space.get() != Space::Ample;
     let mut better = status::of_others(context).await;
     better.retain(|_, status| !status.disk_full && (is_full || !status.disk_slow));
-    futures::future::join_all(led.iter().map(|group| hand_over(context, group, &better))).await;
+    let gains = |group: &&Arc<Group>| is_full || is_majority_quick(&status::group_status(group, context.leader_timeout()).voters, &better);
+    futures::future::join_all(led.iter().filter(gains).map(|group| hand_over(context, group, &better))).await;
 }
 
 /// Transfers the leadership to one of the `candidates`; does nothing if none has nearly caught up.
@@ -125,12 +138,10 @@ async fn hand_over(context: &NodeContext, group: &Group, candidates: &BTreeMap<N
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_disk_is_slow_for_a_while_after_two_long_delays_in_a_row() {
+    #[test]
+    fn only_two_long_delays_in_a_row_count() {
         let mut disk = SlowDisk::default();
-        assert_eq!([9, 0, 4, 5, 0].map(|seconds| disk.observe(Duration::from_secs(seconds))), [false, false, false, true, true]);
-        tokio::time::advance(SLOW_DISK_TIME).await;
-        assert!(!disk.observe(Duration::ZERO));
+        assert_eq!([9, 0, 4, 5, 0].map(|seconds| disk.is_delayed(Duration::from_secs(seconds))), [false, false, false, true, false]);
     }
 
     #[tokio::test(start_paused = true)]

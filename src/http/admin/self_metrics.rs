@@ -104,7 +104,8 @@ const GROUP_FAMILIES: [GroupFamily; 7] = [
 ];
 
 fn write_raft(page: &mut Page, status: &wire::NodeStatus) {
-    page.gauge("tern_disk_slow", "1 for 30 s after the disk took over 3 s to write the Raft log.", f64::from(u8::from(status.disk_slow)));
+    let delay = status.log_delay_ms.unwrap_or(0) as f64 / 1000.0;
+    page.gauge("tern_log_delay_seconds", "How long the last or current write of the Raft log has waited for the disk.", delay);
     page.gauge("tern_ready", "1 when the node may serve.", f64::from(u8::from(status.ready)));
     page.gauge("tern_cluster_members", "Members of the cluster.", status.members.len() as f64);
     page.counter("tern_consistency_checks_total", "Comparisons of replicas that this node has led.", status.consistency_checks);
