@@ -41,7 +41,7 @@ pub async fn list(State(app): State<Arc<App>>, read: Read, Path(kind): Path<Stri
         let documents = keys.iter().filter_map(|key| {
             let entry = Arc::clone(app.node.meta().kv.get(key)?);
             let name = decoded(key.strip_prefix(&folder)?)?;
-            Some(json!({"key": name, "version": entry.version, "value": std::str::from_utf8(&entry.value).ok()?}))
+            Some(json!({"key": name, "version": entry.version, "value": String::from_utf8_lossy(&entry.value)}))
         });
         write_array(out, documents)
     })
@@ -86,8 +86,7 @@ pub async fn write(
         let most = ALL_BYTES_MAX >> 20;
         return Err(Failure::bad_data(format!("saved queries and dashboards take {most} MiB together at most; delete some")));
     }
-    serde_json::from_slice::<serde::de::IgnoredAny>(&value)
-        .map_err(|error| Failure::bad_data(format!("the value must be JSON: {error}")))?;
+    check_json(&value).map_err(|error| Failure::bad_data(format!("the value must be JSON in UTF-8: {error}")))?;
     kv::change(&app, &name, conditions, KvChange::Put { key, value: value.into() }).await
 }
 
@@ -100,6 +99,11 @@ pub async fn delete(
     let key = named(&kind, &name)?;
     let conditions = kv::conditions(&key, &headers)?;
     kv::change(&app, &name, conditions, KvChange::Delete { key }).await
+}
+
+/// serde_json does not check the encoding of strings that it skips.
+fn check_json(value: &[u8]) -> anyhow::Result<serde::de::IgnoredAny> {
+    Ok(serde_json::from_str(std::str::from_utf8(value)?)?)
 }
 
 fn named(kind: &str, name: &str) -> Result<String, Failure> {
@@ -125,6 +129,11 @@ fn decoded(digits: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_document_that_could_not_be_listed_is_refused() {
+        assert!(check_json("[\"Größe\"]".as_bytes()).is_ok() && check_json(b"[\"Gr\xf6\xdfe\"]").is_err() && check_json(b"[").is_err());
+    }
 
     #[test]
     fn names_in_any_script_survive_their_keys() {
