@@ -361,7 +361,7 @@ async fn write_here(leadership: &Leadership, turns: Option<&Arc<FairSemaphore<St
     let wire::ApiCall { method, path, content_type, body, random, sender, .. } = call;
     let random = random[..].try_into().map_err(|_| Status::invalid_argument("a call needs 16 random bytes"))?;
     // Silences contain regular expressions, and a large list of alerts takes long to parse.
-    let is_silence = path == "/silences";
+    let (is_silence, bytes) = (path == "/silences", body.len());
     let heavy = (is_silence || body.len() > SMALL_BYTES).then(|| Heavy::Write(format!("{is_silence} {sender}")));
     let turn = if let Some(turns) = turns { turns.acquire(sender.clone()).await.ok() } else { None };
     let (sender, client) = (AlertSender::client(&sender), sender);
@@ -373,7 +373,8 @@ async fn write_here(leadership: &Leadership, turns: Option<&Arc<FairSemaphore<St
         Err(refusal) => return Ok(refusal),
     };
     let line = if matches!(change, Change::Alerts(_)) { Queue::Clients } else { Queue::Silences };
-    let write = leadership.work_in_parts(line, &client, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
+    let write =
+        leadership.work_in_parts(line, &client, bytes, move |state, now_ms| api::write(&mut state.manager, &mut change, random, now_ms));
     write.await.map_err(|_| not_here())
 }
 
@@ -384,7 +385,7 @@ async fn post_here(
 ) -> Result<wire::PostAlertsReply, Status> {
     let mut alerts = read_on_blocking_thread(None, alerts).await.map_err(Status::internal)?;
     let mut begun = None;
-    let post = leadership.work_in_parts(Queue::Rules, "rules", move |state, now_ms| {
+    let post = leadership.work_in_parts(Queue::Rules, "rules", 0, move |state, now_ms| {
         let (batch, refusals) = begun.get_or_insert_with(|| state.batch_of_rules(std::mem::take(&mut alerts), now_ms));
         state.manager.take_part(batch, now_ms);
         batch.is_done().then(|| [std::mem::take(refusals), batch.errors()].concat())

@@ -127,20 +127,28 @@ impl Leadership {
     }
 
     /// Like [`Self::work`], but calls `part` until it returns a result, and lets other jobs run in between. At most two parts are
-    /// uncommitted at a time, so that a flush never waits for a large write. Senders get equal time.
+    /// uncommitted at a time, so that a flush never waits for a large write. Senders get equal time, and a limited share of each
+    /// commit, against which the request's `bytes` count.
     pub async fn work_in_parts<T: Send + 'static>(
         &self,
         queue: Queue,
         sender: &str,
+        mut bytes: usize,
         mut part: impl FnMut(&mut ManagerState, i64) -> Option<T> + Send + 'static,
     ) -> Result<T, NotLeader> {
         let mut before = 0;
         loop {
-            let ((answer, rest), change_number) = self.change(queue, sender, move |state, now_ms| (part(state, now_ms), part)).await?;
-            if let Some(answer) = answer {
-                return self.until_committed(change_number).await.map(|()| answer);
+            let name = sender.to_owned();
+            let job = move |state: &mut ManagerState, now_ms| (state.within_share(&name, bytes, |state| part(state, now_ms)), part);
+            let ((answer, rest), change_number) = self.change(queue, sender, job).await?;
+            match answer {
+                Some(Some(answer)) => return self.until_committed(change_number).await.map(|()| answer),
+                Some(None) => {
+                    bytes = 0;
+                    self.until_committed(std::mem::replace(&mut before, change_number)).await?;
+                }
+                None => self.until_committed(change_number).await?,
             }
-            self.until_committed(std::mem::replace(&mut before, change_number)).await?;
             part = rest;
         }
     }

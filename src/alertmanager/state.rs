@@ -5,7 +5,7 @@
 //! A *direct* receiver is an address that a rule names. Anyone who knows a webhook's URL can post to it, so the receiver is named by its
 //! host and a hash, and the URL appears in no label, group key, log or response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use alerting::manager::alert::PostedAlert;
@@ -41,6 +41,11 @@ const REFUSALS_MAX: usize = 10;
 /// The minimum interval at which the history scans all alerts.
 const OBSERVE_MS: i64 = 1000;
 
+/// A sender's share of one commit, in documents. Everybody waits for the commit, however many requests that sender has under way.
+const SENDER_DOCUMENTS_MAX: usize = 4000;
+/// So many bytes of a request count as one more document.
+const BYTES_PER_DOCUMENT: usize = 512;
+
 /// Settings and metrics that outlive a leadership.
 #[derive(Clone)]
 pub struct ManagerContext {
@@ -53,6 +58,8 @@ pub struct ManagerState {
     pub manager: Manager,
     /// The number of the last change, which [`super::leadership`] counts to know what a commit covers.
     pub change_number: u64,
+    /// What each sender has added to the next commit; see [`SENDER_DOCUMENTS_MAX`].
+    uncommitted: HashMap<String, usize>,
     context: ManagerContext,
     history: History,
     observed_ms: i64,
@@ -103,6 +110,7 @@ impl ManagerState {
         Ok(ManagerState {
             manager,
             change_number: 0,
+            uncommitted: HashMap::new(),
             context,
             history,
             observed_ms: 0,
@@ -292,11 +300,24 @@ impl ManagerState {
         self.history.record_attempt(attempt);
     }
 
+    /// Runs a part of a request that brings so many `bytes`. `None` if the sender has used its share of the next commit.
+    pub fn within_share<T>(&mut self, sender: &str, bytes: usize, part: impl FnOnce(&mut ManagerState) -> T) -> Option<T> {
+        let used = self.uncommitted.get(sender).copied().unwrap_or(0);
+        if used >= SENDER_DOCUMENTS_MAX {
+            return None;
+        }
+        let (before, done) = (self.manager.changed_count(), part(self));
+        let added = self.manager.changed_count().saturating_sub(before) + bytes / BYTES_PER_DOCUMENT;
+        self.uncommitted.insert(sender.to_owned(), used + added);
+        Some(done)
+    }
+
     /// The changes since the last call, made to fit into `kv`, because a commit that the store refuses stops all notifications.
     ///
     /// This measures the store, and trusts no estimate. If it is full, the history goes first, and then the alerts of the largest senders.
     /// Until the next commit, alerts may take only the free space of the store.
     pub fn commit(&mut self, kv: &Kv, now_ms: i64) -> Commit {
+        self.uncommitted.clear();
         let (mut commit, mut is_full) = (Commit::new(self.changes()), false);
         let mut bytes = commit.store_bytes(kv);
         while bytes > STORE_BYTES_MAX {
@@ -430,6 +451,20 @@ mod tests {
         }
         assert_eq!(post(&mut state, vec![alert("http://hooks.test/secret")], 32_000), Vec::<String>::new());
         assert_eq!(state.direct.len(), 1);
+    }
+
+    #[test]
+    fn a_sender_that_has_changed_much_waits_for_the_next_commit_and_others_do_not() {
+        let mut state = state();
+        let alert = |number: usize| PostedAlert { labels: [("n".to_owned(), number.to_string())].into(), ..PostedAlert::default() };
+        let mut posts = |sender, numbers: std::ops::Range<usize>, bytes| {
+            state.within_share(sender, bytes, |state| post(state, numbers.map(alert).collect(), 1_000)).is_some()
+        };
+        assert_eq!([posts("many", 1..SENDER_DOCUMENTS_MAX + 1, 0), posts("many", 0..1, 0)], [true, false]);
+        assert_eq!([posts("large", 0..1, 4 << 20), posts("large", 0..1, 0)], [true, false]);
+        assert_eq!([posts("light", 0..1, 100), posts("light", 0..1, 100)], [true, true]);
+        state.commit(&Kv::default(), 1_000);
+        assert!(state.within_share("many", 0, |_| ()).is_some());
     }
 
     #[test]

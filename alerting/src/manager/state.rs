@@ -158,6 +158,11 @@ impl Manager {
         self.current.alerts.get(&fingerprint).map(|record| &*record.alert)
     }
 
+    /// How many documents have changed since [`Self::changes`] was last called.
+    pub fn changed_count(&self) -> usize {
+        self.changed.len()
+    }
+
     /// How many groups there are.
     pub fn group_count(&self) -> usize {
         self.groups.len()
