@@ -26,6 +26,8 @@ use crate::system::mutex::Mutex;
 
 /// What a sample counts against its client's rate while seals are behind, beyond its bytes in the batch.
 const HEAD_SAMPLE_BYTES: u64 = 8;
+/// In its shard's queue a batch weighs at least its bytes divided by this, so that no kind of record is free.
+const BYTES_PER_WEIGHT_MAX: u64 = 16;
 /// A batch that still waits this long after the leader has named a rate asks again: the seal may be over.
 const LEADERS_RATE_TIME: Duration = Duration::from_secs(1);
 
@@ -214,7 +216,7 @@ impl Committer {
                 return Err(failure(LOOKUP_TOO_SLOW.to_owned()));
             }
             // New series count against their limit only once they are applied, so few may be under way.
-            let weight = batch.weight() + batch.label_bytes as u64;
+            let weight = (batch.weight() + batch.label_bytes as u64).max(part.len() as u64 / BYTES_PER_WEIGHT_MAX);
             let turn = self.turn(shard, &queue, weight, is_large || is_slow || is_slow_at_leader, commit).await?;
             self.check_series_limits(&batch, had_room, commit, &turn).await?;
             let answer = match std::mem::take(&mut asks_leader) {

@@ -29,6 +29,8 @@ const BATCH_HISTOGRAMS_MAX: u64 = 1024;
 const HISTOGRAM_WEIGHT: u64 = 16;
 /// The same for an exemplar, and for each of its labels: they are allocated one by one, however short.
 const EXEMPLAR_WEIGHT: u64 = 4;
+/// The same for the metadata of a metric.
+const METADATA_WEIGHT: u64 = 16;
 
 /// Builders for reuse, of up to 5 MiB each. Fresh memory is faulted in page by page, which takes as long as filling it.
 static SPARE_BUILDERS: Mutex<Vec<BatchBuilder>> = Mutex::new(Vec::new());
@@ -40,8 +42,8 @@ pub struct ShardBatch {
     pub samples: u64,
     /// How many of the samples are histograms.
     pub histograms: u64,
-    /// The part of [`Self::weight`] that is due to exemplars.
-    pub exemplar_weight: u64,
+    /// The part of [`Self::weight`] that is due to exemplars and metadata.
+    pub record_weight: u64,
     /// The size of the label sets of new series.
     pub label_bytes: usize,
     pub payload: Bytes,
@@ -50,12 +52,12 @@ pub struct ShardBatch {
 impl ShardBatch {
     /// What it may cost to apply, in float samples.
     pub fn weight(&self) -> u64 {
-        self.samples + (HISTOGRAM_WEIGHT - 1) * self.histograms + self.exemplar_weight
+        self.samples + (HISTOGRAM_WEIGHT - 1) * self.histograms + self.record_weight
     }
 
     /// Whether it may take more than some milliseconds to apply. The batches of Prometheus and vmagent usually do not.
     pub fn is_large(&self) -> bool {
-        (self.samples + self.exemplar_weight) as usize > BATCH_SAMPLES_MAX / 16
+        (self.samples + self.record_weight) as usize > BATCH_SAMPLES_MAX / 16
             || self.payload.len() > BATCH_LABEL_BYTES_MAX / 8
             || self.has_many_labels()
             || self.histograms >= BATCH_HISTOGRAMS_MAX
@@ -92,7 +94,7 @@ pub struct ShardEncoder<'m> {
     label_bytes: usize,
     series_bytes: usize,
     histograms: u64,
-    exemplar_weight: u64,
+    record_weight: u64,
     done: Vec<ShardBatch>,
 }
 
@@ -100,7 +102,7 @@ impl<'m> ShardEncoder<'m> {
     pub fn new(shard: ShardId, policy: ConflictPolicy, memory: &'m WriteMemory) -> ShardEncoder<'m> {
         let mut builder = SPARE_BUILDERS.lock().pop().unwrap_or_else(|| BatchBuilder::new(policy));
         builder.restart(policy);
-        ShardEncoder { shard, memory, builder, label_bytes: 0, series_bytes: 0, histograms: 0, exemplar_weight: 0, done: Vec::new() }
+        ShardEncoder { shard, memory, builder, label_bytes: 0, series_bytes: 0, histograms: 0, record_weight: 0, done: Vec::new() }
     }
 
     /// See [`BatchBuilder::set_ha_replica`].
@@ -180,7 +182,7 @@ impl<'m> ShardEncoder<'m> {
     }
 
     fn flush_if_full(&mut self) -> bool {
-        let is_full = self.builder.len() + self.exemplar_weight as usize >= BATCH_SAMPLES_MAX
+        let is_full = self.builder.len() + self.record_weight as usize >= BATCH_SAMPLES_MAX
             || self.builder.histogram_bytes() >= BATCH_HISTOGRAM_BYTES_MAX
             || self.histograms >= BATCH_HISTOGRAMS_MAX
             || self.builder.record_bytes() >= BATCH_EXEMPLAR_BYTES_MAX
@@ -196,7 +198,7 @@ impl<'m> ShardEncoder<'m> {
     pub fn push_known_exemplars<'a>(&mut self, series: SeriesId, exemplars: impl Iterator<Item = &'a Exemplar>) {
         for exemplar in exemplars {
             self.builder.push_exemplar(series, exemplar);
-            self.exemplar_weight += weight_of(exemplar);
+            self.record_weight += weight_of(exemplar);
             self.flush_if_full();
         }
     }
@@ -207,7 +209,7 @@ impl<'m> ShardEncoder<'m> {
         for exemplar in exemplars {
             let series = *defined.get_or_insert_with(|| self.define(labels));
             self.builder.push_defined_exemplar(series, exemplar);
-            self.exemplar_weight += weight_of(exemplar);
+            self.record_weight += weight_of(exemplar);
             if self.flush_if_full() {
                 defined = None;
             }
@@ -217,6 +219,7 @@ impl<'m> ShardEncoder<'m> {
     /// Appends the metadata of a metric.
     pub fn push_metadata(&mut self, metadata: &Metadata) {
         self.builder.push_metadata(metadata);
+        self.record_weight += METADATA_WEIGHT;
         self.flush_if_full();
     }
 
@@ -231,8 +234,8 @@ impl<'m> ShardEncoder<'m> {
         self.builder.clear();
         self.series_bytes = 0;
         let label_bytes = std::mem::take(&mut self.label_bytes);
-        let (histograms, exemplar_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.exemplar_weight));
-        ShardBatch { shard: self.shard, samples, histograms, exemplar_weight, label_bytes, payload }
+        let (histograms, record_weight) = (std::mem::take(&mut self.histograms), std::mem::take(&mut self.record_weight));
+        ShardBatch { shard: self.shard, samples, histograms, record_weight, label_bytes, payload }
     }
 
     /// Errors: the write was refused memory.
@@ -301,9 +304,18 @@ mod tests {
     }
 
     #[test]
+    fn short_metadata_fill_a_batch_by_their_number() {
+        let memory = WriteMemory::unlimited();
+        let mut encoder = ShardEncoder::new(0, ConflictPolicy::Reject, &memory);
+        (0..5000).for_each(|number| encoder.push_metadata(&Metadata { metric: format!("m{number}"), ..Metadata::default() }));
+        let batches = encoder.finish().expect("no limit");
+        assert_eq!(Vec::from_iter(batches.iter().map(|batch| batch.weight() / METADATA_WEIGHT)), [4096, 904]);
+        assert!(batches.iter().all(ShardBatch::is_large));
+    }
+
+    #[test]
     fn batches_of_one_shard_stay_together_and_in_order() {
-        let batch =
-            |shard, samples| ShardBatch { shard, samples, histograms: 0, exemplar_weight: 0, label_bytes: 0, payload: Bytes::new() };
+        let batch = |shard, samples| ShardBatch { shard, samples, histograms: 0, record_weight: 0, label_bytes: 0, payload: Bytes::new() };
         let parts = by_shard(vec![batch(0, 1), batch(0, 2), batch(2, 3)]);
         let shown: Vec<Vec<u64>> = parts.iter().map(|part| part.iter().map(|batch| batch.samples).collect()).collect();
         assert_eq!(shown, [vec![1, 2], vec![3]]);
