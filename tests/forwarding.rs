@@ -1,12 +1,17 @@
 //! `remote_write` of the Prometheus configuration: another store gets every sample, whichever node dies meanwhile.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
 use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
+use crate::failures::addresses::ingest_when_served;
 use crate::failures::divergence::{copy, restart, restore, write};
 use crate::failures::membership::{admin, member_id, wait_replaced};
 use crate::failures::recovery::recover;
@@ -296,4 +301,61 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
     wait_count(&store.client(), "sum(count_over_time(sent[5h]))", 60 * SERIES).await?;
     assert_eq!(cluster.log_lines("the log is too short")?.is_empty(), !is_recovered);
     cluster.finish()
+}
+
+/// Passes requests on to `store`, but answers 503 to those with a sample before `from_ms`.
+async fn proxy_for_new_samples(store: String, from_ms: Arc<AtomicI64>) -> anyhow::Result<String> {
+    let (listener, client) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, reqwest::Client::builder().no_proxy().build()?);
+    let address = listener.local_addr()?.to_string();
+    let pass_on = move |mut headers: HeaderMap, body: Bytes| async move {
+        let mut columns = formats::columns::SampleColumns::default();
+        let plain = snap::raw::Decoder::new().decompress_vec(&body).expect("snappy");
+        formats::remote_write::v1::decode(&plain, &mut columns).expect("a write request");
+        if columns.timestamps.iter().any(|time_ms| *time_ms < from_ms.load(Ordering::Relaxed)) {
+            return StatusCode::SERVICE_UNAVAILABLE;
+        }
+        headers.remove("host");
+        let answer = client.post(format!("http://{store}/api/v1/write")).headers(headers).body(body).send().await;
+        answer.map_or(StatusCode::BAD_GATEWAY, |answer| answer.status())
+    };
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(pass_on)).into_future());
+    Ok(address)
+}
+
+#[tokio::test]
+async fn new_samples_do_not_wait_for_old_ones_whose_log_is_gone() -> TestResult {
+    let (folder, store, from_ms) = (tempfile::tempdir()?, one_node().await?, Arc::new(AtomicI64::new(0)));
+    let proxy = proxy_for_new_samples(store.node(1)?.http.address(), Arc::clone(&from_ms)).await?;
+    let file = folder.path().join("tern.yml");
+    let queue = "queue_config: {max_backoff: 200ms}";
+    std::fs::write(&file, format!("remote_write:\n  - {{name: copy, url: 'http://{proxy}/', {queue}}}\n"))?;
+    let mut cluster = Cluster::start_with(TERN, 3, &["--prometheus-config", &file.to_string_lossy()]).await?;
+    let write = async |cluster: &Cluster, name: &str, second: i64| {
+        ingest_when_served(&cluster.client(1), &(0..SERIES).map(|n| element(name, &[("n", &n.to_string())], second, 1)).collect()).await
+    };
+    let copy = store.client(1);
+    let wait_sent = async |name: &str| wait_count(&copy, &format!("count(last_over_time({name}[3d]))"), SERIES).await;
+    // A shard commits its checkpoint before its next round.
+    for name in ["first", "second"] {
+        write(&cluster, name, recent_second()).await?;
+        wait_sent(name).await?;
+    }
+    from_ms.store(now_ms() - 3_600_000, Ordering::Relaxed);
+    write(&cluster, "old", recent_second() - 2 * 86_400).await?;
+    write(&cluster, "missed", recent_second()).await?;
+    // A linearizable read, so that node 1 has all samples. A recovery drops the logs.
+    wait_count(&cluster.client(1), "count(missed)", SERIES).await?;
+    cluster.kill_all()?;
+    recover(&cluster, 1, &["--lost", "2,3"])?.map_err(anyhow::Error::msg)?;
+    for name in ["after_recovery", "after_restart"] {
+        restart(&mut cluster, &[1]).await?;
+        write(&cluster, name, recent_second()).await?;
+        wait_sent(name).await?;
+    }
+    wait_sent("missed").await?;
+    assert!(!cluster.log_lines("the log is too short")?.is_empty());
+    from_ms.store(0, Ordering::Relaxed);
+    wait_sent("old").await?;
+    cluster.finish()?;
+    store.finish()
 }

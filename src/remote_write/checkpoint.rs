@@ -3,6 +3,8 @@
 //!
 //! It is written under an [`Epoch`], so a former owner cannot move it.
 
+use std::ops::Range;
+
 use raft::meta::kv::KvChange;
 use raft::{MetaState, Node, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
@@ -43,6 +45,12 @@ pub struct Checkpoint {
     pub round: Option<Round>,
     /// While there is a backlog: the timestamp that the sender has reached, in Unix milliseconds. Other shards do not run far ahead of it.
     pub backlog_ms: Option<i64>,
+    /// The newest timestamp that the endpoint is known to have accepted, in Unix milliseconds.
+    #[serde(default)]
+    pub accepted_ms: Option<i64>,
+    /// The stored samples of this range of Unix milliseconds are still to be sent, beside those after `sent`.
+    #[serde(default)]
+    pub backfill_ms: Option<Range<i64>>,
 }
 
 impl Position {
@@ -59,6 +67,14 @@ impl Checkpoint {
     /// The checkpoint, if there is one, and the epoch under which it can be replaced.
     pub fn read(meta: &MetaState, key: &str) -> (Option<Self>, Epoch) {
         (store::json(&meta.kv, key), Epoch::of(&meta.kv, key))
+    }
+
+    /// Widens [`Self::backfill_ms`] to include this range.
+    pub fn add_backfill(&mut self, range_ms: Range<i64>) {
+        if !range_ms.is_empty() {
+            let before = self.backfill_ms.take().unwrap_or(range_ms.clone());
+            self.backfill_ms = Some(before.start.min(range_ms.start)..before.end.max(range_ms.end));
+        }
     }
 
     /// The last entry that may be purged from a log that has reached `term`.

@@ -27,7 +27,7 @@ const REQUESTS_MAX: usize = 8;
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// Prometheus rejects samples that are this much older than its newest one as "out of bounds", and those beyond its out-of-order window as
 /// "too old sample".
-const OUT_OF_BOUNDS_AGE_MS: i64 = 3_600_000;
+pub const OUT_OF_BOUNDS_AGE_MS: i64 = 3_600_000;
 /// For this long after such a rejection, older samples are not retried individually.
 const OUT_OF_BOUNDS_KEPT: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -138,6 +138,11 @@ impl Endpoint {
     pub fn name_of(config: &RemoteWrite) -> String {
         let RemoteWrite { name, url, .. } = config;
         if name.is_empty() { format!("{}-{:06x}", url.authority(), xxh3_64(url.0.as_bytes()) >> 40) } else { name.clone() }
+    }
+
+    /// The newest timestamp that it has accepted from this process, in Unix milliseconds.
+    pub fn newest_accepted_ms(&self) -> Option<i64> {
+        Some(self.newest_ms.load(Ordering::Relaxed)).filter(|newest_ms| *newest_ms > 0)
     }
 
     /// Samples in one request.

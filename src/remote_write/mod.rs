@@ -5,11 +5,12 @@
 //! checkpoint before the next round. All replicas retain their log from there, up to a limit ([`forwarder`]).
 //!
 //! So restarts, reloads and leader changes cause no duplicates. A request is sent again if its response is lost, for example when the
-//! sender is killed. If no log reaches back to the checkpoint, samples are sent from storage, some of them again.
+//! sender is killed. If no log reaches back to the checkpoint, samples are sent from storage ([`stored`]), some of them again.
 
 mod checkpoint;
 mod endpoint;
 mod entries;
+mod stored;
 mod sender;
 mod forwarder;
 

@@ -1,31 +1,29 @@
 //! Sends one shard to one endpoint, while this node owns their checkpoint.
 //!
 //! Ownership is a lease and does not follow the shard's leader, whose log may start after the checkpoint. The owner renews the lease by
-//! writing the checkpoint, and releases it when it stops. Another replica takes over if the checkpoint does not change while entries are
-//! waiting.
+//! writing the checkpoint, and releases it when it stops. Another replica takes over if the checkpoint does not change while entries or a
+//! backfill are waiting.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
-use promql::source::SourceError;
 use raft::{Node, ShardId, group_of};
 use storage::Shard;
-use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::checkpoint::{Checkpoint, Position};
-use super::endpoint::{Endpoint, Request, RequestSize};
+use super::endpoint::{Endpoint, OUT_OF_BOUNDS_AGE_MS, Request};
 use super::entries::{EntryReader, Relabeling};
+use super::stored::{Backfill, StoredSamples};
+use crate::clock;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
-use crate::query::admission::QueryDeadline;
-use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
-use crate::system::blocking::{BlockingJob, spawn_blocking};
+use crate::system::blocking::spawn_blocking;
 
 /// The polling interval for a nearly idle log, or for another node's checkpoint.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,10 +34,6 @@ const LEASE_WITHOUT_LOG: Duration = Duration::from_secs(30);
 /// Prometheus and Mimir reject samples that are an hour older than their newest one. So during a backlog, a round spans at most this many
 /// milliseconds, and no shard runs further ahead of another.
 const LEAD_MS_MAX: i64 = 600_000;
-/// Without a log, samples are sent in spans of this many milliseconds. This plus [`LEAD_MS_MAX`] must be less than an hour.
-const SPAN_MS: i64 = 1_800_000;
-/// The pause before a span is selected again, if exports have taken the memory for its labels.
-const MEMORY_PAUSE: Duration = Duration::from_secs(10);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -96,7 +90,8 @@ impl Sender {
             if checkpoint.sent < empty_until {
                 (checkpoint.sent, checkpoint.round) = (empty_until, None);
             }
-            if seen.as_ref() != Some(&epoch) || checkpoint.sent.index == self.applied() || !self.node.hears_majority() {
+            let is_idle = checkpoint.sent.index == self.applied() && checkpoint.backfill_ms.is_none();
+            if seen.as_ref() != Some(&epoch) || is_idle || !self.node.hears_majority() {
                 (seen, since) = (Some(epoch.clone()), Instant::now());
             }
             let wait = match checkpoint.owner {
@@ -141,9 +136,18 @@ impl Sender {
         }
         let mut reader = EntryReader::new(Arc::clone(&replica), self.relabeling.clone(), lease.checkpoint.sent);
         let mut metadata_task = None;
+        let mut backfill = lease.checkpoint.backfill_ms.clone().map(|range| Backfill::start(self.stored(&replica), range));
         let (mut reached_ms, mut abandoned) = (lease.checkpoint.backlog_ms.unwrap_or(i64::MIN), Vec::new());
         while !self.stop.is_cancelled() {
             ensure!(self.node.replica(self.shard).is_some_and(|now| Arc::ptr_eq(&now, &replica)), "its replica is gone");
+            if let Some(running) = &mut backfill
+                && let remaining = running.remaining_ms().await?
+                && (remaining != lease.checkpoint.backfill_ms || lease.renewed.elapsed() > RENEW_INTERVAL)
+            {
+                backfill.take_if(|_| remaining.is_none());
+                lease.checkpoint.backfill_ms = remaining;
+                self.commit(lease).await?;
+            }
             let unfinished = lease.checkpoint.round.as_ref().map(|round| round.end);
             let applied = self.applied();
             if reader.queued() == 0 && reader.position().index < applied {
@@ -190,7 +194,7 @@ impl Sender {
             let key = Checkpoint::key(&self.endpoint.name, shard);
             while let (Some(checkpoint), version) = Checkpoint::read(&self.node.meta(), &key)
                 && let Some(backlog_ms) = checkpoint.backlog_ms.or_else(|| self.backlog_without_log_ms(shard, &checkpoint))
-                && backlog_ms + LEAD_MS_MAX < time_ms
+                && backlog_ms.max(self.in_order_from_ms()) + LEAD_MS_MAX < time_ms
                 && !abandoned.contains(&version)
                 && !self.stop.is_cancelled()
             {
@@ -205,7 +209,15 @@ impl Sender {
         }
     }
 
-    /// The timestamp at which a shard's sender will start if the log does not reach back to its checkpoint. It may not be committed yet.
+    /// Samples before this timestamp need not be sent before newer ones: a store that needs them in order rejects them already.
+    fn in_order_from_ms(&self) -> i64 {
+        let meta = self.node.meta();
+        let newest_of = |shard| Checkpoint::read(&meta, &Checkpoint::key(&self.endpoint.name, shard)).0?.accepted_ms;
+        let newest_ms = (0..self.node.shard_map().shard_count()).filter_map(newest_of).max();
+        newest_ms.map_or(i64::MIN, |newest_ms| newest_ms - OUT_OF_BOUNDS_AGE_MS)
+    }
+
+    /// The oldest timestamp that a shard must send if the log does not reach back to its checkpoint. It may not be committed yet.
     fn backlog_without_log_ms(&self, shard: ShardId, checkpoint: &Checkpoint) -> Option<i64> {
         let replica = self.node.replica(shard).filter(|replica| self.log_start(shard, replica) > checkpoint.sent.index)?;
         replica.oldest_stored_after(checkpoint.sent.index)
@@ -222,21 +234,23 @@ impl Sender {
         reading.await?
     }
 
-    /// The fallback if no log reaches back to the checkpoint: sends all samples from the oldest timestamp that was written since then,
-    /// one time span at a time, without running far ahead of the other shards.
+    /// The fallback if no log reaches back to the checkpoint: all samples from the oldest timestamp that was written since then are sent.
+    /// This sends those that must be in order, without running far ahead of the other shards. Older ones are left to a [`Backfill`].
     async fn send_by_time(&self, lease: &mut Lease, replica: &Arc<Shard>) -> anyhow::Result<()> {
         let upto = self.applied();
-        let start_ms = replica.oldest_stored_after(lease.checkpoint.sent.index);
+        let oldest_ms = replica.oldest_stored_after(lease.checkpoint.sent.index);
+        let start_ms = oldest_ms.map(|oldest_ms| oldest_ms.max(self.in_order_from_ms()));
         (lease.checkpoint.round, lease.checkpoint.backlog_ms) = (None, start_ms);
-        if let Some(start_ms) = start_ms {
+        if let Some((oldest_ms, start_ms)) = oldest_ms.zip(start_ms) {
             let (endpoint, shard) = (&self.endpoint.name, self.shard);
             tracing::warn!(
                 store = endpoint,
                 shard,
-                start_ms,
+                start_ms = oldest_ms,
                 "remote write: the log is too short; samples from this time on are sent, some again"
             );
-            let (mut requests, reading) = self.read_by_time(Arc::clone(replica), start_ms);
+            lease.checkpoint.add_backfill(oldest_ms..start_ms);
+            let (mut requests, reading) = self.stored(replica).read(start_ms..i64::MAX);
             let (mut span, mut abandoned) = (None, Vec::new());
             while let Some((span_ms, request)) = self.renewing(lease, requests.recv()).await? {
                 if span.replace(span_ms) != Some(span_ms) {
@@ -253,42 +267,9 @@ impl Sender {
         self.commit(lease).await
     }
 
-    /// Reads the samples from `start_ms` on into requests, each with the start of its span. Reading ends when the receiver is dropped.
-    fn read_by_time(&self, replica: Arc<Shard>, start_ms: i64) -> (Receiver<(i64, Request)>, BlockingJob<anyhow::Result<()>>) {
-        let (metrics, relabeling) = (Arc::clone(&self.metrics), self.relabeling.clone());
-        let ((sender, requests), samples_max) = (channel(1), self.endpoint.request_samples());
-        let reading = spawn_blocking(move || {
-            for span_ms in (start_ms..=replica.newest_ms().unwrap_or(i64::MIN)).step_by(SPAN_MS as usize) {
-                let range = (span_ms, span_ms.saturating_add(SPAN_MS - 1));
-                let mut cursor = loop {
-                    ensure!(!sender.is_closed(), "the sender has stopped");
-                    // Reading waits for the store, which may be down for any time.
-                    let deadline = QueryDeadline::at(std::time::Instant::now() + Duration::from_secs(u32::MAX.into()));
-                    match OrderedCursor::open(&replica, &[Vec::new()], range, &deadline, Arc::clone(&metrics)) {
-                        // After a failure, all earlier spans would be sent again.
-                        Err(SourceError::Unavailable(reason)) => tracing::warn!(reason, "remote write: waiting to read older samples"),
-                        opened => break opened?,
-                    }
-                    std::thread::sleep(MEMORY_PAUSE);
-                };
-                let (mut samples, mut size) = (Vec::new(), RequestSize::default());
-                while let Some(series) = cursor.next()? {
-                    for sample in relabeling.samples_of(series) {
-                        size.add(&sample);
-                        samples.push(sample);
-                        if size.is_full(samples_max) {
-                            size = RequestSize::default();
-                            sender.blocking_send((span_ms, Request::new(std::mem::take(&mut samples))))?;
-                        }
-                    }
-                }
-                if !samples.is_empty() {
-                    sender.blocking_send((span_ms, Request::new(samples)))?;
-                }
-            }
-            Ok(())
-        });
-        (requests, reading)
+    fn stored(&self, replica: &Arc<Shard>) -> StoredSamples {
+        let (endpoint, metrics) = (Arc::clone(&self.endpoint), Arc::clone(&self.metrics));
+        StoredSamples { replica: Arc::clone(replica), endpoint, relabeling: self.relabeling.clone(), metrics }
     }
 
     /// Sends requests concurrently and retries them until all are done. Their progress is recorded in the checkpoint's round.
@@ -348,6 +329,9 @@ impl Sender {
 
     async fn write(&self, lease: &mut Lease) -> Result<(), StoreError> {
         lease.checkpoint.term = lease.checkpoint.term.max(self.node.applied_log(self.shard).and_then(|log| log.term()));
+        // A store that accepts samples of the far future has no such limit.
+        let accepted_ms = self.endpoint.newest_accepted_ms().map(|newest_ms| newest_ms.min(clock::now_ms()));
+        lease.checkpoint.accepted_ms = lease.checkpoint.accepted_ms.max(accepted_ms);
         lease.epoch.advance(&self.node, &lease.checkpoint, Vec::new(), Instant::now() + WRITE_TIMEOUT).await
     }
 

@@ -10,7 +10,7 @@ mod disk_full;
 mod failed_syncs;
 mod five_nodes;
 pub mod membership;
-mod addresses;
+pub mod addresses;
 pub mod recovery;
 mod prometheus;
 mod format_versions;
