@@ -97,6 +97,27 @@ async fn targets_that_are_down_share_their_writes() -> TestResult {
     cluster.finish()
 }
 
+#[tokio::test]
+async fn large_metadata_that_keeps_changing_is_not_written_with_every_scrape() -> TestResult {
+    let page = |scrape: u64, _: &str| scraping::text(&String::from_iter((0..8000).map(|n| format!("# HELP m{n} {scrape:0500}\nm{n} 1\n"))));
+    let target = Target::start(page).await?;
+    let configuration = Configuration::new(&json!({"scrape_configs": [job("changing", "2s", &target.address, 1)]}).to_string())?;
+    let cluster = scraping::cluster(1, &configuration.path()).await?;
+    let client = cluster.client(1);
+    let help_after = async |scrapes: f64| {
+        let count = || async {
+            let count = client.number("count_over_time(m0[1h])", scraping::now()).await.map_err(|error| error.to_string())?;
+            count.filter(|count| *count >= scrapes).ok_or(format!("{count:?}"))
+        };
+        wait::until("more scrapes", LIMIT, count).await?;
+        anyhow::Ok(client.get("/api/v1/metadata", &[("metric", "m0")]).await?.data()?["m0"].clone())
+    };
+    let first = help_after(2.0).await?;
+    assert!(first[0]["help"].is_string(), "{first}");
+    assert_eq!(help_after(6.0).await?, first);
+    cluster.finish()
+}
+
 pub fn job(name: &str, interval: &str, address: &str, count: usize) -> serde_json::Value {
     let targets = Vec::from_iter((0..count).map(|number| json!({"targets": [address], "labels": {"n": number.to_string()}})));
     json!({"job_name": name, "scrape_interval": interval, "static_configs": targets})

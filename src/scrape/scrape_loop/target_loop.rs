@@ -33,6 +33,8 @@ use formats::columns::SampleColumns;
 
 /// Metadata is written again after this many scrapes, in case a shard had no room for it.
 const METADATA_EVERY: u32 = 240;
+/// After a target's metadata is written, changes to it wait for as long as it takes at this rate: seconds for usual exporters.
+const METADATA_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// The memory of a known exemplar: its hash, with the hash table's overhead.
 const EXEMPLAR_BYTES: usize = 11;
@@ -101,6 +103,8 @@ pub struct TargetLoop {
     own_times: staging::OwnTimes,
     /// The cache's metadata, for the API: the cache is locked for a whole parse, which may take many seconds.
     metadata: Mutex<Arc<[Metadata]>>,
+    /// When it may be written again. Not in the cache, which may be dropped after each scrape.
+    next_metadata_write: Mutex<Instant>,
     /// Stale markers from scrapes without contact with the leader. They are written later, which is harmless if another node has continued
     /// the series.
     withheld: Mutex<Vec<(Vec<SampleColumns>, Lease)>>,
@@ -132,6 +136,7 @@ impl TargetLoop {
             outcome: Mutex::default(),
             cache: Mutex::new(ScrapeCache::new(&first.job, &first.target)),
             metadata: Mutex::default(),
+            next_metadata_write: Mutex::new(Instant::now()),
             withheld: Mutex::default(),
             markers_written: Mutex::default(),
         }
@@ -415,14 +420,16 @@ impl TargetLoop {
             self.origin.forget_refusal();
         }
         *was_quick = report.failure.is_none() && report.scraped > 0 && !timer.exceeds(QUICK_PARSE);
-        *scrapes_since += 1;
-        let is_metadata_current = *metadata_sent == state.metadata_version() && *scrapes_since < METADATA_EVERY;
-        let metadata = if is_metadata_current { &[][..] } else { &state.metadata()[..] };
+        *scrapes_since = scrapes_since.saturating_add(1);
+        let is_metadata_due =
+            (*metadata_sent != state.metadata_version() || *scrapes_since >= METADATA_EVERY) && began >= *self.next_metadata_write.lock();
+        let metadata = if is_metadata_due { &state.metadata()[..] } else { &[][..] };
         if report.failure.is_none() || report.malformed > 0 {
             staging::keep_new_exemplars(&mut batch, exemplars);
         }
         let staged = staging::stage(&batch, keys, metadata, &self.label_share, held).map_err(|error| error.to_string())?;
-        if !is_metadata_current && staged.lost.is_none() {
+        if !metadata.is_empty() && staged.lost.is_none() {
+            *self.next_metadata_write.lock() = began + Duration::from_secs(state.metadata_bytes() as u64 / METADATA_BYTES_PER_SECOND);
             (*metadata_sent, *scrapes_since) = (state.metadata_version(), 0);
         }
         keys.tidy(state);
