@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
@@ -31,7 +31,9 @@ pub struct PasswordChecker {
     /// Random per process, so that cache keys cannot be computed or made to collide from outside (CVE-2022-46146).
     secret: hmac::Key,
     known: Mutex<HashSet<[u8; 32]>>,
-    /// A check waits among those of its user, by address, and then for a slot. So a flood for one user takes only that user's share.
+    /// A check first waits among those of its address, by user. So a flood from one address takes only that address's share.
+    addresses: Mutex<HashMap<IpAddr, Weak<FairSemaphore<User>>>>,
+    /// Then it waits among those of its user, by address, and then for a slot. So a flood for one user takes only that user's share.
     queues: Mutex<HashMap<User, Arc<FairSemaphore<IpAddr>>>>,
     slots: Arc<FairSemaphore<User>>,
     /// `auth.password_concurrency` and `auth.password_queue`.
@@ -45,6 +47,7 @@ impl PasswordChecker {
         PasswordChecker {
             secret: hmac::Key::new(hmac::HMAC_SHA256, &secret),
             known: Mutex::default(),
+            addresses: Mutex::default(),
             queues: Mutex::default(),
             slots: FairSemaphore::new(concurrency, usize::MAX),
             concurrency,
@@ -61,7 +64,11 @@ impl PasswordChecker {
         if self.known.lock().contains(&tag) {
             return Ok(true);
         }
-        let known_user = address.map(|_| user.into());
+        let known_user: User = address.map(|_| user.into());
+        let address_turn = match address {
+            Some(address) => Some(self.queue_at(address).acquire(known_user.clone()).await?),
+            None => None,
+        };
         let turn = self.queue_of(&known_user).acquire(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())).await?;
         let slot = self.slots.acquire(known_user).await?;
         // Another request with the same password may have been checked meanwhile.
@@ -72,7 +79,9 @@ impl PasswordChecker {
         // The task holds the permits, so a client that disconnects does not free them for another check.
         let checking = spawn_blocking(move || {
             let (_slot, is_right) = (slot, fits(&password, &hash));
-            turn.charge(if is_right { Duration::ZERO } else { WRONG_PASSWORD_CHARGE });
+            let charge = if is_right { Duration::ZERO } else { WRONG_PASSWORD_CHARGE };
+            turn.charge(charge);
+            address_turn.into_iter().for_each(|turn| turn.charge(charge));
             is_right
         });
         let is_right = checking.await.unwrap_or(false);
@@ -80,6 +89,19 @@ impl PasswordChecker {
             self.remember(tag);
         }
         Ok(is_right)
+    }
+
+    /// It exists while a check of that address waits or runs.
+    fn queue_at(&self, address: IpAddr) -> Arc<FairSemaphore<User>> {
+        let mut addresses = self.addresses.lock();
+        addresses.get(&address).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if addresses.len() == addresses.capacity() {
+                addresses.retain(|_, queue| queue.strong_count() > 0);
+            }
+            let queue = FairSemaphore::new(self.concurrency, self.queue_max);
+            addresses.insert(address, Arc::downgrade(&queue));
+            queue
+        })
     }
 
     fn queue_of(&self, user: &User) -> Arc<FairSemaphore<IpAddr>> {
@@ -197,6 +219,19 @@ mod tests {
             assert_eq!(checker.check(Some([10, 0, 1, 1].into()), user, &hash, "right".into()).await, Ok(true));
             assert!(checked.load(Ordering::Relaxed) - before < 20, "{user} has waited for a round of all addresses");
         }
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_many_users_from_one_address_does_not_delay_another_address() {
+        let (checker, hash) = (Arc::new(PasswordChecker::new(1, 64)), hash_password("right").expect("hashed"));
+        let mut flood = tokio::task::JoinSet::new();
+        for user in 0..40 {
+            let (checker, hash) = (Arc::clone(&checker), hash.clone());
+            flood.spawn(async move { checker.check(Some([10, 0, 0, 1].into()), &user.to_string(), &hash, "wrong".into()).await });
+        }
+        flood.join_next().await;
+        assert_eq!(checker.check(Some([10, 0, 1, 1].into()), "another", &hash, "right".into()).await, Ok(true));
+        assert!(std::iter::from_fn(|| flood.try_join_next()).count() < 20, "it has waited for a round of all users");
     }
 
     #[test]
