@@ -338,6 +338,9 @@ async fn rules_are_edited_through_any_node() -> TestResult {
     let wrong = one.post("/alerts/rules", &[], r#"{"name": "Full", "expr": "disk_used"}"#).await?;
     expect_status(&wrong, 400);
     assert!(wrong.json()?["hint"].as_str().is_some_and(|hint| hint.contains("threshold")), "{}", wrong.text());
+    for (field, value) in [("labels", json!({"__notify__": "https://hooks.example/geheim"})), ("notify", json!("http://a:ge/heim@hook"))] {
+        expect_status(&one.post("/alerts/rules", &[], json!({"name": "Full", "expr": "a > 1", field: value}).to_string()).await?, 400);
+    }
     let mut again = shown.json()?;
     for field in ["ruleId", "state"] {
         again.as_object_mut().context("an object")?.remove(field);

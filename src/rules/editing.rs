@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerting::rules::{GroupDefinition, ReadOptions, read_group};
+use alerting::rules::{GroupDefinition, NOTIFY_LABEL, ReadOptions, read_group};
 use raft::meta::kv::{Expect, Kv, KvChange, KvCondition};
 use tokio::time::Instant;
 use yaml::Node;
@@ -180,6 +180,10 @@ impl RuleDriver {
 }
 
 fn check_native(rule: &NativeRule, id: &str, options: &ReadOptions) -> Result<(), EditError> {
+    if rule.labels.contains(NOTIFY_LABEL) {
+        // It is shown redacted, and would be saved so by whoever edits the rule.
+        return Err(EditError::Invalid(InvalidRule::new(format!("labels has {NOTIFY_LABEL}"), "write its value into \"notify\"")));
+    }
     let hint = "expr is PromQL, e.g. sum(rate(http_errors_total[5m])) by (service)";
     let invalid = |cause: String| EditError::Invalid(InvalidRule::new(format!("expr: {cause}"), hint));
     PatternBudget::default().take(&rule.expr).map_err(|failure| invalid(failure.to_string()))?;

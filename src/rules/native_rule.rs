@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use alerting::manager::config::url::Url;
 use alerting::rules::{GroupDefinition, NOTIFY_LABEL, RuleDefinition, RuleKind};
 use formats::time_text::parse_duration;
 use model::labels::LabelSet;
@@ -90,14 +91,16 @@ impl NativeRule {
 
 /// Redacts `notify` for readers. The path of a webhook URL is often its only secret.
 pub fn shown_address(notify: &str) -> String {
-    let Some((scheme, rest)) = notify.split_once("://") else {
+    if !notify.contains("://") {
         // The receivers of the Prometheus Operator have slashes in their names too.
         let is_mistyped_url = notify.split_once('/').is_some_and(|(first, _)| first.contains([':', '.']));
         return if is_mistyped_url { "<secret>" } else { notify }.to_owned();
-    };
-    let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-    if rest.trim_end_matches('/') == host { notify.to_owned() } else { format!("{scheme}://{host}/<secret>") }
+    }
+    match Url::new(notify.trim()).map(|url| url.origin()) {
+        Ok(origin) if notify.trim_end_matches('/') == origin => notify.to_owned(),
+        Ok(origin) => format!("{origin}/<secret>"),
+        Err(_) => "<secret>".to_owned(),
+    }
 }
 
 /// Whether an expression is a condition, which returns series only when the alert should fire.
@@ -161,6 +164,7 @@ mod tests {
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
             ("http:/hooks.example/geheim", "<secret>"),
             ("hooks.example/geheim", "<secret>"),
+            ("https://user:ge/heim@hooks.example/a", "https://invalid-host/<secret>"),
             ("team-a", "team-a"),
             ("namespace/config/team-a", "namespace/config/team-a"),
             ("ops@example.com", "ops@example.com"),

@@ -93,6 +93,7 @@ fn failure(error: EditError) -> NativeFailure {
 fn rule_json(group: &RuleGroup, view: &GroupView) -> Option<Value> {
     let mut rule = group.native.clone()?;
     rule.notify = rule.notify.as_deref().map(shown_address);
+    shown::hide_address(&mut rule.labels);
     let mut shown = serde_json::to_value(&rule).ok()?;
     let state = view.stored.state.rules.first();
     shown["ruleId"] = group.id.name.as_str().into();

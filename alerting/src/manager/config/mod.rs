@@ -140,7 +140,7 @@ impl Config {
         }
         if address.contains("://") {
             // The receiver does not check a URL that looks like a template.
-            Url::new(address)?;
+            Url::new(address)?.check_host()?;
         }
         let mut budget = self.budget.clone();
         budget.route(self.route.passed_on_bytes())?;

@@ -41,10 +41,18 @@ impl Url {
         &self.0
     }
 
-    /// Scheme and host, without a user.
+    /// Fails if host and port are malformed, as they are if a password has a slash. [`Self::new`] accepts that, so that one receiver does
+    /// not invalidate a stored configuration.
+    pub fn check_host(&self) -> Result<(), String> {
+        let (host, port) = self.host().rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).unwrap_or((self.host(), ""));
+        let is_valid = port.bytes().all(|byte| byte.is_ascii_digit()) && (host.starts_with('[') || !host.contains([':', '%']));
+        if is_valid { Ok(()) } else { Err("invalid host or port in URL; in a password, write / ? # as %2F %3F %23".to_owned()) }
+    }
+
+    /// Scheme and host, to be shown: without a user, and without a malformed host, which may be part of a secret.
     pub fn origin(&self) -> String {
         let (scheme, _) = self.0.split_once("://").unwrap_or_default();
-        format!("{scheme}://{}", self.host())
+        format!("{scheme}://{}", self.check_host().map_or("invalid-host", |()| self.host()))
     }
 
     /// The part between host and query, with its leading slash.
@@ -202,6 +210,9 @@ mod tests {
         assert_eq!(hook.print(), Some("https://hooks.example.com/<secret>".into()));
         assert_eq!(Url::new("https://user:pass@jira.test/api").unwrap().print(), Some("https://user:xxxxx@jira.test/api".into()));
         assert_eq!(format!("{hook:?}"), "<secret>");
+        let origin = |url| Url::new(url).unwrap().origin();
+        assert_eq!(["http://user:pa/ss@hook", "http://hook\\KEY", "http://hook:80:KEY:1"].map(origin), ["http://invalid-host"; 3]);
+        assert_eq!(["http://[::1]/a", "http://[fe80::1%25eth0]:80/a"].map(origin), ["http://[::1]", "http://[fe80::1%25eth0]:80"]);
         assert_eq!(TemplateUrl("{{ .CommonLabels.url }}".to_owned()).print(), Some("http://template/<secret>".into()));
     }
 }
