@@ -92,8 +92,8 @@ pub struct Outcome {
     pub samples: usize,
     /// How long each rule took.
     pub rule_seconds: Vec<f64>,
-    /// See [`RunningGroup::query_time`].
-    pub query_time: Duration,
+    /// See [`RunningGroup::run_time`].
+    pub run_time: Duration,
 }
 
 /// Which rules of an iteration are evaluated.
@@ -178,15 +178,16 @@ impl Evaluator {
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = eval_ms - group.group.query_offset_ms;
         let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, running)).await;
-        outcome.query_time = running.query_time;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let allowance = memory.allow(index, timeout);
+        let (allowance, began) = (memory.allow(index, timeout.min(self.queries.timeout())), Instant::now());
         let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, running), allowance).await;
+        running.run_time += began.elapsed();
+        outcome.run_time = running.run_time;
         match allowance {
             Some(allowance) if step.has_failed => memory.restore(index, allowance),
             Some(allowance) => memory.keep(index, allowance, step.state_bytes),

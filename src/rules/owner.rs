@@ -69,8 +69,8 @@ struct Owner {
     to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
-    /// [`Outcome::query_time`] of the last iteration.
-    query_time: Duration,
+    /// [`Outcome::run_time`] of the last iteration.
+    run_time: Option<Duration>,
     flows: GroupFlows,
     last_eval: LastEvalTime,
 }
@@ -93,7 +93,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         may_have_missed_iterations: true,
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
-        query_time: Duration::ZERO,
+        run_time: None,
         flows: GroupFlows::default(),
         last_eval,
     };
@@ -113,6 +113,7 @@ impl Owner {
         loop {
             match committed.load(&evaluator, &group).await {
                 Ok((stored, memory)) => {
+                    self.run_time = stored.state.done_ms.and(Duration::try_from_secs_f64(stored.seconds).ok());
                     (self.stored, self.memory) = (stored, memory);
                     (self.began_ms, self.wrote) = (clock::now_ms(), Instant::now());
                     return Ok(());
@@ -177,7 +178,7 @@ impl Owner {
             return Ok(());
         };
         let evaluator = Arc::clone(&self.evaluator);
-        let Some(permit) = evaluator.permits.acquire(self.query_time).await else { return Err(NotOwner) };
+        let Some(permit) = evaluator.permits.acquire(self.run_time).await else { return Err(NotOwner) };
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
@@ -196,7 +197,7 @@ impl Owner {
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
         self.commit_and_send(eval_ms, outcome, permit).await?;
         if !self.to_backfill.is_empty() {
-            let _permit = evaluator.permits.acquire(self.query_time).await.ok_or(NotOwner)?;
+            let _permit = evaluator.permits.acquire(self.run_time).await.ok_or(NotOwner)?;
             self.continue_backfill().await;
         }
         Ok(())
@@ -211,7 +212,7 @@ impl Owner {
             .evaluator
             .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics, &self.flows)
             .await;
-        (self.wrote, self.query_time) = (since, outcome.query_time);
+        (self.wrote, self.run_time) = (since, Some(outcome.run_time));
         *self.last_eval.lock() = self.stored.state.done_ms;
         outcome
     }

@@ -62,7 +62,7 @@ impl QuerySlots {
         if !was_slow {
             let was_cheap = self.were_cheap.lock().contains(&hash);
             let Ok(quick) = timeout_at(deadline, group.slot(&self.quick, was_cheap)).await else {
-                group.query_time += if was_cheap { CHEAP } else { SLOW };
+                group.run_time += if was_cheap { CHEAP } else { SLOW };
                 return None;
             };
             let (began, mut running) = (Instant::now(), Box::pin(query()));
@@ -82,7 +82,7 @@ impl QuerySlots {
         }
         group.give_way();
         let Ok(_slow) = timeout_at(deadline, self.slow.acquire(&mut group.flows.slow, false)).await else {
-            group.query_time += SLOW;
+            group.run_time += SLOW;
             // Perhaps it was slow only because the machine was busy.
             set_member(&self.were_slow, hash, !was_slow);
             return None;
@@ -148,7 +148,7 @@ mod tests {
     /// Evaluates a group every 15 s for ten minutes. Its queries take a millisecond in the first minute, and then `time`.
     /// Returns how long each iteration took; `Duration::MAX` if a query waited for 15 s.
     async fn iterations(slots: &QuerySlots, permits: &GroupPermits, offset: Duration, queries: usize, time: Duration) -> Vec<Duration> {
-        let (start, mut last, mut all) = (Instant::now(), Duration::ZERO, Vec::new());
+        let (start, mut last, mut all) = (Instant::now(), None, Vec::new());
         let flows = GroupFlows::default();
         tokio::time::sleep(offset).await;
         while start.elapsed() < 10 * MINUTE {
@@ -158,7 +158,7 @@ mod tests {
                 let run = || tokio::time::sleep(if start.elapsed() < MINUTE { Duration::from_millis(1) } else { time });
                 is_complete &= slots.run(&format!("{offset:?} {query}"), &mut group, Instant::now() + MINUTE / 4, run).await.is_some();
             }
-            last = group.query_time;
+            last = Some(group.run_time);
             drop((permit, group));
             all.push(if is_complete { began.elapsed() } else { Duration::MAX });
             tokio::time::sleep_until(began + MINUTE / 4).await;

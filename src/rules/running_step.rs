@@ -21,6 +21,8 @@ use crate::system::throttle;
 
 /// Concurrent groups per concurrent query. Groups mostly wait for disks and other nodes.
 const GROUPS_PER_QUERY: usize = 16;
+/// So many more per concurrent query are reserved for groups whose last iteration was not slow.
+const RESERVED_PER_QUERY: usize = 4;
 /// The steps of a group that has run for this long let another group start.
 pub const SLOW: Duration = Duration::from_millis(500);
 /// How many steps and slow queries may do so at once. Each step has a thread.
@@ -36,6 +38,8 @@ const CANCELED: &str = "the group was changed, or has moved to another node";
 /// Limits how many groups are evaluated at once.
 pub struct GroupPermits {
     groups: Arc<Semaphore>,
+    /// Slow groups beyond [`SLOW_STEPS_MAX`] keep their permits, and may have all of `groups`.
+    reserved: Semaphore,
     slow_steps: Arc<Semaphore>,
     /// Decides which group gets the next permit.
     order: VirtualTimeQueue,
@@ -54,18 +58,26 @@ impl GroupPermits {
     pub fn new(queries: usize) -> GroupPermits {
         GroupPermits {
             groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)),
+            reserved: Semaphore::new(queries * RESERVED_PER_QUERY),
             slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)),
             order: VirtualTimeQueue::new(1, 0),
             compilations: Semaphore::new(queries + 1),
         }
     }
 
-    /// Waits until one more group may run. Groups whose last [`RunningGroup::query_time`] was short go first.
-    pub async fn acquire(&self, query_time: Duration) -> Option<SemaphorePermit<'_>> {
-        let mut flow = Flow::default();
-        flow.charge(query_time);
-        let _is_next = self.order.acquire(&mut flow, false).await;
-        self.groups.acquire().await.ok()
+    /// Waits until one more group may run. Groups whose last [`RunningGroup::run_time`] was short go first; `None` if there was none.
+    pub async fn acquire(&self, run_time: Option<Duration>) -> Option<SemaphorePermit<'_>> {
+        let in_order = async {
+            let mut flow = Flow::default();
+            flow.charge(run_time.unwrap_or_default());
+            let _is_next = self.order.acquire(&mut flow, false).await;
+            self.groups.acquire().await
+        };
+        tokio::select! {
+            biased;
+            permit = in_order => permit.ok(),
+            permit = self.reserved.acquire(), if run_time.is_some_and(|time| time < SLOW) => permit.ok(),
+        }
     }
 
     /// Lets one more group run, unless too many are slow already.
@@ -115,8 +127,8 @@ impl GroupFlows {
 /// The queries and writes of one iteration of a group. Once they have waited and run for [`SLOW`] together, another group may run in its place.
 pub struct RunningGroup<'a> {
     pub began: Instant,
-    /// How long its queries have run, with an estimate for those that got no slot.
-    pub query_time: Duration,
+    /// How long its queries and templates have run, with an estimate for queries that got no slot.
+    pub run_time: Duration,
     pub flows: GroupFlows,
     permits: &'a GroupPermits,
     until_slow: Duration,
@@ -127,8 +139,8 @@ pub struct RunningGroup<'a> {
 
 impl<'a> RunningGroup<'a> {
     pub fn new(permits: &'a GroupPermits, flows: &GroupFlows) -> RunningGroup<'a> {
-        let (query_time, writes_alone, extra_permit) = Default::default();
-        RunningGroup { began: Instant::now(), query_time, flows: flows.resume(), permits, until_slow: SLOW, writes_alone, extra_permit }
+        let (run_time, writes_alone, extra_permit) = Default::default();
+        RunningGroup { began: Instant::now(), run_time, flows: flows.resume(), permits, until_slow: SLOW, writes_alone, extra_permit }
     }
 
     /// Waits for a slot for a quick query.
@@ -148,7 +160,7 @@ impl<'a> RunningGroup<'a> {
     /// Records how long a query has held that slot.
     pub fn charge(&mut self, took: Duration) {
         self.flows.quick.charge(took);
-        self.query_time += took;
+        self.run_time += took;
         self.until_slow = self.until_slow.saturating_sub(took);
     }
 
@@ -156,7 +168,7 @@ impl<'a> RunningGroup<'a> {
     pub async fn run_slow<F: Future>(&mut self, query: F) -> (F::Output, Duration) {
         let (began, output) = (tokio::time::Instant::now(), query.await);
         self.flows.slow.charge(began.elapsed());
-        self.query_time += began.elapsed();
+        self.run_time += began.elapsed();
         (output, began.elapsed())
     }
 
@@ -362,10 +374,18 @@ mod tests {
         assert_eq!(second.reserve(700_000), Ok(()));
     }
 
+    #[test]
+    fn slow_and_new_groups_leave_permits_to_quick_ones() {
+        let permits = GroupPermits::new(1);
+        let take_all = |run_time| Vec::from_iter(std::iter::from_fn(|| permits.acquire(run_time).now_or_never().flatten()));
+        let taken = [Some(SLOW), None, Some(SLOW / 2)].map(take_all);
+        assert_eq!(taken.each_ref().map(Vec::len), [GROUPS_PER_QUERY, 0, RESERVED_PER_QUERY]);
+    }
+
     #[tokio::test]
     async fn an_extra_permit_is_taken_back() {
         let permits = GroupPermits::new(1);
-        let free = || Vec::from_iter(std::iter::from_fn(|| permits.acquire(Duration::ZERO).now_or_never().flatten()));
+        let free = || Vec::from_iter(std::iter::from_fn(|| permits.acquire(None).now_or_never().flatten()));
         let (running, extra) = (free(), permits.try_add());
         let in_its_place = free();
         assert_eq!((running.len(), in_its_place.len()), (GROUPS_PER_QUERY, 1));

@@ -133,6 +133,26 @@ async fn slow_templates_do_not_stop_other_groups() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_quick_group_goes_on_while_slow_ones_have_all_permits() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--rules-concurrency", "1"]).await?;
+    let client = cluster.client(1);
+    post_group(&client, "quick", vec![json!({"record": "quick", "expr": "vector(1)"})]).await?;
+    let wait_for_more = async |more: f64| {
+        let count = async || client.number("count_over_time(quick[1h])", scraping::now()).await.ok().flatten().unwrap_or(0.0);
+        let before = count().await;
+        wait::until("more evaluations", LIMIT, async || (count().await >= before + more).then_some(()).ok_or(String::new())).await
+    };
+    wait_for_more(2.0).await?;
+    let annotations = Value::from_iter((0..1000).map(|number| (format!("a{number}"), "{{ range 100000 }}{{ end }}")));
+    let rules = vec![json!({"alert": "Slow", "expr": "vector(1)", "annotations": annotations}); 2];
+    for number in 0..90 {
+        post_group(&client, &format!("slow{number}"), rules.clone()).await?;
+    }
+    wait_for_more(12.0).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn rules_count_with_the_memory_that_they_take() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-memory-bytes", "3MiB"]).await?;
     let nested = format!("{{{{{}1{}}}}}", "(".repeat(48), ")".repeat(48));
