@@ -79,6 +79,11 @@ pub struct AnchoredRegex {
 #[error("error parsing regexp: {0}")]
 pub struct RegexError(pub String);
 
+/// Parses a pattern without compiling it. `None` if it is invalid.
+pub fn tree(pattern: &str) -> Option<Hir> {
+    syntax::parse(pattern).ok().map(|parsed| parsed.hir)
+}
+
 impl AnchoredRegex {
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
         Self::with_captures(pattern, syntax::parse(pattern)?.with_repetitions()?, WhichCaptures::All)
@@ -111,7 +116,7 @@ impl AnchoredRegex {
 
     /// The expression as a tree, without the anchors around it: the index looks for literals in it.
     pub fn tree(&self) -> Option<Hir> {
-        syntax::parse(&self.pattern).ok().map(|parsed| parsed.hir)
+        tree(&self.pattern)
     }
 
     /// The pattern as it was given.

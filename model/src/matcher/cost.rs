@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use go_regex::AnchoredRegex;
-use regex_syntax::hir::{Class, Hir, HirKind};
+use regex_syntax::hir::{Capture, Class, Hir, HirKind, Repetition};
 
 /// The longest prefix that is kept of a pattern or a value, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 64;
@@ -162,7 +162,21 @@ impl AfterLoop {
 /// A fully case-insensitive pattern has as many states as its case-sensitive form, in which letters are literals.
 fn case_sensitive(regex: &AnchoredRegex) -> Option<Hir> {
     let rest = regex.pattern().strip_prefix("(?i)").filter(|rest| rest.split("(?").skip(1).all(|group| group.starts_with(':')))?;
-    AnchoredRegex::for_matching(&rest.to_lowercase()).ok()?.tree()
+    // Only parsed, and as it was written: any other pattern could cost far more than the one that was charged.
+    go_regex::tree(rest).map(lowercased)
+}
+
+fn lowercased(tree: Hir) -> Hir {
+    match tree.into_kind() {
+        HirKind::Empty => Hir::empty(),
+        HirKind::Literal(literal) => Hir::literal(String::from_utf8_lossy(&literal.0).to_lowercase().into_bytes()),
+        HirKind::Class(class) => Hir::class(class),
+        HirKind::Look(look) => Hir::look(look),
+        HirKind::Repetition(repetition) => Hir::repetition(Repetition { sub: Box::new(lowercased(*repetition.sub)), ..repetition }),
+        HirKind::Capture(group) => Hir::capture(Capture { sub: Box::new(lowercased(*group.sub)), ..group }),
+        HirKind::Concat(parts) => Hir::concat(parts.into_iter().map(lowercased).collect()),
+        HirKind::Alternation(branches) => Hir::alternation(branches.into_iter().map(lowercased).collect()),
+    }
 }
 
 /// The bytes of literals on the longest path through a pattern, and on all paths.
@@ -290,6 +304,12 @@ mod tests {
         ] {
             assert!(pattern(costly).steps_per_byte > 100, "{costly}");
         }
+    }
+
+    #[test]
+    fn a_pattern_that_ignores_case_is_analyzed_with_its_own_classes() {
+        let shape = |text: &str| case_sensitive(&AnchoredRegex::for_matching(text).expect("a pattern"));
+        assert_eq!(shape(r"(?i)Web(-A|b)*\W\D"), go_regex::tree(r"web(-a|b)*\W\D"));
     }
 
     #[test]
