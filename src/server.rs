@@ -274,13 +274,10 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         configured_labels: external_labels(&scraper),
         send_alerts: alert_sender(Arc::clone(&alertmanager), Arc::clone(&notifier)),
     };
-    let read_budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
-    let budget = Arc::clone(&read_budget);
-    memory_limiter::count_reads_with(move || ReadMemory::all() + LABEL_MEMORY.used() + budget.used());
     Ok(Arc::new(App {
         rules: RuleDriver::new(parts, &settings),
         lanes: http::Lanes::new(&settings),
-        read_budget,
+        read_budget: read_budget(&settings),
         notifications: Arc::new(Notifications::new(settings.web.notification_subscribers)),
         pushes: push::Gateway::new(Arc::clone(&node), Arc::clone(&writer), &settings),
         settings,
@@ -304,6 +301,14 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
         quit: CancellationToken::new(),
         closing: CancellationToken::new(),
     }))
+}
+
+/// Makes the budget for responses, which the memory limiter counts among the reads.
+fn read_budget(settings: &Settings) -> Arc<http::ReadBudget> {
+    let budget = http::ReadBudget::new(settings.query.bytes_in_flight_max);
+    let counted = Arc::clone(&budget);
+    memory_limiter::count_reads_with(move || ReadMemory::all() + LABEL_MEMORY.used() + counted.used());
+    budget
 }
 
 async fn node_config(settings: &Settings, files: OpenFiles, trust: &Trust, log_db: &LogDb) -> anyhow::Result<NodeConfig> {

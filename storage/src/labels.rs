@@ -127,7 +127,7 @@ fn next_string<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str> {
 }
 
 /// The labels in canonical bytes, by name. Bytes that are not canonical end the iteration early; check
-/// foreign bytes with [`LabelSetReader`] first.
+/// foreign bytes with `LabelSetReader` first.
 pub fn iter(bytes: &[u8]) -> Iter<'_> {
     Iter { cursor: Cursor::new(bytes, "label set") }
 }

@@ -81,7 +81,7 @@ impl Alert {
     }
 
     /// Whether `other` comes from a later evaluation: a rule's previous evaluator may have stalled and sent its last update late. False if
-    /// `other` is more than [`CLOCK_SKEW_MS`] in the future, because it then comes from a wrong clock.
+    /// `other` is more than `CLOCK_SKEW_MS` in the future, because it then comes from a wrong clock.
     pub fn is_older_than(&self, other: &Alert, now_ms: i64) -> bool {
         let times = self.evaluated_ms.zip(other.evaluated_ms);
         times.is_some_and(|(own_ms, other_ms)| own_ms < other_ms && other_ms <= now_ms.saturating_add(CLOCK_SKEW_MS))

@@ -5,7 +5,7 @@
 //! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is written is
 //! at most a few times as long as what was read.
 //!
-//! A wrong value does not fail the request. The exemplar, data point, metric, scope or resource that it is in gets the field [`PROBLEM`];
+//! A wrong value does not fail the request. The exemplar, data point, metric, scope or resource that it is in gets the field `PROBLEM`;
 //! the first two lose all others. Text that is not Unicode is repaired, as by Go's decoder.
 
 use std::fmt;

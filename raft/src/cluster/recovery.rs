@@ -4,7 +4,7 @@
 //! [`Recovery::plan`] changes nothing. It asks the members that still run, and chooses the newest replica of each group: the local one with its
 //! whole log, committed or not, or what another survivor has applied. [`Recovery::carry_out`] then:
 //!
-//! 1. Writes [`StartBlocker::Recovering`] with the id of the new cluster. The node does not start while it is there.
+//! 1. Writes `StartBlocker::Recovering` with the id of the new cluster. The node does not start while it is there.
 //! 2. Seals or fetches each shard, and replaces its log by an empty one whose only voter is this node. A shard without a replica begins empty.
 //! 3. Does the same for the meta group, whose state gets the new cluster id and has all other members removed.
 //! 4. Writes the new identity and removes the start blocker.

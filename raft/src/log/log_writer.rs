@@ -156,8 +156,7 @@ impl LogWriter {
     /// Queues one request. The thread outlives every handle unless the disk failed, and then the process exits.
     pub fn submit(&self, request: Request) {
         self.backlog.bytes.fetch_add(request.bytes(), Ordering::Relaxed);
-        let sent = self.thread.queue.as_ref().map(|queue| queue.send((Instant::now(), request)));
-        if !matches!(sent, Some(Ok(()))) {
+        if self.thread.queue.as_ref().is_none_or(|queue| queue.send((Instant::now(), request)).is_err()) {
             tracing::error!("the log writer has stopped");
         }
     }

@@ -5,7 +5,7 @@
 //! by mistake keeps its data for a day, which leaves time to notice.
 //!
 //! A cluster that runs only for some hours now and then would never trust its clocks that way. So a jump is trusted after only
-//! [`USUAL_PAUSE_MS`] if the previous run began with a similar jump and the clocks were not set back. This covers stopped and suspended
+//! `USUAL_PAUSE_MS` if the previous run began with a similar jump and the clocks were not set back. This covers stopped and suspended
 //! machines.
 
 use super::command::MetaCommand;

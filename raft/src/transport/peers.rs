@@ -56,7 +56,7 @@ pub enum Lane {
 
 const LANES: usize = 5;
 
-/// A connection that adds [`CallHeaders`] to every call.
+/// A connection that adds `CallHeaders` to every call.
 pub type PeerChannel = InterceptedService<Link, CallHeaders>;
 
 /// All peers of this node.
