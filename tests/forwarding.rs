@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::{HeaderMap, StatusCode};
+use http_body_util::BodyExt;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
@@ -307,18 +308,23 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
 async fn proxy_for_new_samples(store: String, from_ms: Arc<AtomicI64>) -> anyhow::Result<String> {
     let (listener, client) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, reqwest::Client::builder().no_proxy().build()?);
     let address = listener.local_addr()?.to_string();
-    let pass_on = move |mut headers: HeaderMap, body: Bytes| async move {
-        let mut columns = formats::columns::SampleColumns::default();
-        let plain = snap::raw::Decoder::new().decompress_vec(&body).expect("snappy");
-        formats::remote_write::v1::decode(&plain, &mut columns).expect("a write request");
-        if columns.timestamps.iter().any(|time_ms| *time_ms < from_ms.load(Ordering::Relaxed)) {
-            return StatusCode::SERVICE_UNAVAILABLE;
+    let pass_on = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        let (forwarded, from_ms) = (client.post(format!("http://{store}/api/v1/write")), from_ms.load(Ordering::Relaxed));
+        async move {
+            let (body, mut columns) = (request.collect().await?.to_bytes(), formats::columns::SampleColumns::default());
+            formats::remote_write::v1::decode(&snap::raw::Decoder::new().decompress_vec(&body)?, &mut columns)?;
+            let status = match columns.timestamps.iter().all(|time_ms| *time_ms >= from_ms) {
+                true => forwarded.header("content-encoding", "snappy").body(body).send().await?.status(),
+                false => hyper::StatusCode::SERVICE_UNAVAILABLE,
+            };
+            anyhow::Ok(hyper::Response::builder().status(status).body(String::new())?)
         }
-        headers.remove("host");
-        let answer = client.post(format!("http://{store}/api/v1/write")).headers(headers).body(body).send().await;
-        answer.map_or(StatusCode::BAD_GATEWAY, |answer| answer.status())
-    };
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(pass_on)).into_future());
+    });
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), pass_on.clone()));
+        }
+    });
     Ok(address)
 }
 
