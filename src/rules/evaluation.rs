@@ -129,6 +129,7 @@ impl Evaluator {
                     return outcome;
                 }
             }
+            running.yield_if_slow().await;
             let start = Instant::now();
             let is_available =
                 self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, &mut running), (&mut outcome, &mut unwritten)).await;
@@ -278,7 +279,7 @@ impl Evaluator {
             let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
             // The result of a recording rule becomes its series at once, and counts as those.
             let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
-            let queries = RefCell::new(RunningGroup::new(&evaluator.permits, &flows));
+            let queries = RefCell::new(RunningGroup::in_step(&evaluator.permits, &flows));
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),

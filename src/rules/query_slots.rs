@@ -80,8 +80,7 @@ impl QuerySlots {
                 return Some(group.run_slow(running).await.0);
             }
         }
-        group.give_way();
-        let Ok(_slow) = timeout_at(deadline, self.slow.acquire(&mut group.flows.slow, false)).await else {
+        let Ok(_slow) = timeout_at(deadline, group.slow_slot(&self.slow)).await else {
             group.run_time += SLOW;
             // Perhaps it was slow only because the machine was busy.
             set_member(&self.were_slow, hash, !was_slow);
@@ -155,6 +154,7 @@ mod tests {
             let (began, permit, mut group) = (Instant::now(), permits.acquire(last).await, RunningGroup::new(permits, &flows));
             let mut is_complete = true;
             for query in 0..queries {
+                group.yield_if_slow().await;
                 let run = || tokio::time::sleep(if start.elapsed() < MINUTE { Duration::from_millis(1) } else { time });
                 is_complete &= slots.run(&format!("{offset:?} {query}"), &mut group, Instant::now() + MINUTE / 4, run).await.is_some();
             }
@@ -175,6 +175,21 @@ mod tests {
             let (heavy, light) = tokio::join!(join_all(heavy), iterations(slots, permits, MINUTE / 7 + SLOW, 6, Duration::from_millis(1)));
             assert!(light[6..].iter().all(|time| time.as_secs() < 3), "{groups} x {queries}: {light:?}");
             assert!(heavy.iter().all(|times| times.len() > 5), "one starves");
+        }
+    }
+
+    /// The light group is new, so it gets no reserved permit.
+    #[tokio::test(start_paused = true)]
+    async fn long_iterations_do_not_keep_all_permits() {
+        for (queries, ms) in [(1000, 100), (100, 5000)] {
+            let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
+            let heavy = (0..120).map(|at| iterations(slots, permits, MINUTE / 4 * at / 120, queries, Duration::from_millis(ms)));
+            let light = iterations(slots, permits, 2 * MINUTE, 1, Duration::from_millis(1));
+            let light = tokio::select! {
+                light = light => light,
+                _ = join_all(heavy) => panic!("{queries} x {ms} ms: the light group has waited for all others"),
+            };
+            assert!(light.len() > 25 && light[1..].iter().all(|time| *time < MINUTE / 4), "{queries} x {ms} ms: {light:?}");
         }
     }
 

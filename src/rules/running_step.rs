@@ -1,7 +1,8 @@
 //! Limits running groups and their steps on blocking threads, where templates may take minutes and hundreds of megabytes.
 //!
 //! What a step holds counts against `rules.memory_bytes`. It ends soon after its group was changed or deleted. And once it is slow, another
-//! group may run in its place, so that up to [`SLOW_STEPS_MAX`] slow groups do not delay the alerts of others.
+//! group may run in its place, so that up to [`SLOW_STEPS_MAX`] slow groups do not delay the alerts of others. Further ones give their
+//! permits back between two rules, and while they wait for a slot for slow queries.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::pin;
@@ -38,7 +39,7 @@ const CANCELED: &str = "the group was changed, or has moved to another node";
 /// Limits how many groups are evaluated at once.
 pub struct GroupPermits {
     groups: Arc<Semaphore>,
-    /// Slow groups beyond [`SLOW_STEPS_MAX`] keep their permits, and may have all of `groups`.
+    /// Slow steps beyond [`SLOW_STEPS_MAX`] keep their permits, and may have all of `groups`.
     reserved: Semaphore,
     slow_steps: Arc<Semaphore>,
     /// Decides which group gets the next permit.
@@ -82,9 +83,12 @@ impl GroupPermits {
 
     /// Lets one more group run, unless too many are slow already.
     fn try_add(&self) -> Option<ExtraPermit<'_>> {
-        let extra = ExtraPermit { slow_step: Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?), groups: &self.groups };
+        Some(self.add(Some(Arc::clone(&self.slow_steps).try_acquire_owned().ok()?)))
+    }
+
+    fn add(&self, slow_step: Option<OwnedSemaphorePermit>) -> ExtraPermit<'_> {
         self.groups.add_permits(1);
-        Some(extra)
+        ExtraPermit { slow_step, groups: &self.groups }
     }
 
     /// [`Self::try_add`] for a holder that keeps at most one.
@@ -135,12 +139,50 @@ pub struct RunningGroup<'a> {
     /// `None` before the first write.
     writes_alone: Option<bool>,
     extra_permit: OnceLock<ExtraPermit<'a>>,
+    /// Permits also bound threads, so the queries of a step cannot give theirs back.
+    is_in_step: bool,
 }
 
 impl<'a> RunningGroup<'a> {
     pub fn new(permits: &'a GroupPermits, flows: &GroupFlows) -> RunningGroup<'a> {
-        let (run_time, writes_alone, extra_permit) = Default::default();
-        RunningGroup { began: Instant::now(), run_time, flows: flows.resume(), permits, until_slow: SLOW, writes_alone, extra_permit }
+        let (run_time, writes_alone, extra_permit, is_in_step) = Default::default();
+        let (began, flows) = (Instant::now(), flows.resume());
+        RunningGroup { began, run_time, flows, permits, until_slow: SLOW, writes_alone, extra_permit, is_in_step }
+    }
+
+    /// For the queries of templates.
+    pub fn in_step(permits: &'a GroupPermits, flows: &GroupFlows) -> RunningGroup<'a> {
+        RunningGroup { is_in_step: true, ..RunningGroup::new(permits, flows) }
+    }
+
+    /// Call it between two rules. If the group is slow, waiting ones may go first.
+    pub async fn yield_if_slow(&mut self) {
+        if self.run_time > SLOW {
+            self.queue_again(self.free_permit()).await;
+        }
+    }
+
+    /// Waits for a slot for a slow query. Another group runs in its place meanwhile.
+    pub async fn slow_slot<'q>(&mut self, slots: &'q VirtualTimeQueue) -> FlowPermit<'q> {
+        let freed = self.free_permit();
+        let slot = slots.acquire(&mut self.flows.slow, false).await;
+        self.queue_again(freed).await;
+        slot
+    }
+
+    /// Gives way for good if it can. Otherwise it returns its freed permit, for [`Self::queue_again`].
+    fn free_permit(&self) -> Option<ExtraPermit<'a>> {
+        self.give_way();
+        (!self.is_in_step && self.extra_permit.get().is_none()).then(|| self.permits.add(None))
+    }
+
+    async fn queue_again(&self, freed: Option<ExtraPermit<'a>>) {
+        if freed.is_some()
+            && let Some(permit) = Box::pin(self.permits.acquire(Some(self.run_time.max(SLOW)))).await
+        {
+            // They cancel each other out.
+            std::mem::forget((freed, permit));
+        }
     }
 
     /// Waits for a slot for a quick query.
