@@ -20,8 +20,6 @@ use self::work::compile_bytes;
 /// The cost of checking one label, in steps of [`Work`].
 const MATCHER_STEPS: usize = 16;
 
-/// So many steps of parsing a pattern take as long as compiling one byte; see [`compile_bytes`].
-const PARSE_STEPS_PER_BYTE: usize = 4;
 /// About what the simplest pattern takes, most of which the library does not report.
 const PATTERN_BYTES_MIN: usize = 8 << 10;
 /// Memory for the patterns of one request.
@@ -87,7 +85,8 @@ pub fn new_matcher(name: &str, operator: MatchOp, value: &str) -> Result<Matcher
 /// The memory of its regular expression, plus its compile time expressed in bytes; 0 without one.
 pub fn pattern_bytes(matcher: &Matcher) -> usize {
     let Some(regex) = matcher.regex() else { return 0 };
-    (regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps() / PARSE_STEPS_PER_BYTE)).max(PATTERN_BYTES_MIN)
+    // It is parsed again for its cost, so a step takes about as long as compiling a byte.
+    (regex.memory_bytes() + compile_bytes(&matcher.value).max(regex.parse_steps())).max(PATTERN_BYTES_MIN)
 }
 
 /// [`pattern_bytes`], and what its searches may add and keep.
@@ -226,6 +225,12 @@ mod tests {
 
     fn printed(input: &str) -> String {
         parse_matchers(input).map_or_else(|error| error, |matchers| matchers_text(&matchers))
+    }
+
+    #[test]
+    fn each_character_whose_case_is_folded_counts_as_a_byte() {
+        let matcher = new_matcher("a", MatchOp::Regex, &format!("(?i)[{}]", "\u{100}-\u{2ff}".repeat(1000))).unwrap();
+        assert!(pattern_bytes(&matcher) >= 1000 * 0x200);
     }
 
     #[test]
