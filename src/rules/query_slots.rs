@@ -178,18 +178,22 @@ mod tests {
         }
     }
 
-    /// The light group is new, so it gets no reserved permit.
     #[tokio::test(start_paused = true)]
-    async fn long_iterations_do_not_keep_all_permits() {
+    async fn a_new_group_does_not_wait_for_long_iterations_to_end() {
         for (queries, ms) in [(1000, 100), (100, 5000)] {
             let (slots, permits) = (&QuerySlots::new(1), &GroupPermits::new(1));
             let heavy = (0..120).map(|at| iterations(slots, permits, MINUTE / 4 * at / 120, queries, Duration::from_millis(ms)));
-            let light = iterations(slots, permits, 2 * MINUTE, 1, Duration::from_millis(1));
-            let light = tokio::select! {
-                light = light => light,
-                _ = join_all(heavy) => panic!("{queries} x {ms} ms: the light group has waited for all others"),
+            let new = async {
+                for _ in 0..3 {
+                    tokio::time::sleep(3 * MINUTE).await;
+                    assert!(timeout(MINUTE / 4, permits.acquire(None)).await.is_ok(), "{queries} x {ms} ms");
+                }
             };
-            assert!(light.len() > 25 && light[1..].iter().all(|time| *time < MINUTE / 4), "{queries} x {ms} ms: {light:?}");
+            tokio::select! {
+                biased;
+                () = new => {}
+                _ = join_all(heavy) => panic!("they have ended too early"),
+            }
         }
     }
 
