@@ -34,13 +34,15 @@ const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
 const HISTOGRAM_TEXT_BYTES: usize = 160;
 /// A rendering is charged in multiples of this, rounded down: most take far less, and need not touch the shared counter.
 const CHARGED_AT_ONCE: usize = 64 << 10;
+const TOO_MANY_SLOW: &str = "the templates of too many rules are slow at once; simplify them, or raise rules.concurrency";
 const CANCELED: &str = "the group was changed, or has moved to another node";
 
 /// Limits how many groups are evaluated at once.
 pub struct GroupPermits {
     groups: Arc<Semaphore>,
-    /// Slow steps beyond [`SLOW_STEPS_MAX`] keep their permits, and may have all of `groups`.
     reserved: Semaphore,
+    /// For slow steps beyond [`SLOW_STEPS_MAX`], which keep their permits. Further ones fail, so that some permits keep changing hands.
+    kept_by_steps: Semaphore,
     slow_steps: Arc<Semaphore>,
     /// Decides which group gets the next permit.
     order: VirtualTimeQueue,
@@ -60,6 +62,7 @@ impl GroupPermits {
         GroupPermits {
             groups: Arc::new(Semaphore::new(queries * GROUPS_PER_QUERY)),
             reserved: Semaphore::new(queries * RESERVED_PER_QUERY),
+            kept_by_steps: Semaphore::new(queries * GROUPS_PER_QUERY),
             slow_steps: Arc::new(Semaphore::new(SLOW_STEPS_MAX)),
             order: VirtualTimeQueue::new(1, 0),
             compilations: Semaphore::new(queries + 1),
@@ -249,9 +252,11 @@ pub struct RunningStep<'a> {
     budget: &'a EvaluationBudget,
     permits: &'a GroupPermits,
     extra_permit: OnceLock<ExtraPermit<'a>>,
+    kept_permit: RefCell<Option<SemaphorePermit<'a>>>,
     canceled: CancellationToken,
     /// When the evaluation of the group began.
     began: Instant,
+    step_began: Instant,
     /// For the result of the rule's query.
     result: RefCell<Lease>,
     /// For the template that is being rendered.
@@ -260,7 +265,7 @@ pub struct RunningStep<'a> {
     heap_before: Cell<isize>,
     /// The results of its queries, which other threads have allocated. Variables can hold them until the template ends.
     queries_bytes: Cell<usize>,
-    /// Why a template did not fit. That fails the step: as the text of a label, it would make a different alert.
+    /// Why a template did not fit, or may not go on. That fails the step: as the text of a label, it would make a different alert.
     refusal: OnceCell<String>,
 }
 
@@ -270,8 +275,10 @@ impl<'a> RunningStep<'a> {
             budget,
             permits,
             extra_permit: OnceLock::new(),
+            kept_permit: RefCell::default(),
             canceled,
             began,
+            step_began: Instant::now(),
             result: budget.lease().into(),
             template: budget.lease().into(),
             heap_before: heap::held_by_thread().into(),
@@ -342,9 +349,24 @@ impl<'a> RunningStep<'a> {
         let now = Instant::now();
         if now - self.began > SLOW {
             self.permits.add_once(&self.extra_permit);
+            if now - self.step_began > SLOW {
+                self.keep_permit()?;
+            }
             throttle::checkpoint(now);
         }
         self.budget.reserve(bytes)
+    }
+
+    /// Fails if it has no extra permit, and too many steps have none.
+    fn keep_permit(&self) -> Result<(), String> {
+        let mut kept = self.kept_permit.borrow_mut();
+        if self.extra_permit.get().is_some() {
+            *kept = None;
+        } else if kept.is_none() {
+            let refuse = |_| self.refusal.get_or_init(|| TOO_MANY_SLOW.to_owned()).clone();
+            *kept = Some(self.permits.kept_by_steps.try_acquire().map_err(refuse)?);
+        }
+        Ok(())
     }
 }
 

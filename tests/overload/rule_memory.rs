@@ -133,7 +133,7 @@ async fn slow_templates_do_not_stop_other_groups() -> TestResult {
 }
 
 #[tokio::test]
-async fn a_quick_group_goes_on_while_slow_ones_have_all_permits() -> TestResult {
+async fn a_quick_group_goes_on_while_very_many_become_slow() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-concurrency", "1"]).await?;
     let client = cluster.client(1);
     post_group(&client, "quick", vec![json!({"record": "quick", "expr": "vector(1)"})]).await?;
@@ -142,12 +142,13 @@ async fn a_quick_group_goes_on_while_slow_ones_have_all_permits() -> TestResult 
         let before = count().await;
         wait::until("more evaluations", LIMIT, async || (count().await >= before + more).then_some(()).ok_or(String::new())).await
     };
-    wait_for_more(2.0).await?;
     let annotations = Value::from_iter((0..1000).map(|number| (format!("a{number}"), "{{ range 100000 }}{{ end }}")));
-    let rules = vec![json!({"alert": "Slow", "expr": "vector(1)", "annotations": annotations}); 2];
+    let rules = vec![json!({"alert": "Slow", "expr": "trigger", "annotations": annotations}); 2];
     for number in 0..90 {
         post_group(&client, &format!("slow{number}"), rules.clone()).await?;
     }
+    wait_for_more(3.0).await?;
+    expect_status(&client.post("/api/v1/import/prometheus", &[], "trigger 1\n").await?, 204);
     wait_for_more(12.0).await?;
     cluster.finish()
 }
