@@ -304,13 +304,14 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
     cluster.finish()
 }
 
-/// Passes requests on to `store`, but answers 503 to those with a sample before `from_ms`.
+/// Passes requests on to `store` after 100 ms, but answers 503 to those with a sample before `from_ms`.
 async fn proxy_for_new_samples(store: String, from_ms: Arc<AtomicI64>) -> anyhow::Result<String> {
     let (listener, client) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, reqwest::Client::builder().no_proxy().build()?);
     let address = listener.local_addr()?.to_string();
     let pass_on = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (forwarded, from_ms) = (client.post(format!("http://{store}/api/v1/write")), from_ms.load(Ordering::Relaxed));
         async move {
+            wait::pace(Duration::from_millis(100)).await;
             let (body, mut columns) = (request.collect().await?.to_bytes(), formats::columns::SampleColumns::default());
             formats::remote_write::v1::decode(&snap::raw::Decoder::new().decompress_vec(&body)?, &mut columns)?;
             let status = match columns.timestamps.iter().all(|time_ms| *time_ms >= from_ms) {
@@ -362,6 +363,46 @@ async fn new_samples_do_not_wait_for_old_ones_whose_log_is_gone() -> TestResult 
     assert!(!cluster.log_lines("the log is too short")?.is_empty());
     from_ms.store(0, Ordering::Relaxed);
     wait_sent("old").await?;
+    cluster.finish()?;
+    store.finish()
+}
+
+#[tokio::test]
+async fn a_steady_writer_of_late_samples_does_not_hold_up_other_shards() -> TestResult {
+    let (folder, store) = (tempfile::tempdir()?, one_node().await?);
+    let proxy = proxy_for_new_samples(store.node(1)?.http.address(), Arc::default()).await?;
+    let file = folder.path().join("tern.yml");
+    std::fs::write(&file, format!("remote_write:\n  - {{name: copy, url: 'http://{proxy}/'}}\n"))?;
+    let cluster = Cluster::start_with(TERN, 1, &["--prometheus-config", &file.to_string_lossy()]).await?;
+    let (client, copy, start_ms) = (cluster.client(1), store.client(1), now_ms() - 1_800_000);
+    let write = async |series: &str, time_ms: i64| {
+        let answer = client.post("/api/v1/import/prometheus", &[], format!("{series} 1 {time_ms}\n")).await?;
+        expect_status(&answer, 204);
+        anyhow::Ok(answer.header("x-tern-log").and_then(|entry| entry.split('/').next()).map(str::to_owned))
+    };
+    let late_shard = write("late", start_ms).await?;
+    let late = async {
+        for time_ms in start_ms.. {
+            write("late", time_ms).await?;
+        }
+        Ok(())
+    };
+    let current = async {
+        wait_count(&copy, "count(count_over_time(late[1h]) > 200)", 1).await?;
+        let mut count = 0;
+        for series in (0..SERIES).map(|n| format!("current{{n=\"{n}\"}}")) {
+            if write(&series, start_ms).await? != late_shard {
+                write(&series, now_ms()).await?;
+                count += 1;
+            }
+        }
+        assert!(count > 0);
+        wait_count(&copy, "count(current)", count).await
+    };
+    tokio::select! {
+        result = late => return result,
+        result = current => result?,
+    }
     cluster.finish()?;
     store.finish()
 }

@@ -149,7 +149,7 @@ impl Sender {
                 self.commit(lease).await?;
             }
             let unfinished = lease.checkpoint.round.as_ref().map(|round| round.end);
-            let applied = self.applied();
+            let (applied, began) = (self.applied(), Instant::now());
             if reader.queued() == 0 && reader.position().index < applied {
                 reader = self.renewing(lease, self.read(reader)).await??;
             }
@@ -166,12 +166,15 @@ impl Sender {
                 || reader.plan(self.endpoint.requests_for(reader.queued()), self.endpoint.request_samples(), reached_ms + LEAD_MS_MAX);
             let round = lease.checkpoint.round.clone().unwrap_or_else(plan);
             if round.end > lease.checkpoint.sent {
-                let (requests, end) = (reader.take(&round).into_iter().map(Request::new).collect(), round.end);
+                let (requests, end) = (reader.take(&round), round.end);
+                reached_ms = requests.iter().flatten().map(|sample| sample.time_ms).fold(reached_ms, i64::max);
                 lease.checkpoint.round = Some(round);
-                self.deliver(lease, requests).await?;
+                self.deliver(lease, requests.into_iter().map(Request::new).collect()).await?;
                 (lease.checkpoint.sent, lease.checkpoint.round) = (end, None);
-                let next_ms = reader.next_ms().max(lease.checkpoint.backlog_ms);
-                lease.checkpoint.backlog_ms = next_ms.filter(|_| end.index < self.applied());
+                // What arrived during a short round is no backlog, whatever its timestamps.
+                let is_behind = end.index < if began.elapsed() < RENEW_INTERVAL { applied } else { self.applied() };
+                let next_ms = reader.next_ms().max(lease.checkpoint.backlog_ms.and(Some(reached_ms)));
+                lease.checkpoint.backlog_ms = next_ms.filter(|_| is_behind);
                 self.commit(lease).await?;
             }
             metadata_task.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(send_metadata(&self.endpoint, &replica))));
@@ -188,13 +191,14 @@ impl Sender {
         Ok(())
     }
 
-    /// Waits until no other shard's backlog is much older than `time_ms`. `abandoned` collects checkpoints that are no longer renewed.
+    /// Waits until no other shard's backlog is much older than `time_ms` and the present. `abandoned` collects checkpoints that are no
+    /// longer renewed.
     async fn wait_for_other_shards(&self, time_ms: i64, abandoned: &mut Vec<Epoch>) {
         for shard in (0..self.node.shard_map().shard_count()).filter(|shard| *shard != self.shard) {
             let key = Checkpoint::key(&self.endpoint.name, shard);
             while let (Some(checkpoint), version) = Checkpoint::read(&self.node.meta(), &key)
                 && let Some(backlog_ms) = checkpoint.backlog_ms.or_else(|| self.backlog_without_log_ms(shard, &checkpoint))
-                && backlog_ms.max(self.in_order_from_ms()) + LEAD_MS_MAX < time_ms
+                && backlog_ms.max(self.in_order_from_ms()) + LEAD_MS_MAX < time_ms.min(clock::now_ms())
                 && !abandoned.contains(&version)
                 && !self.stop.is_cancelled()
             {
