@@ -283,7 +283,7 @@ impl Evaluator {
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let iteration = Iteration {
                 query: Some(&query),
-                checkpoint: Some(&|more| running.measure(more)),
+                checkpoint: Some(&|more| running.checkpoint(more)),
                 reserve: Some(&|bytes| running.reserve(bytes)),
                 ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)
             };

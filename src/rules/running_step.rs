@@ -306,8 +306,7 @@ impl<'a> RunningStep<'a> {
 
     /// Runs a template's query, and charges its result until the template ends.
     pub fn query(&self, query: impl Future<Output = Result<Value, String>>) -> Result<Value, String> {
-        self.check(0)?;
-        self.measure(0)?;
+        self.checkpoint(0)?;
         let answer = Handle::current().block_on(self.canceled.run_until_cancelled(query)).ok_or(CANCELED)??;
         self.queries_bytes.set(self.queries_bytes.get() + copied_bytes(&answer));
         if self.queries_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
@@ -319,8 +318,13 @@ impl<'a> RunningStep<'a> {
         self.measure(0).map(|()| answer)
     }
 
-    /// Charges what the current template holds, and `more` bytes; see [`alerting::rules::Iteration::checkpoint`].
-    pub fn measure(&self, more: usize) -> Result<(), String> {
+    /// See [`alerting::rules::Iteration::checkpoint`]. A slow step may sleep here, or end.
+    pub fn checkpoint(&self, more: usize) -> Result<(), String> {
+        self.check(0).and_then(|()| self.measure(more))
+    }
+
+    /// Charges what the current template holds, and `more` bytes.
+    fn measure(&self, more: usize) -> Result<(), String> {
         let allocated = usize::try_from(heap::held_by_thread().wrapping_sub(self.heap_before.get())).unwrap_or(0);
         let bytes = allocated + self.queries_bytes.get() + more;
         if bytes < CHARGED_AT_ONCE {

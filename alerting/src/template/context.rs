@@ -11,8 +11,8 @@ use super::value::{TemplateSample, Value};
 /// Runs a query at the time of the rendering. An error is reported as the error of the `query` function.
 pub type Query<'a> = dyn Fn(&str) -> Result<Vec<TemplateSample>, String> + 'a;
 
-/// Lets the caller count a template's memory: with 0 whenever it has made a value, and before a function runs with the bytes that it may
-/// allocate. An error ends the rendering.
+/// Lets the caller count a template's memory: with 0 whenever it has made a value and regularly in loops, and before a function runs with
+/// the bytes that it may allocate. An error ends the rendering.
 pub type Checkpoint<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
 /// The environment of a rendering.
@@ -199,6 +199,8 @@ impl SharedBudget {
 pub struct Work {
     limits: Limits,
     steps: Cell<usize>,
+    /// What `steps` was when [`Self::is_checkpoint_due`] last returned true.
+    checked_steps: Cell<usize>,
     /// The steps of compiling regular expressions. They are known only afterwards, so they may far exceed the limit.
     compile_steps: Cell<usize>,
     /// Whether a [`SharedBudget`] is used up. Then only patterns that are sure to be small are compiled.
@@ -217,12 +219,24 @@ const SCANNED_BYTES_PER_STEP: usize = 4;
 /// The cost of printing a time, and a number of usual magnitude.
 const TIME_STEPS: usize = 8;
 const NUMBER_STEPS: usize = 6;
+/// Loops call the [`Checkpoint`] after so many steps: well under a millisecond.
+const CHECKPOINT_STEPS: usize = 4096;
 /// How many compiled expressions are kept.
 const EXPRESSIONS_MAX: usize = 100;
 
 impl Work {
     pub fn new(limits: Limits) -> Work {
-        Work { limits, steps: Cell::new(0), compile_steps: Cell::new(0), is_overdrawn: false, expressions: RefCell::default() }
+        let (steps, checked_steps, compile_steps, is_overdrawn, expressions) = Default::default();
+        Work { limits, steps, checked_steps, compile_steps, is_overdrawn, expressions }
+    }
+
+    /// True once for every [`CHECKPOINT_STEPS`].
+    pub fn is_checkpoint_due(&self) -> bool {
+        let is_due = self.steps.get().abs_diff(self.checked_steps.get()) >= CHECKPOINT_STEPS;
+        if is_due {
+            self.checked_steps.set(self.steps.get());
+        }
+        is_due
     }
 
     pub fn limits(&self) -> &Limits {
@@ -331,6 +345,17 @@ impl Work {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_checkpoint_ends_loops_that_make_no_values() {
+        let context = Context { checkpoint: Some(&|_| Err("ended".to_owned())), ..Context::new(0, "") };
+        let templates = crate::template::Templates::new(Default::default());
+        let calls = r#"{{ template "a" }}"#.repeat(10_000);
+        for text in ["{{ range 10000 }}{{ end }}".to_owned(), format!(r#"{{{{ define "a" }}}}{{{{ end }}}}{calls}"#)] {
+            let expanded = templates.expand("loop", &text, &Value::default(), &context);
+            assert!(expanded.is_err_and(|error| error.to_string().contains("ended")));
+        }
+    }
 
     #[test]
     fn patterns_that_fail_to_compile_use_up_a_shared_budget() {

@@ -96,6 +96,9 @@ impl<'a> Evaluator<'a> {
     }
 
     fn nodes(&self, scope: &mut Scope<'a>, nodes: &'a [Node], dot: &Value, out: &mut Output) -> Outcome<Flow> {
+        if let Some(checkpoint) = self.context.checkpoint.filter(|_| self.work.is_checkpoint_due()) {
+            checkpoint(0).map_err(|why| failure(scope, TextPosition { line: 1, column: 1 }, why))?;
+        }
         let variables = scope.variables.len();
         let mut flow = Flow::On;
         for node in nodes {
