@@ -15,4 +15,4 @@ pub use budget::{BudgetExceeded, FairBudget, Lease, Share};
 pub use client::Client;
 pub use semaphore::{FairSemaphore, Permit, QueueFull};
 pub use shares::Shares;
-pub use virtual_time::{Flow, FlowPermit, VirtualTimeQueue};
+pub use virtual_time::{Flow, VirtualTimeQueue};

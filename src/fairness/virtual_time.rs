@@ -22,7 +22,6 @@ type Tag = (Duration, u64);
 /// Bounds how much work runs at once.
 pub struct VirtualTimeQueue {
     permits: usize,
-    reserved: usize,
     state: Mutex<State>,
 }
 
@@ -31,16 +30,14 @@ struct State {
     now: Duration,
     advanced_at: Option<Instant>,
     arrivals: u64,
-    /// For reserved permits, and for the others.
-    is_oldest_next: [bool; 2],
+    is_oldest_next: bool,
     held: usize,
-    held_cheap: usize,
     waiting: BTreeMap<Tag, Waiter>,
+    by_arrival: BTreeMap<u64, Tag>,
 }
 
 struct Waiter {
     arrival: u64,
-    is_cheap: bool,
     grant: oneshot::Sender<()>,
 }
 
@@ -51,6 +48,10 @@ impl State {
         let share = (real - self.advanced_at.replace(real).unwrap_or(real)) / (self.waiting.len() as u32 + 1);
         let first = self.waiting.keys().next().map_or(Duration::MAX, |tag| tag.0);
         self.now = self.now.max(first.min(self.now + share));
+    }
+
+    fn remove(&mut self, tag: Tag) -> Option<Waiter> {
+        self.waiting.remove(&tag).inspect(|waiter| _ = self.by_arrival.remove(&waiter.arrival))
     }
 }
 
@@ -94,26 +95,30 @@ impl Flow {
 pub struct FlowPermit<'a> {
     queue: &'a VirtualTimeQueue,
     tag: Tag,
-    is_cheap: bool,
 }
 
 impl VirtualTimeQueue {
-    /// Cheap work may always hold `reserved` permits, if need be beyond `permits`.
-    pub fn new(permits: usize, reserved: usize) -> VirtualTimeQueue {
-        VirtualTimeQueue { permits, reserved, state: Mutex::default() }
+    pub fn new(permits: usize) -> VirtualTimeQueue {
+        VirtualTimeQueue { permits, state: Mutex::default() }
+    }
+
+    /// How much work may run at once.
+    pub fn permits(&self) -> usize {
+        self.permits
     }
 
     /// Waits for a permit. Dropping the future leaves the queue. The flow's previous permit must have been dropped.
-    pub async fn acquire(&self, flow: &mut Flow, is_cheap: bool) -> FlowPermit<'_> {
+    pub async fn acquire(&self, flow: &mut Flow) -> FlowPermit<'_> {
         let (grant, granted) = oneshot::channel();
         let permit = {
             let state = &mut *self.state.lock();
             state.advance();
             state.arrivals += 1;
             let tag = flow.tag(state.now, state.arrivals);
-            state.waiting.insert(tag, Waiter { arrival: state.arrivals, is_cheap, grant });
+            state.waiting.insert(tag, Waiter { arrival: state.arrivals, grant });
+            state.by_arrival.insert(state.arrivals, tag);
             self.grant(state);
-            FlowPermit { queue: self, tag, is_cheap }
+            FlowPermit { queue: self, tag }
         };
         // Cannot fail: the sender is dropped only by a grant, or by the permit.
         let _ = granted.await;
@@ -121,15 +126,11 @@ impl VirtualTimeQueue {
     }
 
     fn grant(&self, state: &mut State) {
-        while state.held < self.permits || state.held_cheap < self.reserved {
-            let is_free = state.held < self.permits;
-            let mut ready = state.waiting.iter().filter(|(_, waiter)| is_free || waiter.is_cheap);
-            let next =
-                if state.is_oldest_next[usize::from(is_free)] { ready.min_by_key(|(_, waiter)| waiter.arrival) } else { ready.next() };
-            let Some(Waiter { is_cheap, grant, .. }) = next.map(|(tag, _)| *tag).and_then(|tag| state.waiting.remove(&tag)) else { return };
-            state.is_oldest_next[usize::from(is_free)] ^= true;
+        while state.held < self.permits {
+            let next = if state.is_oldest_next { state.by_arrival.values().next() } else { state.waiting.keys().next() };
+            let Some(Waiter { grant, .. }) = next.copied().and_then(|tag| state.remove(tag)) else { return };
+            state.is_oldest_next ^= true;
             state.held += 1;
-            state.held_cheap += usize::from(is_cheap);
             // A waiter that has just left gives the permit back when it is dropped.
             let _ = grant.send(());
         }
@@ -140,9 +141,8 @@ impl Drop for FlowPermit<'_> {
     fn drop(&mut self) {
         let state = &mut *self.queue.state.lock();
         state.advance();
-        if state.waiting.remove(&self.tag).is_none() {
+        if state.remove(self.tag).is_none() {
             state.held -= 1;
-            state.held_cheap -= usize::from(self.is_cheap);
             self.queue.grant(state);
         }
     }
@@ -157,10 +157,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn endless_cheap_flows_starve_no_heavy_one_and_leave_no_permit_behind() {
-        let (queue, start) = (VirtualTimeQueue::new(1, 1), Instant::now());
+        let (queue, start) = (VirtualTimeQueue::new(1), Instant::now());
         let cheap = async |_| {
             while start.elapsed() < Duration::from_secs(600) {
-                let _permit = queue.acquire(&mut Flow::default(), true).await;
+                let _permit = queue.acquire(&mut Flow::default()).await;
                 sleep(QUANTUM).await;
             }
         };
@@ -168,7 +168,7 @@ mod tests {
             let mut flow = Flow::default();
             for _ in 0..3 {
                 flow.charge(10 * QUANTUM);
-                let _permit = queue.acquire(&mut flow, false).await;
+                let _permit = queue.acquire(&mut flow).await;
                 sleep(10 * QUANTUM).await;
             }
             start.elapsed()
@@ -176,6 +176,6 @@ mod tests {
         let (_, took) = tokio::join!(biased; timeout(Duration::from_secs(60), join_all((0..4).map(cheap))), heavy);
         assert!(took < Duration::from_secs(4), "{took:?}");
         let state = queue.state.lock();
-        assert_eq!((state.held, state.held_cheap, state.waiting.len()), (0, 0, 0));
+        assert_eq!((state.held, state.by_arrival.len(), state.waiting.len()), (0, 0, 0));
     }
 }

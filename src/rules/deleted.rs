@@ -21,7 +21,7 @@ use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::owner::{SLEEP_MAX, confirm_owner};
-use super::running_step::{GroupFlows, RunningGroup};
+use super::slots::GroupUsage;
 use crate::clock;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::store::StoreError;
@@ -133,7 +133,7 @@ async fn end_series(evaluator: &Evaluator, id: &RuleGroupId, group: &Group, stat
     ended.extend_from_slice(&state.ended_series);
     ended.retain(|series| !is_alive(series, &alive));
     let markers = ended.into_iter().map(|labels| Sample { labels, time_ms: end_ms, value: SampleValue::Float(STALE_MARKER) }).collect();
-    evaluator.write_stale_markers(&id.name, markers, &mut RunningGroup::new(&evaluator.permits, &GroupFlows::default())).await
+    evaluator.write_stale_markers(&id.name, markers, &mut GroupUsage::default()).await
 }
 
 /// The names of all current rules.

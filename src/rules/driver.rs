@@ -19,10 +19,9 @@ use super::keys::{RULES, RuleGroupId, STATES};
 use super::loading::LastEvalTime;
 use super::metrics::RuleMetrics;
 use super::owner;
-use super::query_slots::QuerySlots;
-use super::running_step::GroupPermits;
 use super::samples::SampleWriter;
 use super::shared_barrier::SharedBarrier;
+use super::slots::Slots;
 use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::alertmanager::AlertManager;
@@ -44,6 +43,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The limit for concurrent API writes of groups. The size checks of small ones do not count each other, so together they can exceed the limits.
 const EDITS_MAX: usize = 4;
+/// Concurrent commits of states, per concurrent query. They mostly wait for disks and other nodes.
+const COMMITS_PER_QUERY: usize = 16;
 
 /// The rule manager. Each node has one.
 pub struct RuleDriver {
@@ -99,6 +100,7 @@ impl RuleDriver {
             query_offset_ms: rules.query_offset.as_millis() as i64,
             parser: queries.parser(),
         };
+        let query_slots = Slots::for_queries(rules.concurrency);
         let evaluator = Evaluator {
             catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
             queries,
@@ -106,9 +108,11 @@ impl RuleDriver {
             barrier: SharedBarrier::default(),
             states: BatchWriter::new(Arc::clone(&node)),
             node,
-            permits: GroupPermits::new(rules.concurrency),
-            admission: Admission::new("queries of rules (rules.concurrency)", QuerySlots::count(rules.concurrency), settings.query.timeout),
-            slots: QuerySlots::new(rules.concurrency),
+            commits: Semaphore::new(rules.concurrency * COMMITS_PER_QUERY),
+            admission: Admission::new("queries of rules (rules.concurrency)", query_slots.count(), settings.query.timeout),
+            query_slots,
+            template_slots: Slots::for_templates(),
+            compilations: Semaphore::new(rules.concurrency + 1),
             memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
             configured_labels,
             own_labels: settings.bulk_read.external_labels.pairs().collect(),

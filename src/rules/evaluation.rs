@@ -10,15 +10,19 @@ use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
 use raft::Node;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
-use super::query_slots::QuerySlots;
-use super::running_step::{GroupFlows, GroupPermits, RunningGroup, RunningStep, copied_bytes, histogram_size};
+use super::running_step::{
+    INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_result, size_in_samples,
+};
 use super::samples::{SampleWriter, WrittenSeries};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
+use super::slots::{Flows, GroupUsage, Slots};
 use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
@@ -36,9 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The query timeout is the group's interval, but at least this.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// Results up to this size are processed on the async thread, larger ones on a blocking thread.
-const INLINE_SAMPLES_MAX: usize = 200;
-const INLINE_BYTES_MAX: usize = 1 << 20;
+const TOO_MANY_SLOW: &str = "timed out in the queue: the templates of too many rules are slow; simplify them";
 
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
@@ -46,15 +48,19 @@ pub struct Evaluator {
     pub catalog: Arc<Catalog>,
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
-    pub permits: GroupPermits,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
     pub states: BatchWriter,
+    /// Limits how many states are encoded and committed at once.
+    pub commits: Semaphore,
     /// Limits concurrent rule queries, separately from users' queries.
-    pub slots: QuerySlots,
-    /// As many as `slots`. A cancelled query keeps this one until its thread has stopped.
+    pub query_slots: Slots,
+    /// As many as `query_slots`. A cancelled query keeps this one until its thread has stopped.
     pub admission: Admission,
+    pub template_slots: Slots,
+    /// See [`RunningStep::compile`].
+    pub compilations: Semaphore,
     pub configured_labels: ConfiguredLabels,
     /// External labels from Tern's settings. They override the configured ones.
     pub own_labels: LabelSet,
@@ -92,8 +98,6 @@ pub struct Outcome {
     pub samples: usize,
     /// How long each rule took.
     pub rule_seconds: Vec<f64>,
-    /// See [`RunningGroup::run_time`].
-    pub run_time: Duration,
 }
 
 /// Which rules of an iteration are evaluated.
@@ -113,11 +117,11 @@ impl Evaluator {
         (state, memory): (&mut GroupState, &mut GroupMemory),
         (eval_ms, rules, since): (i64, Rules, &mut Instant),
         metrics: &GroupMetrics,
-        flows: &GroupFlows,
+        usage: &mut GroupUsage,
     ) -> Outcome {
         let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written, mut running) =
-            (Unwritten::default(), WrittenSeries::default(), RunningGroup::new(&self.permits, flows));
+        let (mut unwritten, mut written) = (Unwritten::default(), WrittenSeries::default());
+        usage.begin_iteration();
         for (index, rule) in group.group.rules.iter().enumerate() {
             if rules == Rules::Recording && rule.definition.is_alert() {
                 continue;
@@ -125,14 +129,13 @@ impl Evaluator {
             if unwritten.is_full() || unwritten.may_be_read_by(rule) {
                 self.samples.record_replaced(&written, unwritten.samples());
                 written.add(unwritten.samples());
-                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, &mut running)).await {
+                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, usage)).await {
                     return outcome;
                 }
             }
-            running.yield_if_slow().await;
             let start = Instant::now();
             let is_available =
-                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, &mut running), (&mut outcome, &mut unwritten)).await;
+                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, usage), (&mut outcome, &mut unwritten)).await;
             let took = start.elapsed();
             outcome.rule_seconds.push(took.as_secs_f64());
             self.metrics.evaluation.observe(took);
@@ -146,11 +149,11 @@ impl Evaluator {
             }
         }
         self.samples.record_replaced(&written, unwritten.samples());
-        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, &mut running)).await {
+        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, usage)).await {
             return outcome;
         }
         let ended = state.finish_iteration(&group.group, eval_ms, rules == Rules::All);
-        if self.write_stale_markers(&group.id.name, ended.clone(), &mut running).await {
+        if self.write_stale_markers(&group.id.name, ended.clone(), usage).await {
             memory.release_ended_series();
         } else {
             state.keep_stale_markers(&ended);
@@ -171,28 +174,25 @@ impl Evaluator {
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, since, running): (i64, Instant, &mut RunningGroup<'_>),
+        (eval_ms, since, usage): (i64, Instant, &mut GroupUsage),
         (outcome, unwritten): (&mut Outcome, &mut Unwritten),
     ) -> bool {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
         let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
         let time_ms = eval_ms - group.group.query_offset_ms;
-        let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, running)).await;
+        let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, &mut usage.queries)).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
         let result = result.map_err(EvalError::text);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
-        let (allowance, began) = (memory.allow(index, timeout.min(self.queries.timeout())), Instant::now());
-        let (mut step, allowance) = self.step((group, index), before, result, (eval_ms, is_settling, running), allowance).await;
-        running.run_time += began.elapsed();
-        outcome.run_time = running.run_time;
-        match allowance {
-            Some(allowance) if step.has_failed => memory.restore(index, allowance),
-            Some(allowance) => memory.keep(index, allowance, step.state_bytes),
-            None => {}
+        let allowance = Arc::new(Mutex::new(memory.allow(index, timeout.min(self.queries.timeout()))));
+        let mut step = self.step((group, index), before, result, (eval_ms, is_settling, usage), &allowance).await;
+        match step.has_failed {
+            true => memory.restore(index, &mut *allowance.lock().await),
+            false => memory.keep(index, &mut *allowance.lock().await, step.state_bytes),
         }
         if let Some(error) = step.state.error.as_ref().filter(|_| !had_error && is_available) {
             tracing::warn!(group = group.id.name, rule = &*rule.definition.name, %error, "a rule has begun to fail");
@@ -217,14 +217,14 @@ impl Evaluator {
         unwritten: &mut Unwritten,
         (state, memory): (&mut GroupState, &mut GroupMemory),
         outcome: &mut Outcome,
-        (since, running): (&mut Instant, &mut RunningGroup<'_>),
+        (since, usage): (&mut Instant, &mut GroupUsage),
     ) -> bool {
         let Unwritten { rules, .. } = std::mem::take(unwritten);
         if rules.is_empty() {
             return true;
         }
         let all = rules.iter().flat_map(|(.., samples)| samples).cloned().collect();
-        let written = self.write(all, None, running).await;
+        let written = self.write(all, None, usage).await;
         *since = Instant::now();
         let Err(fault) = written else { return true };
         outcome.has_changes = true;
@@ -235,7 +235,7 @@ impl Evaluator {
                     state.keep_stale_markers(&samples);
                     Some(error.clone())
                 }
-                EvalError::Rule(_) => self.write(samples, Some(&name), running).await.err().map(EvalError::text),
+                EvalError::Rule(_) => self.write(samples, Some(&name), usage).await.err().map(EvalError::text),
             };
             if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
                 rule.error = error;
@@ -246,54 +246,75 @@ impl Evaluator {
         outcome.is_complete
     }
 
-    /// Processes a query result and returns the budget too. Templates can be slow and run queries, so they get a blocking thread.
+    /// Processes a query result. Templates can be slow and run queries, so they get a blocking thread.
     async fn step(
         self: &Arc<Self>,
         (group, index): (&Arc<RuleGroup>, usize),
         state: RuleState,
         result: Result<Value, String>,
-        (eval_ms, is_settling, running): (i64, bool, &RunningGroup<'_>),
-        allowance: EvaluationBudget,
-    ) -> (Step, Option<EvaluationBudget>) {
+        (eval_ms, is_settling, usage): (i64, bool, &mut GroupUsage),
+        allowance: &Arc<Mutex<EvaluationBudget>>,
+    ) -> Step {
         // Cannot fail: as above.
         let rule = &group.group.rules[index];
         let samples = result.as_ref().map_or(0, size_in_samples);
         let is_small = samples + state.alerts.len() <= INLINE_SAMPLES_MAX
             && result.as_ref().map_or(0, copied_bytes) + samples * added_bytes(rule) + alert_bytes(&state) <= INLINE_BYTES_MAX;
-        let external_labels = self.external_labels();
         if is_small && !rule.asks_for_targets(&state) && (samples == 0 || !has_in_templates(rule, "{{")) {
-            let reserve = |bytes| allowance.reserve(bytes);
-            let step = rule.step(
-                state,
-                result,
-                &Iteration { reserve: Some(&reserve), ..self.iteration(group, &external_labels, eval_ms, is_settling) },
-            );
-            return (step, Some(allowance));
+            let (allowance, external_labels) = (allowance.lock().await, self.external_labels());
+            let iteration = self.iteration(group, &external_labels, eval_ms, is_settling);
+            return rule.step(state, result, &Iteration { reserve: Some(&|bytes| allowance.reserve(bytes)), ..iteration });
         }
-        let (kept, began, flows) = (state.clone(), running.began, running.flows.resume());
-        let (evaluator, group) = (Arc::clone(self), Arc::clone(group));
-        let canceled = CancellationToken::new();
-        let _cancels_when_dropped = canceled.clone().drop_guard();
+        let (state, queries) = (Arc::new(state), &usage.queries);
+        let attempt = |result| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), allowance);
+        if result.is_err() || !rule.definition.is_alert() {
+            // No template runs. The result of a recording rule becomes its series at once, and counts as those.
+            return attempt(result).await;
+        }
+        let (key, timeout) = (xxh3_64_with_seed(group.id.path().as_bytes(), index as u64), allowance.lock().await.timeout);
+        let step = async {
+            let value = result?;
+            let _held = hold_result(&*allowance.lock().await, &value)?;
+            let step = self.template_slots.run(key, &mut usage.templates, timeout, |_| attempt(Ok(value.clone()))).await;
+            step.ok_or_else(|| TOO_MANY_SLOW.to_owned())
+        };
+        match step.await {
+            Ok(step) => step,
+            Err(error) => attempt(Err(error)).await,
+        }
+    }
+
+    /// Dropping the future cancels the step. Its thread keeps the `allowance` locked until it has ended.
+    async fn step_on_thread(
+        self: &Arc<Self>,
+        (group, index): (&Arc<RuleGroup>, usize),
+        state: &Arc<RuleState>,
+        result: Result<Value, String>,
+        (eval_ms, is_settling, queries): (i64, bool, Flows),
+        allowance: &Arc<Mutex<EvaluationBudget>>,
+    ) -> Step {
+        let (evaluator, group, before, canceled) = (Arc::clone(self), Arc::clone(group), Arc::clone(state), CancellationToken::new());
+        let (mut allowance, _cancels_when_dropped) = (Arc::clone(allowance).lock_owned().await, canceled.clone().drop_guard());
         let work = run_waiting(move || {
-            let rule = &group.group.rules[index];
-            let running = RunningStep::new(&allowance, &evaluator.permits, began, canceled);
-            // The result of a recording rule becomes its series at once, and counts as those.
-            let result = result.and_then(|value| if rule.definition.is_alert() { running.hold_result(value) } else { Ok(value) });
-            let queries = RefCell::new(RunningGroup::in_step(&evaluator.permits, &flows));
+            allowance.roll_back();
+            let (running, queries) = (RunningStep::new(&allowance, &evaluator.compilations, canceled.clone()), RefCell::new(queries));
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
+            let external_labels = evaluator.external_labels();
             let iteration = Iteration {
                 query: Some(&query),
                 checkpoint: Some(&|more| running.checkpoint(more)),
                 reserve: Some(&|bytes| running.reserve(bytes)),
                 ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)
             };
-            let step = rule.step(state, result, &iteration);
-            drop(running);
-            (step, Some(allowance))
+            let step = group.group.rules[index].step(RuleState::clone(&before), result, &iteration);
+            if canceled.is_cancelled() {
+                allowance.roll_back();
+            }
+            step
         });
         work.await.unwrap_or_else(|error| {
-            let error = Some(format!("a fault of this node: {error}"));
-            (Step { state: RuleState { error, evaluated_ms: Some(eval_ms), ..kept }, has_failed: true, ..Step::default() }, None)
+            let (error, evaluated_ms) = (Some(format!("a fault of this node: {error}")), Some(eval_ms));
+            Step { state: RuleState { error, evaluated_ms, ..RuleState::clone(state) }, has_failed: true, ..Step::default() }
         })
     }
 
@@ -314,20 +335,19 @@ impl Evaluator {
     /// unavailable.
     pub async fn restore_series(&self, group: &Group, state: &mut GroupState, memory: &mut GroupMemory) -> bool {
         let Some(done_ms) = state.done_ms else { return true };
-        let (query_ms, since, mut running) =
-            (done_ms - group.query_offset_ms, Instant::now(), RunningGroup::new(&self.permits, &GroupFlows::default()));
+        let (query_ms, since, mut flows) = (done_ms - group.query_offset_ms, Instant::now(), Flows::default());
         let external_labels = self.external_labels();
         for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
             if !rule.has_forgotten_series(state, done_ms) {
                 continue;
             }
-            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN, &mut running).await;
+            let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN, &mut flows).await;
             if matches!(result, Err(EvalError::Unavailable(_))) {
                 // The remaining rules would time out too, and meanwhile the group's alerts would expire.
                 return false;
             }
             let result = result.map_err(EvalError::text);
-            let allowance = memory.allow(index, QUERY_TIMEOUT_MIN);
+            let mut allowance = memory.allow(index, QUERY_TIMEOUT_MIN);
             let reserve = |bytes| allowance.reserve(bytes);
             let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(group, done_ms, &external_labels, &self.external_url) };
             if result.as_ref().map_or(0, |value| copied_bytes(value) + size_in_samples(value) * added_bytes(rule)) <= INLINE_BYTES_MAX {
@@ -335,17 +355,17 @@ impl Evaluator {
             } else {
                 tokio::task::block_in_place(|| rule.restore_series(state, result, &iteration));
             }
-            memory.keep(index, allowance, state.series.is_none().then_some(0));
+            memory.keep(index, &mut allowance, state.series.is_none().then_some(0));
         }
         true
     }
 
-    fn template_query(&self, running: &RunningStep<'_>, group: &mut RunningGroup<'_>, text: &str, time_ms: i64) -> Result<Value, String> {
+    fn template_query(&self, running: &RunningStep<'_>, flows: &mut Flows, text: &str, time_ms: i64) -> Result<Value, String> {
         let parse = || self.queries.parse(text).map_err(|failure| failure.to_string());
         let may_compile = (text.contains('~') || text.contains("label_replace")) && !self.queries.has_parsed(text);
         let expression = if may_compile { running.compile(parse)? } else { parse()? };
         let query = RuleQuery { text, expression: &expression, count_first_value: false };
-        let answer = self.query(query, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN, group);
+        let answer = self.query(query, (time_ms, Instant::now()), QUERY_TIMEOUT_MIN, flows);
         running.query(async { answer.await.map_err(EvalError::text) })
     }
 
@@ -355,12 +375,11 @@ impl Evaluator {
         RuleQuery { text, expression, count_first_value }: RuleQuery<'_>,
         (time_ms, mut since): (i64, Instant),
         timeout: Duration,
-        group: &mut RunningGroup<'_>,
+        flows: &mut Flows,
     ) -> Result<Value, EvalError> {
-        let give_up = Instant::now() + RETRY_TIMEOUT;
+        let (give_up, timeout) = (Instant::now() + RETRY_TIMEOUT, timeout.min(self.queries.timeout()));
         loop {
-            let deadline = Instant::now() + timeout.min(self.queries.timeout());
-            let query = || Query {
+            let query = |deadline: Instant| Query {
                 text: text.to_owned(),
                 expression: Arc::clone(expression),
                 conditions: Vec::new(),
@@ -373,7 +392,7 @@ impl Evaluator {
                 no_cache: true,
                 client: None,
             };
-            match self.ask(text, query, since, deadline, group).await {
+            match self.ask(text, query, since, timeout, flows).await {
                 Ok(value) => return Ok(value),
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -389,25 +408,25 @@ impl Evaluator {
     async fn ask(
         &self,
         text: &str,
-        query: impl Fn() -> Query,
+        query: impl Fn(Instant) -> Query,
         since: Instant,
-        deadline: Instant,
-        group: &mut RunningGroup<'_>,
+        timeout: Duration,
+        flows: &mut Flows,
     ) -> Result<Value, QueryFailure> {
         // Before the slot, so that an election does not make a query count as slow.
-        let (replicas, passed) = (self.barrier.pass(&self.queries, since, deadline).await?, Instant::now());
-        let run = || async {
-            let (query, admitted) = (query(), self.admission.enter(&Client::Node).await?);
+        let (replicas, passed) = (self.barrier.pass(&self.queries, since, Instant::now() + timeout).await?, Instant::now());
+        let run = async |deadline: Instant| {
+            let (query, admitted) = (query(deadline), self.admission.enter(&Client::Node).await?);
             let is_recent = passed.elapsed() < AGE_MAX;
             let replicas = if is_recent { replicas.clone() } else { self.barrier.pass(&self.queries, since, deadline).await? };
             Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
         };
-        let answer = self.slots.run(text, group, deadline.into(), run).await;
+        let answer = self.query_slots.run(xxh3_64(text.as_bytes()), flows, timeout, |deadline| run(deadline.into_std())).await;
         answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))
     }
 
     /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
-    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>, running: &mut RunningGroup<'_>) -> Result<(), EvalError> {
+    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>, usage: &mut GroupUsage) -> Result<(), EvalError> {
         if samples.is_empty() {
             return Ok(());
         }
@@ -415,11 +434,12 @@ impl Evaluator {
         let origin = rule.map(|name| Arc::new(Origin::new(Protocol::Rule, Client::Node, format!("rule {name}"))));
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let (is_shared, samples) = (!running.writes_alone() && origin.is_none(), Arc::clone(&samples));
-            let written = match is_shared {
-                true => running.write(self.samples.write(samples)).await,
-                false => running.write(self.samples.write_alone(samples, origin.as_ref().map(Origins::from).unwrap_or_default())).await,
+            let (began, samples) = (Instant::now(), Arc::clone(&samples));
+            let written = match !usage.writes_alone() && origin.is_none() {
+                true => self.samples.write(samples).await,
+                false => self.samples.write_alone(samples, origin.as_ref().map(Origins::from).unwrap_or_default()).await,
             };
+            usage.record_write(began.elapsed());
             match written {
                 Ok(None) => return Ok(()),
                 Ok(Some(refused)) => return Err(EvalError::Rule(refused)),
@@ -431,8 +451,8 @@ impl Evaluator {
     }
 
     /// Writes the stale markers of a group. Returns false if the cluster is unavailable; rejected markers are only logged.
-    pub async fn write_stale_markers(&self, group: &str, markers: Vec<Sample>, running: &mut RunningGroup<'_>) -> bool {
-        let written = self.write(markers, None, running).await;
+    pub async fn write_stale_markers(&self, group: &str, markers: Vec<Sample>, usage: &mut GroupUsage) -> bool {
+        let written = self.write(markers, None, usage).await;
         if let Err(EvalError::Rule(error)) = &written {
             tracing::warn!(group, %error, "failed to write stale markers");
         }
@@ -456,47 +476,4 @@ impl RuleQuery<'_> {
 /// The bit patterns of the values of pending and firing alerts.
 fn shown_values(state: &RuleState) -> Vec<u64> {
     state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
-}
-
-/// The labels and annotations that a rule copies for each series of its result.
-fn added_bytes(rule: &Rule) -> usize {
-    let annotations = if let RuleKind::Alert { annotations, .. } = &rule.definition.kind { annotations.bytes() } else { 0 };
-    rule.definition.labels.bytes() + annotations
-}
-
-/// The texts of a rule's alerts, which are copied when they are sent.
-fn alert_bytes(state: &RuleState) -> usize {
-    let labels = state.alerts.iter().flat_map(|alert| alert.labels.iter()).map(|label| label.name.len() + label.value.len());
-    labels.chain(state.alerts.iter().map(|alert| alert.annotations.bytes())).sum()
-}
-
-/// The size of a query's result. A histogram counts as many samples.
-fn size_in_samples(value: &Value) -> usize {
-    let Value::Vector(samples) = value else { return 1 };
-    samples.iter().map(|sample| histogram_size(sample).max(1)).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use model::histogram::{FloatHistogram, Span};
-    use model::labels::Labels;
-    use model::sample::SampleValue;
-
-    use super::*;
-
-    #[test]
-    fn a_histogram_counts_with_its_buckets() {
-        let result = |value: SampleValue| Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value }]);
-        let histogram = FloatHistogram {
-            schema: 8,
-            positive_spans: vec![Span { offset: 0, length: 1000 }],
-            positive_buckets: vec![1.0 / 3.0; 1000],
-            ..FloatHistogram::default()
-        };
-        let text_bytes = histogram.to_string().len();
-        let wide = result(SampleValue::Histogram(Arc::new(histogram)));
-        assert!(size_in_samples(&wide) > INLINE_SAMPLES_MAX);
-        assert!((text_bytes..2 * text_bytes).contains(&copied_bytes(&wide)), "{text_bytes}");
-        assert_eq!(size_in_samples(&result(SampleValue::Float(1.0))), 1);
-    }
 }

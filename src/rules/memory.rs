@@ -54,7 +54,7 @@ pub struct EvaluationBudget {
     lease: RefCell<Lease>,
     previous_bytes: usize,
     reserved_bytes: Cell<usize>,
-    timeout: Duration,
+    pub timeout: Duration,
     began: Instant,
 }
 
@@ -114,15 +114,15 @@ impl GroupMemory {
     }
 
     /// Keeps the memory of the rule's new state; see [`alerting::rules::Step::state_bytes`].
-    pub fn keep(&mut self, rule: usize, allowance: EvaluationBudget, state_bytes: Option<usize>) {
-        let mut lease = allowance.lease.into_inner();
+    pub fn keep(&mut self, rule: usize, allowance: &mut EvaluationBudget, state_bytes: Option<usize>) {
+        let mut lease = allowance.lease.replace(self.share.lease());
         // It can only fail to grow, and the state exists anyway.
         _ = lease.resize(state_bytes.unwrap_or(allowance.reserved_bytes.get()));
         self.rules.insert(rule, lease);
     }
 
     /// Keeps the memory of the rule's previous state, after an evaluation has failed.
-    pub fn restore(&mut self, rule: usize, allowance: EvaluationBudget) {
+    pub fn restore(&mut self, rule: usize, allowance: &mut EvaluationBudget) {
         let bytes = allowance.previous_bytes;
         self.keep(rule, allowance, Some(bytes));
     }
@@ -140,6 +140,13 @@ impl EvaluationBudget {
         }
         self.reserved_bytes.set(all);
         Ok(())
+    }
+
+    /// Frees what a cancelled attempt has reserved.
+    pub fn roll_back(&mut self) {
+        self.reserved_bytes.set(0);
+        // It can only fail to grow.
+        _ = self.lease.get_mut().resize(self.previous_bytes);
     }
 
     /// How much of a query's result the previous state has paid for: most of its copies are made only at the end of an evaluation.

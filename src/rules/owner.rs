@@ -26,7 +26,7 @@ use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
-use super::running_step::GroupFlows;
+use super::slots::GroupUsage;
 use super::state::StoredState;
 use crate::alertmanager::CALL_TIME_MAX;
 use crate::clock;
@@ -69,9 +69,7 @@ struct Owner {
     to_backfill: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
-    /// [`Outcome::run_time`] of the last iteration.
-    run_time: Option<Duration>,
-    flows: GroupFlows,
+    usage: GroupUsage,
     last_eval: LastEvalTime,
 }
 
@@ -93,8 +91,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         may_have_missed_iterations: true,
         to_backfill: VecDeque::new(),
         wrote: Instant::now(),
-        run_time: None,
-        flows: GroupFlows::default(),
+        usage: GroupUsage::default(),
         last_eval,
     };
     if owner.take_over(committed).await.is_err() {
@@ -113,7 +110,6 @@ impl Owner {
         loop {
             match committed.load(&evaluator, &group).await {
                 Ok((stored, memory)) => {
-                    self.run_time = stored.state.done_ms.and(Duration::try_from_secs_f64(stored.seconds).ok());
                     (self.stored, self.memory) = (stored, memory);
                     (self.began_ms, self.wrote) = (clock::now_ms(), Instant::now());
                     return Ok(());
@@ -177,14 +173,12 @@ impl Owner {
             tokio::time::sleep(wait.min(SLEEP_MAX)).await;
             return Ok(());
         };
-        let evaluator = Arc::clone(&self.evaluator);
-        let Some(permit) = evaluator.permits.acquire(self.run_time).await else { return Err(NotOwner) };
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
         if !self.backfill(due).await {
             let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms);
-            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }, permit).await;
+            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }).await;
         }
         let start = Instant::now();
         let mut outcome = self.evaluate(eval_ms, Rules::All).await;
@@ -195,11 +189,8 @@ impl Owner {
         self.metrics.iterated(eval_ms, start.elapsed(), outcome.samples);
         self.stored.seconds = start.elapsed().as_secs_f64();
         self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_send(eval_ms, outcome, permit).await?;
-        if !self.to_backfill.is_empty() {
-            let _permit = evaluator.permits.acquire(self.run_time).await.ok_or(NotOwner)?;
-            self.continue_backfill().await;
-        }
+        self.commit_and_send(eval_ms, outcome).await?;
+        self.continue_backfill().await;
         Ok(())
     }
 
@@ -210,9 +201,9 @@ impl Owner {
         let mut since = due.max(self.wrote);
         let outcome = self
             .evaluator
-            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics, &self.flows)
+            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics, &mut self.usage)
             .await;
-        (self.wrote, self.run_time) = (since, Some(outcome.run_time));
+        self.wrote = since;
         *self.last_eval.lock() = self.stored.state.done_ms;
         outcome
     }
@@ -242,7 +233,7 @@ impl Owner {
             let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             let outcome = self
                 .evaluator
-                .evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics, &self.flows)
+                .evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics, &mut self.usage)
                 .await;
             if !outcome.is_complete {
                 return self.to_backfill.push_front(eval_ms);
@@ -250,8 +241,7 @@ impl Owner {
         }
     }
 
-    /// Releases the `permit` before it sends, so that a slow alert manager holds up no other group.
-    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome, permit: impl Send) -> Result<(), NotOwner> {
+    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
         let needs_commit = outcome.has_changes || self.has_uncommitted_changes || is_old || !outcome.alerts.is_empty();
         if !needs_commit {
@@ -270,7 +260,6 @@ impl Owner {
             }
             Err(error) => Err(error),
         };
-        drop(permit);
         match confirmed {
             // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
             Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), outcome.alerts).await,
@@ -288,6 +277,8 @@ impl Owner {
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
+        let evaluator = Arc::clone(&self.evaluator);
+        let _permit = evaluator.commits.acquire().await;
         let stored = std::mem::take(&mut self.stored);
         let work = spawn_blocking(move || (stored.encode(), stored)).await;
         // The state is lost with the thread that panicked. The task restarts from the store.

@@ -136,15 +136,17 @@ async fn slow_templates_do_not_stop_other_groups() -> TestResult {
 async fn a_quick_group_goes_on_while_very_many_become_slow() -> TestResult {
     let cluster = Cluster::start_with(TERN, 1, &["--rules-concurrency", "1"]).await?;
     let client = cluster.client(1);
-    post_group(&client, "quick", vec![json!({"record": "quick", "expr": "vector(1)"})]).await?;
+    post_group(&client, "quick", vec![json!({"alert": "Quick", "expr": "vector(1)", "annotations": {"a": "{{ $value }}"}})]).await?;
     let wait_for_more = async |more: f64| {
-        let count = async || client.number("count_over_time(quick[1h])", scraping::now()).await.ok().flatten().unwrap_or(0.0);
+        let count = async || {
+            client.number(r#"count_over_time(ALERTS{alertname="Quick"}[1h])"#, scraping::now()).await.ok().flatten().unwrap_or(0.0)
+        };
         let before = count().await;
         wait::until("more evaluations", LIMIT, async || (count().await >= before + more).then_some(()).ok_or(String::new())).await
     };
-    let annotations = Value::from_iter((0..1000).map(|number| (format!("a{number}"), "{{ range 100000 }}{{ end }}")));
-    let rules = vec![json!({"alert": "Slow", "expr": "trigger", "annotations": annotations}); 2];
-    for number in 0..90 {
+    let annotations = Value::from_iter((0..300).map(|number| (format!("a{number}"), "{{ range 1900000 }}{{ end }}")));
+    let rules = vec![json!({"alert": "Slow", "expr": "trigger", "annotations": annotations}); 3];
+    for number in 0..250 {
         post_group(&client, &format!("slow{number}"), rules.clone()).await?;
     }
     wait_for_more(3.0).await?;

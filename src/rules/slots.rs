@@ -1,0 +1,246 @@
+//! Limits how many queries and templates of rules run at once, so that slow ones do not delay quick ones: a multilevel feedback queue.
+//!
+//! There are slots for cheap, quick and slow work. Work begins at the level that its last duration calls for, and new work at the first.
+//! If it outlasts the limit of its level, it moves to the next; if no slot is free there, it is cancelled and starts again in one. So
+//! however many rules become slow at once, each holds a slot of the first level only briefly. Within a level, groups share the time.
+//!
+//! Templates wait for queries, but never the reverse. A group holds no slot while it waits for anything else.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::{Instant, timeout_at};
+
+use crate::fairness::{Flow, VirtualTimeQueue};
+use crate::system::mutex::Mutex;
+
+/// Most queries and templates take less. It is far below the first limit, because they share the cores.
+const CHEAP: Duration = Duration::from_millis(20);
+/// Work that takes longer is slow.
+pub const SLOW: Duration = Duration::from_millis(500);
+/// How long work may have run at each level but the last.
+const LIMITS: [Duration; 2] = [Duration::from_millis(100), SLOW];
+const LEVELS: usize = LIMITS.len() + 1;
+/// Levels are forgotten when they are this many. Templates can make any number of queries.
+const REMEMBERED_MAX: usize = 100_000;
+
+/// The slots of one kind of work.
+pub struct Slots {
+    levels: [VirtualTimeQueue; LEVELS],
+    /// By key, for work that does not begin at the first level.
+    first_levels: Mutex<HashMap<u64, usize>>,
+}
+
+/// The time that a group has used at each level of one [`Slots`].
+#[derive(Default)]
+pub struct Flows([Flow; LEVELS]);
+
+impl Flows {
+    /// See [`Flow::resume`].
+    pub fn resume(&self) -> Flows {
+        Flows(self.0.each_ref().map(Flow::resume))
+    }
+}
+
+impl Slots {
+    /// `concurrency` is `rules.concurrency`. Two slow ones at least, so that one that runs until its timeout does not stop the others.
+    pub fn for_queries(concurrency: usize) -> Slots {
+        Slots::new([concurrency.max(8), concurrency, concurrency.max(2)])
+    }
+
+    /// Each slot has a thread. They are many, because templates may wait for queries; [`crate::system::throttle`] shares the cores.
+    pub fn for_templates() -> Slots {
+        Slots::new([32, 32, 64])
+    }
+
+    fn new(slots: [usize; LEVELS]) -> Slots {
+        Slots { levels: slots.map(VirtualTimeQueue::new), first_levels: Mutex::default() }
+    }
+
+    /// The number of slots of all levels.
+    pub fn count(&self) -> usize {
+        self.levels.iter().map(VirtualTimeQueue::permits).sum()
+    }
+
+    /// Calls `work` up to once for each level, with the time by which it should end; dropping its future must cancel it. `key` identifies
+    /// it in later calls. Only the wait for a slow slot counts against the `timeout`: `None` if none became free.
+    pub async fn run<F: Future>(&self, key: u64, flows: &mut Flows, timeout: Duration, work: impl Fn(Instant) -> F) -> Option<F::Output> {
+        let first = self.first_levels.lock().get(&key).copied().unwrap_or(0);
+        let mut level = first;
+        loop {
+            let (acquiring, deadline) = (self.levels[level].acquire(&mut flows.0[level]), Instant::now() + timeout);
+            let (mut slot, deadline) = if level < LIMITS.len() {
+                (acquiring.await, Instant::now() + timeout)
+            } else if let Ok(slot) = timeout_at(deadline, acquiring).await {
+                (slot, deadline)
+            } else {
+                // Perhaps it was slow only because the machine was busy.
+                self.remember(key, if first == level { level - 1 } else { level });
+                return None;
+            };
+            let (began, mut running) = (Instant::now(), Box::pin(work(deadline)));
+            loop {
+                let output = match LIMITS.get(level) {
+                    Some(limit) => timeout_at(began + *limit, &mut running).await.ok(),
+                    None => Some((&mut running).await),
+                };
+                let took = began.elapsed();
+                flows.0[level].charge(took);
+                drop(slot);
+                if output.is_some() {
+                    self.remember(key, usize::from(took > CHEAP) + usize::from(took > SLOW));
+                    return output;
+                }
+                level += 1;
+                self.remember(key, level);
+                let Some(next) = self.levels[level].acquire(&mut flows.0[level]).now_or_never() else { break };
+                slot = next;
+            }
+        }
+    }
+
+    fn remember(&self, key: u64, level: usize) {
+        let mut levels = self.first_levels.lock();
+        if levels.len() >= REMEMBERED_MAX {
+            levels.clear();
+        }
+        _ = if level == 0 { levels.remove(&key) } else { levels.insert(key, level) };
+    }
+}
+
+/// What a group has cost. It lasts from one iteration to the next.
+#[derive(Default)]
+pub struct GroupUsage {
+    pub queries: Flows,
+    pub templates: Flows,
+    /// Whether a write took over [`SLOW`] in the last iteration that wrote.
+    wrote_slowly: bool,
+    /// `None` before the first write of an iteration.
+    writes_alone: Option<bool>,
+}
+
+impl GroupUsage {
+    pub fn begin_iteration(&mut self) {
+        (self.queries, self.templates, self.writes_alone) = (self.queries.resume(), self.templates.resume(), None);
+    }
+
+    /// Whether the next write must not be shared with other groups, because a recent one was slow.
+    pub fn writes_alone(&mut self) -> bool {
+        *self.writes_alone.get_or_insert_with(|| std::mem::take(&mut self.wrote_slowly))
+    }
+
+    pub fn record_write(&mut self, took: Duration) {
+        if took > SLOW {
+            (self.wrote_slowly, self.writes_alone) = (true, Some(true));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+    const TINY: Duration = Duration::from_millis(1);
+
+    /// How long work that needs `time` takes, with its waiting.
+    async fn took(slots: &Slots, key: u64, time: Duration) -> Option<Duration> {
+        let began = Instant::now();
+        slots.run(key, &mut Flows::default(), 5 * MINUTE, |_| sleep(time)).await.map(|()| began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_work_delays_cheap_work_briefly_and_not_at_all_once_it_is_known() {
+        let slots = Slots::for_queries(1);
+        for delay in [LIMITS[0], Duration::ZERO] {
+            let slow = join_all((0..8).map(|key| took(&slots, key, MINUTE)));
+            let (slow, cheap) = tokio::join!(biased; slow, took(&slots, 100, Duration::ZERO));
+            assert_eq!(cheap, Some(delay));
+            assert!(slow.iter().all(Option::is_some) && slow.iter().max() >= Some(&Some(4 * MINUTE)), "two at a time: {slow:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_is_not_started_again_while_slots_are_free() {
+        let (slots, starts) = (Slots::for_queries(1), Cell::new(0));
+        slots.run(0, &mut Flows::default(), MINUTE, |_| (starts.update(|starts| starts + 1), sleep(2 * SLOW)).1).await;
+        assert_eq!(starts.get(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_was_slow_once_times_out_behind_slow_work_only_once() {
+        let slots = Slots::for_queries(1);
+        took(&slots, 0, MINUTE).await;
+        let _others = join_all([(); 2].map(async |()| slots.levels[LIMITS.len()].acquire(&mut Flow::default()).await)).await;
+        assert_eq!(took(&slots, 0, Duration::ZERO).await, None);
+        assert_eq!(took(&slots, 0, Duration::ZERO).await, Some(Duration::ZERO));
+        assert_eq!(took(&slots, 1, MINUTE).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_of_cheap_work_is_late_but_does_not_time_out() {
+        let slots = Slots::for_queries(1);
+        let all =
+            (0..1000).map(async |key| slots.run(key, &mut Flows::default(), SLOW, async |end| timeout_at(end, sleep(CHEAP)).await).await);
+        assert!(join_all(all).await.iter().all(|output| matches!(output, Some(Ok(())))));
+    }
+
+    /// Evaluates a group every 15 s for ten minutes. Its rules take a millisecond in the first minute, and then `time`.
+    /// Returns how long each iteration took; `Duration::MAX` if a rule has timed out.
+    async fn iterations(slots: &Slots, group: u64, offset: Duration, rules: u64, time: Duration) -> Vec<Duration> {
+        let (start, mut usage, mut all) = (Instant::now(), GroupUsage::default(), Vec::new());
+        sleep(offset).await;
+        while start.elapsed() < 10 * MINUTE {
+            let (began, mut is_complete) = (Instant::now(), true);
+            usage.begin_iteration();
+            for rule in 0..rules {
+                let work = |deadline| timeout_at(deadline, sleep(if start.elapsed() < MINUTE { TINY } else { time }));
+                is_complete &= matches!(slots.run(group << 32 | rule, &mut usage.queries, MINUTE / 4, work).await, Some(Ok(())));
+            }
+            all.push(if is_complete { began.elapsed() } else { Duration::MAX });
+            tokio::time::sleep_until(began + MINUTE / 4).await;
+        }
+        all
+    }
+
+    /// `own` is the number of rules and their time. The other groups are spread over `spread`.
+    async fn beside(slots: &Slots, (groups, rules, ms): (u32, u64, u64), spread: Duration, own: (u64, Duration)) -> Vec<Duration> {
+        let others = (0..groups).map(|at| iterations(slots, at.into(), spread * at / groups, rules, Duration::from_millis(ms)));
+        let (others, own) = tokio::join!(join_all(others), iterations(slots, groups.into(), TINY * 50, own.0, own.1));
+        assert!(rules * ms > 10_000 || others.iter().all(|times| times.len() > 5), "one starves");
+        own
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_that_become_slow_together_delay_a_light_one_briefly() {
+        let shapes = [(20, 100, 100), (70, 3, 300), (70, 30, 40), (200, 1, 300), (200, 3, 600_000), (120, 1000, 100), (120, 100, 5000)];
+        for (others, spread) in shapes.into_iter().flat_map(|shape| [(shape, Duration::ZERO), (shape, MINUTE / 4)]) {
+            let light = beside(&Slots::for_queries(1), others, spread, (6, TINY)).await;
+            assert!(light.iter().all(|time| time.as_secs() < 3), "{others:?} over {spread:?}: {light:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_of_several_queries_is_not_starved_by_groups_of_one() {
+        for (groups, their_ms, own_ms, seconds_max) in [(50, 400, 100, 25), (70, 800, 30, 15)] {
+            let own = beside(&Slots::for_queries(1), (groups, 1, their_ms), MINUTE / 4, (3, Duration::from_millis(own_ms))).await;
+            assert!(own[8..].iter().all(|time| time.as_secs() < seconds_max), "{groups}: {own:?}");
+        }
+    }
+
+    #[test]
+    fn a_group_with_a_slow_write_writes_alone_until_an_iteration_had_none() {
+        let mut usage = GroupUsage::default();
+        let alone = [[0, 0], [5, 0], [0, 5], [0, 0], [0, 0]].map(|writes| {
+            usage.begin_iteration();
+            writes.map(|seconds| (usage.writes_alone(), usage.record_write(Duration::from_secs(seconds))).0)
+        });
+        assert_eq!(alone, [[false, false], [false, true], [true, true], [true, true], [false, false]]);
+    }
+}
