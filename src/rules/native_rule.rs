@@ -164,6 +164,7 @@ mod tests {
             ("http://127.0.0.1:9/", "http://127.0.0.1:9/"),
             ("http:/hooks.example/geheim", "<secret>"),
             ("hooks.example/geheim", "<secret>"),
+            ("https://user:123/456@hooks.example/a", "https://hidden-host/<secret>"),
             ("https://user:ge/heim@hooks.example/a", "https://invalid-host/<secret>"),
             ("team-a", "team-a"),
             ("namespace/config/team-a", "namespace/config/team-a"),

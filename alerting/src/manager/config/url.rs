@@ -51,8 +51,11 @@ impl Url {
 
     /// Scheme and host, to be shown: without a user, and without a malformed host, which may be part of a secret.
     pub fn origin(&self) -> String {
-        let (scheme, _) = self.0.split_once("://").unwrap_or_default();
-        format!("{scheme}://{}", self.check_host().map_or("invalid-host", |()| self.host()))
+        let (scheme, rest) = self.0.split_once("://").unwrap_or_default();
+        // In `user:123/456@host`, the beginning of the password passes for a port.
+        let may_be_password = rest.find(['/', '?', '#']).is_some_and(|end| rest[end..].contains('@') && rest[..end].contains(':'));
+        let host = if may_be_password { "hidden-host" } else { self.host() };
+        format!("{scheme}://{}", self.check_host().map_or("invalid-host", |()| host))
     }
 
     /// The part between host and query, with its leading slash.
