@@ -1,5 +1,6 @@
 //! Sends email over SMTP (RFC 5321), with the receiver's TLS settings.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use alerting::manager::config::http::TlsConfig;
@@ -15,6 +16,7 @@ use tokio::net::TcpStream;
 
 use super::mail_session;
 use super::secret_files::SecretFiles;
+use crate::fairness::OutgoingQuota;
 use crate::web_client::destinations::Destinations;
 
 /// Reply codes for a message that is too large or rejected by a content filter.
@@ -33,7 +35,8 @@ pub async fn send(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destination
 async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations: Destinations) -> Result<ReceiverResponse, String> {
     let envelope = envelope(mail)?;
     let port = mail.port.parse().map_err(|_| format!("{:?} is not a valid SMTP port; write host:port with a number", mail.port))?;
-    let addresses = destinations.resolve(&mail.host, port).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
+    static QUOTA: LazyLock<OutgoingQuota> = LazyLock::new(OutgoingQuota::default);
+    let addresses = destinations.resolve(&mail.host, port, &QUOTA).await.map_err(|error| format!("look up {}: {error}", mail.host))?;
     let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| format!("reach the mail server: {error}"))?;
     let tls = (mail.encryption != Encryption::None).then(|| files.tls_config(tls)).transpose()?;
     let session = mail_session::open(stream, mail, tls.as_ref()).await?;

@@ -1,14 +1,17 @@
 //! Sends the HTTP requests of receivers. Receivers with the same `http_config` share a client, with its connections and its token.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alerting::manager::receivers::exchange::{self, HttpResponse, IDEMPOTENCY_HEADER, ReceiverResponse};
+use futures::FutureExt;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use scraping::prometheus_config::HttpConfig;
 
 use super::secret_files::SecretFiles;
+use crate::fairness::OutgoingQuota;
 use crate::system::mutex::Mutex;
 use crate::web_client::answer::{self, Response, is_redirected, read_beginning};
 use crate::web_client::destinations::Destinations;
@@ -29,6 +32,8 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A cache of recently used clients.
 pub struct ReceiverClients {
     limits: Limits,
+    /// For URLs from templates: an alert's labels may choose their hosts.
+    templated: Arc<OutgoingQuota>,
     /// The most recently used one is last.
     clients: Mutex<Vec<(HttpConfig, Arc<WebClient>)>>,
 }
@@ -36,7 +41,7 @@ pub struct ReceiverClients {
 impl ReceiverClients {
     pub fn new(destinations: Destinations) -> ReceiverClients {
         let limits = Limits { destinations, connect_timeout: TCP_TIMEOUT, silence_timeout: TCP_TIMEOUT, ..Limits::default() };
-        ReceiverClients { limits, clients: Mutex::default() }
+        ReceiverClients { limits, templated: Arc::default(), clients: Mutex::default() }
     }
 
     /// Sends one request. Errors do not contain its URL. `may_send` is checked after fetching a token; if it is false, the result is
@@ -51,7 +56,8 @@ impl ReceiverClients {
     ) -> Option<ReceiverResponse> {
         let exchange = async {
             let client = self.client(files.http_config(http)?);
-            let (credentials, outgoing) = (client.credentials().await?, for_client(request)?);
+            let (credentials, mut outgoing) = (client.credentials().await?, for_client(request)?);
+            outgoing.quota = request.is_url_templated.then(|| Arc::clone(&self.templated));
             let secrets =
                 secrets(&request.url, credentials.values().chain(outgoing.headers.values())).filter(|_| !request.is_url_templated);
             if !may_send() {
@@ -59,6 +65,8 @@ impl ReceiverClients {
             }
             read(client.send(outgoing).await?, secrets).await.map(Some)
         };
+        let exchange = pin!(exchange);
+        let exchange = if request.is_url_templated { self.templated.run(exchange).left_future() } else { exchange.right_future() };
         match tokio::time::timeout(timeout, exchange).await {
             Ok(Ok(answer)) => answer.map(ReceiverResponse::Http),
             Ok(Err(cause)) => Some(ReceiverResponse::NoAnswer(cause)),

@@ -3,16 +3,19 @@
 //!
 //! [`FairSemaphore`] shares concurrency (queries, writes, password checks), [`Shares`] shares bytes among clients, and [`FairBudget`] among
 //! scrape targets or rule groups. Kubernetes' API Priority and Fairness and Mimir's query scheduler keep a queue for each client in the
-//! same way. [`VirtualTimeQueue`] shares time among rule groups, which run one query at a time.
+//! same way. [`VirtualTimeQueue`] shares time among rule groups, which run one query at a time, and
+//! [`OutgoingQuota`] what outgoing requests cost.
 
 mod client;
 mod shares;
 mod semaphore;
 mod budget;
 mod virtual_time;
+mod outgoing;
 
 pub use budget::{BudgetExceeded, FairBudget, Lease, Share};
 pub use client::Client;
+pub use outgoing::OutgoingQuota;
 pub use semaphore::{FairSemaphore, Permit, QueueFull};
 pub use shares::Shares;
 pub use virtual_time::{Flow, VirtualTimeQueue};

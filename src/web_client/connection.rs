@@ -29,6 +29,7 @@ use super::read_ahead::{OverheadMax, ReadAhead};
 use super::request::{Request, header_value};
 use super::tasks::{Executor, RequestBody, Tasks};
 use super::tunnel::{self, Stream};
+use crate::fairness::OutgoingQuota;
 use crate::system::open_files;
 use crate::system::yielding::in_pieces;
 use crate::{auth, version};
@@ -92,6 +93,7 @@ pub struct Route<'a> {
     /// The allowed destinations for the server. A proxy is always configured, even after a redirect, so those of `limits` apply to it.
     pub destinations: Destinations,
     pub limits: Limits,
+    pub quota: &'a Arc<OutgoingQuota>,
 }
 
 /// An open connection. After it is dropped, answers that have begun can still be read; then it closes.
@@ -137,14 +139,13 @@ impl Route<'_> {
         let literal = self.server.literal();
         literal.map_or(Ok(()), |address| self.destinations.check(address))?;
         let Some(proxy) = self.proxy else {
-            let (stream, address) = dial(self.server, self.destinations, self.limits).await?;
+            let (stream, address) = dial(self.server, self.destinations, self.limits, self.quota).await?;
             return Ok((Box::new(stream), Some(address)));
         };
         // The proxy resolves the name. If this node can resolve it too, a redirect is checked as it would be without a proxy.
         if literal.is_none() && matches!(self.destinations, Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere) {
-            let found =
-                tokio::time::timeout(std::time::Duration::from_secs(1), self.destinations.resolve(&self.server.host, self.server.port()));
-            if let Ok(Err(forbidden @ Failure::Forbidden(_))) = found.await {
+            let found = self.destinations.resolve(&self.server.host, self.server.port(), self.quota);
+            if let Ok(Err(forbidden @ Failure::Forbidden(_))) = tokio::time::timeout(Duration::from_secs(1), found).await {
                 return Err(forbidden);
             }
         }
@@ -157,7 +158,7 @@ impl Route<'_> {
 
     async fn through(&self, proxy: &Proxy) -> Result<Box<dyn Stream>, Failure> {
         let origin = &proxy.address.origin;
-        let mut stream: Box<dyn Stream> = Box::new(dial(origin, self.limits.destinations, self.limits).await?.0);
+        let mut stream: Box<dyn Stream> = Box::new(dial(origin, self.limits.destinations, self.limits, self.quota).await?.0);
         if origin.is_tls() {
             stream = Box::new(self.tls()?.connect(stream, &origin.host, &[]).await?);
         }
@@ -183,7 +184,7 @@ impl Connection {
             is_http2 = encrypted.protocol() == Some(b"h2");
             stream = Box::new(encrypted);
         }
-        let (first_bytes, tasks) = (FirstBytes::default(), Arc::new(Tasks::default()));
+        let (first_bytes, tasks) = (FirstBytes::default(), Arc::new(Tasks::new(route.quota)));
         let read_ahead = ReadAhead::new(if is_http2 { OverheadMax::HTTP2 } else { OverheadMax::HTTP1 });
         let (stream, executor) = (read_ahead.limit(stream), &tasks.executor);
         let sender = if is_http2 { speak_http2(stream, executor).await } else { speak_http1(first_bytes.watch(stream), executor).await };
@@ -304,12 +305,17 @@ async fn speak_http2(stream: impl Stream + 'static, executor: &Executor) -> hype
 }
 
 /// Connects to an allowed address of a server, and returns that address too.
-async fn dial(server: &Origin, destinations: Destinations, limits: Limits) -> Result<(impl Stream + use<>, IpAddr), Failure> {
+async fn dial(
+    server: &Origin,
+    destinations: Destinations,
+    limits: Limits,
+    quota: &OutgoingQuota,
+) -> Result<(impl Stream + use<>, IpAddr), Failure> {
     // A zone means something only for a link-local address. Go ignores it elsewhere, and the C library refuses it.
     let is_link_local = matches!(server.literal(), Some(IpAddr::V6(address)) if address.is_unicast_link_local());
     let host = server.zone.as_ref().filter(|_| is_link_local).map_or_else(|| server.host.clone(), |zone| format!("{}%{zone}", server.host));
     let dialing = async {
-        let addresses = destinations.resolve(&host, server.port()).await?;
+        let addresses = destinations.resolve(&host, server.port(), quota).await?;
         let connected = first_to_answer(addresses, limits).await.and_then(|stream| {
             let probes = TcpKeepalive::new().with_time(limits.silence_timeout / 2).with_interval(limits.silence_timeout / 2);
             let socket = SockRef::from(&stream);

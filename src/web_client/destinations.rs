@@ -3,21 +3,9 @@
 //!
 //! A name is resolved once and the connection goes to the checked address, so DNS rebinding gains nothing.
 
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
 
-use crate::fairness::FairSemaphore;
-use crate::system::blocking::spawn_blocking;
-
-/// Look-ups that run at once. Each takes a thread and cannot be cancelled, for ten seconds or more if a name server is silent. They are
-/// shared among the parent domains of the names, so that a domain that is down does not stop the others.
-static LOOK_UPS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(128, usize::MAX));
-/// The same for notifications, so that no target or discovery source can hold them up.
-static LOOK_UPS_OF_NOTIFICATIONS: LazyLock<Arc<FairSemaphore<String>>> = LazyLock::new(|| FairSemaphore::new(32, usize::MAX));
-/// A look-up that fails after this long had no answer, as opposed to the answer that the name does not exist.
-const SILENT_AFTER: Duration = Duration::from_secs(2);
+use crate::fairness::OutgoingQuota;
 
 /// Cloud metadata endpoints that are not link-local. Most clouds use 169.254.169.254, which is.
 const METADATA: [IpAddr; 3] = [
@@ -88,12 +76,15 @@ impl Destinations {
     }
 
     /// The allowed addresses of a name or an IP address, which may have a zone. Fails when there are none.
-    pub async fn resolve(self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
+    pub async fn resolve(self, host: &str, port: u16, quota: &OutgoingQuota) -> Result<Vec<SocketAddr>, Failure> {
         let host = host.trim_matches(['[', ']']);
         let name = (host.to_owned(), port);
         let found = match host.parse() {
             Ok(address) => vec![SocketAddr::new(address, port)],
-            Err(_) => look_up(self, host, move || name.to_socket_addrs().map(Vec::from_iter)).await.map_err(|error| error.to_string())?,
+            Err(_) => quota
+                .look_up(self.domain(host), move || name.to_socket_addrs().map(Vec::from_iter))
+                .await
+                .map_err(|error| error.to_string())?,
         };
         let (allowed, refused): (Vec<_>, Vec<_>) = found.into_iter().partition(|address| self.check(address.ip()).is_ok());
         match refused.first() {
@@ -101,33 +92,14 @@ impl Destinations {
             _ => Ok(allowed),
         }
     }
-}
 
-/// Runs `ask` on a blocking thread, once the domain of `host` has its turn. A caller that is cancelled leaves the queue.
-async fn look_up<T: Send + 'static>(
-    destinations: Destinations,
-    host: &str,
-    ask: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let domain = host.split_once('.').map_or("", |(_, parent)| parent).to_ascii_lowercase();
-    let (turns, domain) = match destinations {
-        Destinations::Any => (&LOOK_UPS, domain),
-        Destinations::Notifications { .. } => (&LOOK_UPS_OF_NOTIFICATIONS, domain),
-        // All redirects count as one domain, because a target can name a new one each time.
-        Destinations::NotificationsFromElsewhere { .. } => (&LOOK_UPS_OF_NOTIFICATIONS, "a redirect".to_owned()),
-        Destinations::RedirectFromThisMachine | Destinations::RedirectFromElsewhere => (&LOOK_UPS, "a redirect".to_owned()),
-    };
-    let permit = turns.acquire(domain).await.ok();
-    let ask = move || {
-        let begun = Instant::now();
-        let found = ask();
-        // So that many domains that are down do not take all turns together.
-        if let Some(permit) = permit.filter(|_| found.is_err() && begun.elapsed() > SILENT_AFTER) {
-            permit.charge(begun.elapsed());
+    /// All redirects count as one domain, because a target can name a new one each time.
+    fn domain(self, host: &str) -> String {
+        match self {
+            Self::Any | Self::Notifications { .. } => host.split_once('.').map_or("", |(_, parent)| parent).to_ascii_lowercase(),
+            _ => "a redirect".to_owned(),
         }
-        found
-    };
-    spawn_blocking(ask).await?
+    }
 }
 
 const REDIRECT_REFUSED: &str =
@@ -158,10 +130,6 @@ fn translated(address: Ipv6Addr) -> Option<Ipv4Addr> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use futures::FutureExt;
-
     use super::*;
 
     fn allows(destinations: Destinations, address: &str) -> bool {
@@ -186,30 +154,7 @@ mod tests {
             assert!(allows(near, local) && !allows(far, local), "{local}");
         }
         assert!(!allows(near, "169.254.169.254") && allows(far, "10.0.0.2"));
-        assert!(near.resolve("localhost", 80).await.is_ok());
-        assert_eq!(far.resolve("localhost", 80).await, Err(Failure::Forbidden(REDIRECT_REFUSED)));
-    }
-
-    #[tokio::test]
-    async fn a_silent_name_server_takes_few_threads_and_stops_no_other_domain() {
-        let (silence, begun) = (Arc::new(tokio::sync::RwLock::new(())), Arc::new(AtomicUsize::new(0)));
-        let silent = silence.write().await;
-        for number in 0..1000 {
-            let (silence, begun) = (Arc::clone(&silence), Arc::clone(&begun));
-            let ask = move || {
-                begun.fetch_add(1, Ordering::Relaxed);
-                drop(silence.blocking_read());
-                Ok(())
-            };
-            let (destinations, host) = match number % 2 {
-                0 => (Destinations::Any, format!("host{number}.down.test")),
-                _ => (Destinations::RedirectFromElsewhere, format!("host.down{number}.test")),
-            };
-            assert!(look_up(destinations, &host, ask).now_or_never().is_none());
-        }
-        let found = tokio::time::timeout(Duration::from_secs(60), Destinations::Any.resolve("localhost", 80)).await;
-        assert!(matches!(found, Ok(Ok(_))), "{found:?}");
-        assert!(begun.load(Ordering::Relaxed) <= 128);
-        drop(silent);
+        assert!(near.resolve("localhost", 80, &OutgoingQuota::default()).await.is_ok());
+        assert_eq!(far.resolve("localhost", 80, &OutgoingQuota::default()).await, Err(Failure::Forbidden(REDIRECT_REFUSED)));
     }
 }

@@ -1,10 +1,13 @@
 //! A request with its whole body, so that it can be sent again.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 use super::address::Address;
+use crate::fairness::OutgoingQuota;
 
 /// Every open connection keeps a buffer as large as its longest request head, and a token goes to all targets of a job.
 const HEADER_VALUE_BYTES_MAX: usize = 32 << 10;
@@ -19,13 +22,15 @@ pub struct Request {
     /// Headers marked as sensitive are not sent after a redirect to another host, and are not quoted from a response.
     pub headers: HeaderMap,
     pub body: Bytes,
+    /// In place of the client's, for a request whose address someone else has chosen. The caller runs its own task in it.
+    pub quota: Option<Arc<OutgoingQuota>>,
 }
 
 impl Request {
     /// A request without headers and body. Fails if `url` is not an `http` or `https` URL.
     pub fn new(method: Method, url: &str) -> Result<Request, String> {
         let address = Address::parse_http(url).map_err(|problem| format!("the address is not valid: {problem}"))?;
-        Ok(Request { method, address, unix_socket: None, headers: HeaderMap::new(), body: Bytes::new() })
+        Ok(Request { method, address, unix_socket: None, headers: HeaderMap::new(), body: Bytes::new(), quota: None })
     }
 
     pub fn with_headers(self, headers: HeaderMap) -> Request {

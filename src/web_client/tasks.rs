@@ -4,7 +4,8 @@
 //! released its memory, once more for each retry.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::fairness::OutgoingQuota;
 use crate::system::yielding::by_cpu_time;
 
 /// Over HTTP/1 each piece of a body is copied into a buffer, which the connection keeps.
@@ -19,7 +21,6 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// Shared by a connection and its responses. If a body is unsent when the last of them is dropped, the tasks are aborted. Otherwise they
 /// close the connection in an orderly way.
-#[derive(Default)]
 pub struct Tasks {
     pub executor: Executor,
     /// Each unsent body holds a receiver.
@@ -27,8 +28,11 @@ pub struct Tasks {
 }
 
 /// Spawns the tasks.
-#[derive(Clone, Default)]
-pub struct Executor(CancellationToken);
+#[derive(Clone)]
+pub struct Executor {
+    abort: CancellationToken,
+    quota: Arc<OutgoingQuota>,
+}
 
 /// What is left of a body. It is handed over in pieces.
 pub struct RequestBody(Bytes);
@@ -39,6 +43,10 @@ struct Tracked {
 }
 
 impl Tasks {
+    pub fn new(quota: &Arc<OutgoingQuota>) -> Tasks {
+        Tasks { executor: Executor { abort: CancellationToken::new(), quota: Arc::clone(quota) }, bodies: watch::Sender::default() }
+    }
+
     /// The body counts as unsent until all its pieces are dropped.
     pub fn track(&self, body: &Bytes) -> RequestBody {
         let tracked = || Tracked { bytes: body.clone(), _held: self.bodies.subscribe() };
@@ -58,7 +66,7 @@ impl Tasks {
 impl Drop for Tasks {
     fn drop(&mut self) {
         if self.has_unsent_body() {
-            self.executor.0.cancel();
+            self.executor.abort.cancel();
         }
     }
 }
@@ -89,6 +97,7 @@ impl Body for RequestBody {
 
 impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(by_cpu_time(Box::pin(task))));
+        let (Executor { abort, quota }, task) = (self.clone(), Box::pin(task));
+        tokio::spawn(abort.run_until_cancelled_owned(async move { by_cpu_time(pin!(quota.run(task))).await }));
     }
 }

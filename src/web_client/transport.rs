@@ -4,6 +4,8 @@
 //! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other requests
 //! are retried only if they were never sent: the caller decides whether a duplicate is safe.
 
+use std::sync::Arc;
+
 use hyper::{Method, StatusCode};
 use scraping::prometheus_config::HttpConfig;
 
@@ -15,6 +17,7 @@ use super::proxy::Proxies;
 use super::read_ahead::OUT_OF_MEMORY;
 use super::request::Request;
 use super::tls_files::TlsFiles;
+use crate::fairness::OutgoingQuota;
 
 /// After a longer path and query a connection is closed, because it would keep a buffer of that size.
 const KEPT_PATH_BYTES_MAX: usize = 8 << 10;
@@ -27,6 +30,7 @@ pub struct Transport {
     proxies: Proxies,
     tls: TlsFiles,
     pool: Pool,
+    quota: Arc<OutgoingQuota>,
 }
 
 impl Transport {
@@ -38,6 +42,7 @@ impl Transport {
             proxies: Proxies::new(&config.proxy, |name| std::env::var(name).ok()),
             tls: TlsFiles::new(&config.tls_config),
             pool: Pool::default(),
+            quota: Arc::default(),
         }
     }
 
@@ -56,6 +61,7 @@ impl Transport {
             allows_http2: self.allows_http2,
             destinations,
             limits: self.limits,
+            quota: request.quota.as_ref().unwrap_or(&self.quota),
         };
         let tls_generation = tls.as_ref().map(|tls| tls.generation);
         let key = Key { server: server.clone(), unix_socket: request.unix_socket.clone(), destinations, tls_generation, is_elsewhere };

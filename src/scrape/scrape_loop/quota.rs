@@ -1,4 +1,4 @@
-//! Memory, parsers and writes are shared out by job first, and then by target: whoever can add one target can usually add thousands.
+//! Memory, threads, parsers and writes are shared out by job first, and then by target: whoever can add one target can usually add thousands.
 //!
 //! In Kubernetes one job often serves many teams, so there the namespace takes the place of the job.
 
@@ -11,7 +11,7 @@ use scraping::scrape_target::Target;
 use tokio::sync::Semaphore;
 
 use super::parsers::{NodeParsers, Parsers};
-use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, Share};
+use crate::fairness::{BudgetExceeded, FairBudget, FairSemaphore, Lease, OutgoingQuota, Share};
 use crate::system::mutex::Mutex;
 
 /// Concurrent writes of samples with their own timestamps. These can be slow to apply, and must leave the write slots to other scrapes.
@@ -32,6 +32,7 @@ pub struct Quota {
     pub caches: Arc<Share>,
     /// Of the memory for the targets themselves, and their loops.
     pub targets: Arc<Share>,
+    pub outgoing: Arc<OutgoingQuota>,
     pub parsers: Parsers,
     /// Shared fairly among its targets.
     pub timestamped_writes: Arc<FairSemaphore<usize>>,
@@ -102,6 +103,7 @@ impl Quotas {
                 overhead: self.overhead.share(),
                 caches: self.caches.share(),
                 targets: self.targets.share(),
+                outgoing: OutgoingQuota::for_scrapes(),
                 parsers: self.parsers.share(),
                 timestamped_writes: FairSemaphore::new(TIMESTAMPED_WRITES_MAX, usize::MAX),
                 large_writes: Semaphore::new(LARGE_WRITES_MAX),

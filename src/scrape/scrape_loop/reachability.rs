@@ -19,6 +19,7 @@ use rand::seq::SliceRandom;
 use scraping::scrape_target::{Failure, Target};
 use tokio::sync::Semaphore;
 
+use super::quota::Quota;
 use super::request::{Job, RawResponse, ScrapeError};
 use crate::fairness::{Lease, Share};
 use crate::system::mutex::Mutex;
@@ -81,7 +82,7 @@ impl Reachability {
         self: &Arc<Self>,
         job: &Arc<Job>,
         target: &Arc<Target>,
-        quota: u64,
+        quota: &Quota,
         held: &mut Lease,
     ) -> Result<RawResponse, ScrapeError> {
         let began = Instant::now();
@@ -91,13 +92,13 @@ impl Reachability {
             std::future::pending().await
         };
         let answer = tokio::select! {
-            answer = job.ask(target, held) => answer,
+            answer = job.ask(target, &quota.outgoing, held) => answer,
             never = checking => never,
         };
         if !is_unreachable(&answer) {
             *self.answered.lock() = Some(Instant::now());
             if began.elapsed() < CHECK_TIMEOUT / 2 {
-                self.remember(job, target, quota);
+                self.remember(job, target, quota.id);
             }
         }
         answer
@@ -183,7 +184,7 @@ impl Reachability {
     /// Whether a target sends this node any response quickly.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
         let mut held = self.share.lease();
-        let asking = tokio::time::timeout(CHECK_TIMEOUT, job.ask(target, &mut held));
+        let asking = tokio::time::timeout(CHECK_TIMEOUT, job.ask(target, &job.checks, &mut held));
         asking.await.is_ok_and(|answer| !is_unreachable(&answer))
     }
 

@@ -1,19 +1,22 @@
 //! The HTTP request of a scrape, with its time and size limits.
 
 use std::io::Read;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use formats::compression;
 use formats::decode_error::DecodeError;
+use hyper::Method;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use scraping::exposition::Format;
 use scraping::exposition::protocol::format_of_answer;
 use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
-use crate::fairness::{BudgetExceeded, Lease};
+use crate::fairness::{BudgetExceeded, Lease, OutgoingQuota};
 use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
+use crate::web_client::request::Request;
 use crate::web_client::{HTTP2_KEPT_BYTES, Limits, OUT_OF_MEMORY, WebClient};
 
 /// See [`Job::unpack_if_small`].
@@ -25,6 +28,8 @@ const QUOTING_SHARE: u32 = 10;
 /// A scrape configuration and its HTTP client.
 pub struct Job {
     pub config: ScrapeConfig,
+    /// For the requests that only check whether a target can be reached.
+    pub checks: Arc<OutgoingQuota>,
     client: WebClient,
     accept: String,
 }
@@ -74,12 +79,12 @@ impl From<Failure> for ScrapeError {
 impl Job {
     pub fn new(config: ScrapeConfig) -> Job {
         let client = WebClient::with_limits(&config.http_config, Limits { leaves_file_reserve: true, ..Limits::default() });
-        Job { client, accept: config.accept_header(), config }
+        Job { client, checks: OutgoingQuota::for_scrapes(), accept: config.accept_header(), config }
     }
 
     /// Requests the target's metrics. The response is accounted in `held`.
-    pub async fn ask(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
-        let asking = tokio::time::timeout(target.timeout, self.exchange(target, held));
+    pub async fn ask(&self, target: &Target, outgoing: &Arc<OutgoingQuota>, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
+        let asking = tokio::time::timeout(target.timeout, self.exchange(target, outgoing, held));
         let timed_out = |_| Failure::Request(format!("the target did not answer within {}", scraping::duration::format(target.timeout)));
         asking.await.map_err(timed_out)?.map_err(|error| match error {
             ScrapeError::Failed(Failure::Request(cause)) if cause.ends_with(OUT_OF_MEMORY) => {
@@ -89,7 +94,7 @@ impl Job {
         })
     }
 
-    async fn exchange(&self, target: &Target, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
+    async fn exchange(&self, target: &Target, outgoing: &Arc<OutgoingQuota>, held: &mut Lease) -> Result<RawResponse, ScrapeError> {
         let mut headers = HeaderMap::new();
         let accept = HeaderValue::from_str(&self.accept).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert(ACCEPT, accept);
@@ -97,7 +102,9 @@ impl Job {
         let timeout =
             HeaderValue::from_str(&target.timeout.as_secs_f64().to_string()).map_err(|error| Failure::Request(error.to_string()))?;
         headers.insert("x-prometheus-scrape-timeout-seconds", timeout);
-        let response = self.client.get(&target.url, target.unix_socket.as_deref(), headers).await.map_err(Failure::Request)?;
+        let mut request = Request::new(Method::GET, &target.url).map_err(Failure::Request)?.with_headers(headers);
+        (request.unix_socket, request.quota) = (target.unix_socket.as_deref().map(str::to_owned), Some(Arc::clone(outgoing)));
+        let response = self.client.send(request).await.map_err(Failure::Request)?;
         let (is_private, secrets) = (is_private(&response), secrets(&response));
         let header = |name| response.headers().get(name).map(|value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()));
         let is_gzip = header(CONTENT_ENCODING).as_deref() == Some("gzip");
@@ -194,7 +201,7 @@ mod tests {
         let groups = [TargetGroup { targets: vec![TargetGroup::target(address)], ..TargetGroup::default() }];
         let target = targets_of(&job.config, &groups).active.remove(0);
         let mut held = FairBudget::new(1 << 20, "scraping.bytes_in_flight_max").share().lease();
-        let answer = job.ask(&target, &mut held).await.and_then(|packed| job.unpack(packed, &mut held, &|| false));
+        let answer = job.ask(&target, &job.checks, &mut held).await.and_then(|packed| job.unpack(packed, &mut held, &|| false));
         match answer {
             Ok((_, body)) => Ok(String::from_utf8_lossy(&body).into_owned()),
             Err(ScrapeError::Failed(failure)) => Err(failure.to_string()),

@@ -162,7 +162,8 @@ impl TargetLoop {
             }
         };
         // Nothing else would start the loop again until the list of targets changes. It is stopped by closing `commands`.
-        restart_after_panics(|| Arc::clone(&self).follow(commands.clone()), recover, &CancellationToken::new()).await;
+        let follow = || self.quota.outgoing.run(Box::pin(Arc::clone(&self).follow(commands.clone())));
+        restart_after_panics(follow, recover, &CancellationToken::new()).await;
     }
 
     /// Reports an internal error, and drops the cache, which it may have left inconsistent.
@@ -242,7 +243,7 @@ impl TargetLoop {
         let answer = match assignment.over_limit {
             Some(targets) => Err(Failure::TargetLimit { targets, limit: assignment.job.config.target_limit }.into()),
             None => match &request {
-                Ok(_) => reachability.ask(&assignment.job, &assignment.target, self.quota.id, &mut held).await,
+                Ok(_) => reachability.ask(&assignment.job, &assignment.target, &self.quota, &mut held).await,
                 Err(refusal) => Err(ScrapeError::BudgetExceeded(*refusal)),
             },
         };

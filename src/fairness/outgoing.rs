@@ -1,0 +1,137 @@
+//! Shares out what outgoing requests cost: threads for look-ups of names, and the time of async threads.
+//!
+//! Whoever adds targets chooses their number, names, certificates and responses. So each job or namespace has one quota, like each client.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+
+use super::semaphore::FairSemaphore;
+use crate::system::blocking::spawn_blocking;
+use crate::system::mutex::Mutex;
+
+/// Concurrent look-ups, by quota. Each takes a thread and cannot be cancelled, for ten seconds or more if a name server is silent.
+static LOOK_UPS: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(64, usize::MAX));
+/// Scrapes have their own, because there are any number of jobs and namespaces.
+static LOOK_UPS_OF_SCRAPES: LazyLock<Arc<FairSemaphore<u64>>> = LazyLock::new(|| FairSemaphore::new(112, usize::MAX));
+const LOOK_UPS_PER_QUOTA: usize = 40;
+/// A look-up that fails after this long had no answer, as opposed to the answer that the name does not exist.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
+/// What the tasks of a quota may take on each thread before other tasks get a round.
+const QUANTUM: Duration = Duration::from_millis(2);
+/// A longer poll counts as this: its thread was probably stopped.
+const POLL_MAX: Duration = Duration::from_millis(100);
+static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(2, usize::from));
+
+/// The share of a client, or of the targets of one job or namespace.
+pub struct OutgoingQuota {
+    id: u64,
+    all_look_ups: Arc<FairSemaphore<u64>>,
+    /// By domain, so that one that is down does not stop the others.
+    look_ups: Arc<FairSemaphore<String>>,
+    /// For polling a task.
+    turns: Semaphore,
+    /// The time of its polls, less a [`QUANTUM`] for each round that it has sat out.
+    used: Mutex<Duration>,
+}
+
+impl Default for OutgoingQuota {
+    fn default() -> OutgoingQuota {
+        OutgoingQuota {
+            id: rand::random(),
+            all_look_ups: Arc::clone(&LOOK_UPS),
+            look_ups: FairSemaphore::new(LOOK_UPS_PER_QUOTA, usize::MAX),
+            turns: Semaphore::new(*THREADS),
+            used: Mutex::default(),
+        }
+    }
+}
+
+impl OutgoingQuota {
+    pub fn for_scrapes() -> Arc<OutgoingQuota> {
+        Arc::new(OutgoingQuota { all_look_ups: Arc::clone(&LOOK_UPS_OF_SCRAPES), ..OutgoingQuota::default() })
+    }
+
+    /// Runs `ask` on a blocking thread, once this quota and `domain` have their turn. A caller that is cancelled leaves the queue.
+    pub async fn look_up<T: Send + 'static>(&self, domain: String, ask: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+        let (of_domain, of_quota) = (self.look_ups.acquire(domain).await.ok(), self.all_look_ups.acquire(self.id).await.ok());
+        let ask = move || {
+            let (began, found) = (Instant::now(), ask());
+            // So that many that are down do not take all turns together.
+            if let Some((of_domain, of_quota)) = of_domain.zip(of_quota).filter(|_| found.is_err() && began.elapsed() > SILENT_AFTER) {
+                of_domain.charge(began.elapsed());
+                of_quota.charge(began.elapsed());
+            }
+            found
+        };
+        spawn_blocking(ask).await?
+    }
+
+    /// Runs one of the quota's tasks. Tokio polls all ready tasks in a round, so thousands of one quota would make each round take seconds.
+    /// Once they have used their quantum, they wait here instead of in the runtime's queue (deficit round robin). On an idle thread a round
+    /// takes microseconds. `task` must not call this again for the same quota.
+    pub async fn run<F: Future + Unpin>(&self, mut task: F) -> F::Output {
+        loop {
+            let turn = self.turns.acquire().await;
+            // Before the poll, or it would swallow the task's wakeup.
+            while *self.used.lock() > QUANTUM {
+                tokio::task::yield_now().await;
+                let mut used = self.used.lock();
+                *used = used.saturating_sub(QUANTUM);
+            }
+            let began = Instant::now();
+            let polled = futures::poll!(&mut task);
+            *self.used.lock() += began.elapsed().min(POLL_MAX);
+            drop(turn);
+            match polled {
+                Poll::Ready(output) => return output,
+                Poll::Pending => futures::pending!(),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silent_name_servers_take_few_threads_and_stop_no_other_quota_or_domain() {
+        let (silence, begun) = (Arc::new(tokio::sync::RwLock::new(())), Arc::new(AtomicUsize::new(0)));
+        let silent = silence.write().await;
+        let [with_many_domains, with_one] = [(); 2].map(|()| OutgoingQuota::for_scrapes());
+        for number in 0..1000 {
+            for (quota, domain) in [(&with_many_domains, format!("down{number}")), (&with_one, "down".to_owned())] {
+                let (silence, begun) = (Arc::clone(&silence), Arc::clone(&begun));
+                let ask = move || Ok((begun.fetch_add(1, Ordering::Relaxed), drop(silence.blocking_read())));
+                assert!(quota.look_up(domain, ask).now_or_never().is_none());
+            }
+        }
+        for quota in [with_one, OutgoingQuota::for_scrapes(), Arc::default()] {
+            assert!(tokio::time::timeout(Duration::from_secs(60), quota.look_up("up".to_owned(), || Ok(()))).await.is_ok());
+        }
+        assert!(begun.load(Ordering::Relaxed) <= 100);
+        drop(silent);
+    }
+
+    #[tokio::test]
+    async fn many_costly_tasks_delay_one_of_another_quota_by_a_few_of_their_polls() {
+        let (costly, done) = (Arc::new(OutgoingQuota::default()), Arc::new(AtomicUsize::new(0)));
+        let tasks = Vec::from_iter((0..200).map(|_| {
+            let (costly, done) = (Arc::clone(&costly), Arc::clone(&done));
+            let task = async move { (std::thread::sleep(2 * QUANTUM), done.fetch_add(1, Ordering::Relaxed)) };
+            tokio::spawn(async move { costly.run(Box::pin(task)).await })
+        }));
+        let other = async move { (tokio::task::yield_now().await, done.load(Ordering::Relaxed)).1 };
+        let before = tokio::spawn(async move { OutgoingQuota::default().run(Box::pin(other)).await }).await.unwrap();
+        assert!(before < 20, "{before}");
+        assert!(futures::future::try_join_all(tasks).await.is_ok());
+    }
+}
