@@ -162,7 +162,7 @@ impl EntryReader {
         let (reader, mut columns) = (BatchReader::parse(batch)?, Columns::default());
         reader.decode_into(&mut columns)?;
         let defined: Vec<_> = reader.definitions().iter().map(|labels| self.relabeling.apply(storage::labels::iter(labels))).collect();
-        let mut histograms = columns.histograms.iter();
+        let (mut histograms, mut uncached) = (columns.histograms.iter(), HashMap::new());
         for (at, &target) in columns.targets.iter().enumerate() {
             let (time_ms, value, position) = (columns.timestamps[at], columns.values[at], *next);
             let encoded = if histogram::is_placeholder(value.to_bits()) { histograms.next() } else { None };
@@ -173,7 +173,7 @@ impl EntryReader {
             if position < self.read || encoded.is_some() && !self.relabeling.sends_histograms {
                 continue;
             }
-            let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target) };
+            let outgoing = if at < reader.new_samples() { defined[target as usize].clone() } else { self.outgoing(target, &mut uncached) };
             if let Some((labels, hash)) = outgoing {
                 let histogram: Option<Box<Histogram>> = encoded.map(|encoded| Histogram::decode(encoded).map(Box::new)).transpose()?;
                 *bytes += size_of::<OutgoingSample>() + histogram.as_deref().map_or(0, Histogram::memory_bytes);
@@ -190,8 +190,9 @@ impl EntryReader {
         Ok(())
     }
 
-    fn outgoing(&mut self, series: SeriesId) -> Outgoing {
-        if let Some(known) = self.known.get(&series) {
+    /// `uncached` has the series of this batch that did not fit into the cache, so that their samples share labels too.
+    fn outgoing(&mut self, series: SeriesId, uncached: &mut HashMap<SeriesId, Outgoing>) -> Outgoing {
+        if let Some(known) = self.known.get(&series).or_else(|| uncached.get(&series)) {
             return known.clone();
         }
         let outgoing = self.shard.labels(series).and_then(|stored| self.relabeling.apply_to_stored(&stored));
@@ -199,6 +200,7 @@ impl EntryReader {
         if self.known_bytes + bytes > capped(KNOWN_BYTES_MAX, 32) {
             self.misses += 1;
             if self.misses <= MISSES_PER_ENTRY * self.known.len() {
+                uncached.insert(series, outgoing.clone());
                 return outgoing;
             }
             self.known.clear();
@@ -318,6 +320,15 @@ mod tests {
         let mut reader = EntryReader::new(shard, relabeling, Position::default());
         reader.read(&[AppliedEntry { index: 1, batches: Some(batches) }]).expect("an entry");
         assert_eq!((reader.queued(), reader.plan(1, 2000, i64::MAX).end.samples), (10_000, 2000));
+
+        reader.queue.clear();
+        (reader.known, reader.known_bytes) = ((2..1000).map(|series| (series, None)).collect(), KNOWN_BYTES_MAX);
+        let mut builder = BatchBuilder::new(ConflictPolicy::Reject);
+        (10_000..20_000).for_each(|at| builder.push(at % 2, at.into(), 1.0));
+        let batches = batch::join(&[builder.encode().into()]);
+        reader.shard.apply(2, &batches).expect("applied");
+        reader.read(&[AppliedEntry { index: 2, batches: Some(batches) }]).expect("an entry");
+        assert_eq!((reader.queued(), reader.plan(1, 2000, i64::MAX).end.samples), (10_000, 2000), "with a full cache");
     }
 
     #[test]
@@ -332,14 +343,14 @@ mod tests {
         let external_labels = [("cluster", "c1")].into_iter().collect();
         let relabeling = Relabeling { external_labels, rules: Vec::new(), sends_histograms: false };
         let mut reader = EntryReader::new(Arc::clone(&shard), relabeling, Position::default());
-        let (sent, _) = reader.outgoing(0).expect("labels");
+        let (sent, _) = reader.outgoing(0, &mut HashMap::new()).expect("labels");
         let stored = shard.labels(0).expect("a series");
         assert_eq!(sent, stored.with("cluster", "c1"));
         assert!(Arc::ptr_eq(sent.get_shared("job").expect("a job"), stored.get_shared("job").expect("a job")));
         assert_eq!(reader.known_bytes, KNOWN_ENTRY_BYTES + 3 * size_of::<Label>() + "__name__keptclusterc1joba".len());
         reader.known_bytes = KNOWN_BYTES_MAX;
-        assert!((0..MISSES_PER_ENTRY).all(|_| reader.outgoing(1).is_none()) && reader.known.contains_key(&0));
-        assert!(reader.outgoing(1).is_none());
+        assert!((0..MISSES_PER_ENTRY).all(|_| reader.outgoing(1, &mut HashMap::new()).is_none()) && reader.known.contains_key(&0));
+        assert!(reader.outgoing(1, &mut HashMap::new()).is_none());
         reader.forget_removed();
         assert_eq!((reader.known.len(), reader.known_bytes), (1, KNOWN_ENTRY_BYTES));
         let removals = [SeriesRemoval::Announce { token: 1, series: vec![0] }, SeriesRemoval::Remove { token: 1, series: vec![0] }];
