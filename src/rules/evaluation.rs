@@ -10,7 +10,7 @@ use promql::ast::Expr;
 use promql::engine::StatsDetail;
 use promql::value::{Sample, Value};
 use raft::Node;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -266,21 +266,24 @@ impl Evaluator {
             return rule.step(state, result, &Iteration { reserve: Some(&|bytes| allowance.reserve(bytes)), ..iteration });
         }
         let (state, queries) = (Arc::new(state), &usage.queries);
-        let attempt = |result| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), allowance);
+        let lock = || Arc::clone(allowance).lock_owned();
+        let attempt =
+            |result, locked| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), locked);
         if result.is_err() || !rule.definition.is_alert() {
             // No template runs. The result of a recording rule becomes its series at once, and counts as those.
-            return attempt(result).await;
+            return attempt(result, lock().await).await;
         }
         let (key, timeout) = (xxh3_64_with_seed(group.id.path().as_bytes(), index as u64), allowance.lock().await.timeout);
         let step = async {
             let value = result?;
             let _held = hold_result(&*allowance.lock().await, &value)?;
-            let step = self.template_slots.run(key, &mut usage.templates, timeout, |_| attempt(Ok(value.clone()))).await;
+            let step =
+                self.template_slots.run((key, &mut usage.templates), timeout, lock, |locked, _| attempt(Ok(value.clone()), locked)).await;
             step.ok_or_else(|| TOO_MANY_SLOW.to_owned())
         };
         match step.await {
             Ok(step) => step,
-            Err(error) => attempt(Err(error)).await,
+            Err(error) => attempt(Err(error), lock().await).await,
         }
     }
 
@@ -291,10 +294,10 @@ impl Evaluator {
         state: &Arc<RuleState>,
         result: Result<Value, String>,
         (eval_ms, is_settling, queries): (i64, bool, Flows),
-        allowance: &Arc<Mutex<EvaluationBudget>>,
+        mut allowance: OwnedMutexGuard<EvaluationBudget>,
     ) -> Step {
         let (evaluator, group, before, canceled) = (Arc::clone(self), Arc::clone(group), Arc::clone(state), CancellationToken::new());
-        let (mut allowance, _cancels_when_dropped) = (Arc::clone(allowance).lock_owned().await, canceled.clone().drop_guard());
+        let _cancels_when_dropped = canceled.clone().drop_guard();
         let work = run_waiting(move || {
             allowance.roll_back();
             let (running, queries) = (RunningStep::new(&allowance, &evaluator.compilations, canceled.clone()), RefCell::new(queries));
@@ -413,15 +416,18 @@ impl Evaluator {
         timeout: Duration,
         flows: &mut Flows,
     ) -> Result<Value, QueryFailure> {
-        // Before the slot, so that an election does not make a query count as slow.
-        let (replicas, passed) = (self.barrier.pass(&self.queries, since, Instant::now() + timeout).await?, Instant::now());
-        let run = async |deadline: Instant| {
-            let (query, admitted) = (query(deadline), self.admission.enter(&Client::Node).await?);
-            let is_recent = passed.elapsed() < AGE_MAX;
-            let replicas = if is_recent { replicas.clone() } else { self.barrier.pass(&self.queries, since, deadline).await? };
-            Ok(self.queries.run_over(query, admitted, replicas).await?.output.value)
+        // Before the slot, so that no slot is held during an election.
+        let pass = || self.barrier.pass(&self.queries, since, Instant::now() + timeout);
+        let (replicas, passed) = (pass().await?, Instant::now());
+        let prepare = async || -> Result<_, QueryFailure> {
+            let (admitted, is_recent) = (self.admission.enter(&Client::Node).await?, passed.elapsed() < AGE_MAX);
+            Ok((admitted, if is_recent { replicas.clone() } else { pass().await? }))
         };
-        let answer = self.query_slots.run(xxh3_64(text.as_bytes()), flows, timeout, |deadline| run(deadline.into_std())).await;
+        let run = async |prepared: Result<_, QueryFailure>, deadline: tokio::time::Instant| {
+            let (admitted, replicas) = prepared?;
+            Ok(self.queries.run_over(query(deadline.into_std()), admitted, replicas).await?.output.value)
+        };
+        let answer = self.query_slots.run((xxh3_64(text.as_bytes()), flows), timeout, prepare, run).await;
         answer.unwrap_or_else(|| Err(QueryFailure::Timeout("query timed out in query queue".to_owned())))
     }
 

@@ -63,9 +63,16 @@ impl Slots {
         self.levels.iter().map(VirtualTimeQueue::permits).sum()
     }
 
-    /// Calls `work` up to once for each level, with the time by which it should end; dropping its future must cancel it. `key` identifies
-    /// it in later calls. Only the wait for a slow slot counts against the `timeout`: `None` if none became free.
-    pub async fn run<F: Future>(&self, key: u64, flows: &mut Flows, timeout: Duration, work: impl Fn(Instant) -> F) -> Option<F::Output> {
+    /// Calls `work` up to once for each level, with the time by which it should end; dropping its future must cancel it. `prepare` runs
+    /// before that in the same slot, and does not make the work count as slow. `key` identifies it in later calls. The `timeout` begins with
+    /// the slot, but the wait for a slow one counts too: `None` if none became free.
+    pub async fn run<P: Future, F: Future>(
+        &self,
+        (key, flows): (u64, &mut Flows),
+        timeout: Duration,
+        prepare: impl Fn() -> P,
+        work: impl Fn(P::Output, Instant) -> F,
+    ) -> Option<F::Output> {
         let first = self.first_levels.lock().get(&key).copied().unwrap_or(0);
         let mut level = first;
         loop {
@@ -79,7 +86,7 @@ impl Slots {
                 self.remember(key, if first == level { level - 1 } else { level });
                 return None;
             };
-            let (began, mut running) = (Instant::now(), Box::pin(work(deadline)));
+            let (mut running, began) = (Box::pin(work(prepare().await, deadline)), Instant::now());
             loop {
                 let output = match LIMITS.get(level) {
                     Some(limit) => timeout_at(began + *limit, &mut running).await.ok(),
@@ -152,7 +159,7 @@ mod tests {
     /// How long work that needs `time` takes, with its waiting.
     async fn took(slots: &Slots, key: u64, time: Duration) -> Option<Duration> {
         let began = Instant::now();
-        slots.run(key, &mut Flows::default(), 5 * MINUTE, |_| sleep(time)).await.map(|()| began.elapsed())
+        slots.run((key, &mut Flows::default()), 5 * MINUTE, async || (), |(), _| sleep(time)).await.map(|()| began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
@@ -169,8 +176,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn work_is_not_started_again_while_slots_are_free() {
         let (slots, starts) = (Slots::for_queries(1), Cell::new(0));
-        slots.run(0, &mut Flows::default(), MINUTE, |_| (starts.update(|starts| starts + 1), sleep(2 * SLOW)).1).await;
+        slots.run((0, &mut Flows::default()), MINUTE, async || starts.update(|starts| starts + 1), |(), _| sleep(2 * SLOW)).await;
         assert_eq!(starts.get(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_preparation_does_not_make_work_slow() {
+        let slots = Slots::for_queries(1);
+        slots.run((0, &mut Flows::default()), MINUTE, || sleep(2 * SLOW), |(), _| sleep(TINY)).await;
+        assert!(slots.first_levels.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -186,8 +200,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_backlog_of_cheap_work_is_late_but_does_not_time_out() {
         let slots = Slots::for_queries(1);
-        let all =
-            (0..1000).map(async |key| slots.run(key, &mut Flows::default(), SLOW, async |end| timeout_at(end, sleep(CHEAP)).await).await);
+        let work = |(), deadline| timeout_at(deadline, sleep(CHEAP));
+        let all = (0..1000).map(async |key| slots.run((key, &mut Flows::default()), SLOW, async || (), work).await);
         assert!(join_all(all).await.iter().all(|output| matches!(output, Some(Ok(())))));
     }
 
@@ -200,8 +214,9 @@ mod tests {
             let (began, mut is_complete) = (Instant::now(), true);
             usage.begin_iteration();
             for rule in 0..rules {
-                let work = |deadline| timeout_at(deadline, sleep(if start.elapsed() < MINUTE { TINY } else { time }));
-                is_complete &= matches!(slots.run(group << 32 | rule, &mut usage.queries, MINUTE / 4, work).await, Some(Ok(())));
+                let work = |(), deadline| timeout_at(deadline, sleep(if start.elapsed() < MINUTE { TINY } else { time }));
+                is_complete &=
+                    matches!(slots.run((group << 32 | rule, &mut usage.queries), MINUTE / 4, async || (), work).await, Some(Ok(())));
             }
             all.push(if is_complete { began.elapsed() } else { Duration::MAX });
             tokio::time::sleep_until(began + MINUTE / 4).await;
