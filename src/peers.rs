@@ -13,7 +13,9 @@ use proto::query as wire;
 use proto::query::query_client::QueryClient;
 use raft::{Node, PeerChannel};
 use storage::labels::{SeriesHash, SeriesId, ShardId};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::{Code, Response, Status};
 use tower::Service;
@@ -45,6 +47,16 @@ pub async fn answer_peer<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Response<T>, Status> {
     run_in_slot(slots, work).await.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Runs another node's call on `workers`, until it ends or its caller disconnects. Limits count a request only while its caller
+/// waits, so abandoned ones are cancelled.
+pub async fn run_on<T, F>(workers: &Handle, work: F) -> Result<T, Status>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Status>> + Send + 'static,
+{
+    AbortOnDropHandle::new(workers.spawn(work)).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
 /// If a node has not begun to answer after this time, the next one is asked as well.
@@ -164,5 +176,16 @@ mod tests {
         assert_ne!(status.code(), Code::Unavailable, "tonic has changed, and code_of is not needed any more");
         assert_eq!(code_of(&status), Code::Unavailable, "{status:?}");
         assert_eq!(code_of(&Status::internal("from the peer")), Code::Internal);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_forwarded_call_is_dropped_when_its_caller_has_gone() {
+        let (body, is_dropped) = tokio::sync::oneshot::channel::<()>();
+        let queued = async move {
+            let _body = body;
+            std::future::pending::<Result<(), Status>>().await
+        };
+        assert!(futures::FutureExt::now_or_never(run_on(&Handle::current(), queued)).is_none());
+        assert!(tokio::time::timeout(Duration::from_secs(60), is_dropped).await.is_ok());
     }
 }

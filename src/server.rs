@@ -239,7 +239,7 @@ async fn start(layers: Layers, settings: Settings, files: OpenFiles, trust: &Tru
     let peer_service = PeerService::new(&settings.query, Arc::clone(&series_limits), dry_runs.clone(), Arc::clone(&metrics));
     let config = node_config(&settings, files, trust, &log_db).await?;
     let alerting_service = AlertingService::new(Handle::current());
-    let (scrape_service, refusals) = (ScrapeService::default(), RefusalLog::new(Arc::clone(&metrics)));
+    let (scrape_service, refusals) = (ScrapeService::new(runtimes.scrape.handle().clone()), RefusalLog::new(Arc::clone(&metrics)));
     let routes = tonic::service::Routes::new(peer_service.clone().into_server())
         .add_service(alerting_service.clone().into_server())
         .add_service(refusals.server())

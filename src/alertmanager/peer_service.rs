@@ -6,11 +6,11 @@ use proto::alerting as wire;
 use proto::alerting::alerting_server::{Alerting, AlertingServer};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 use super::handle::{AlertManager, MESSAGE_BYTES_MAX};
 use crate::large_calls::LargeCalls;
+use crate::peers::run_on;
 
 /// Registered before the manager exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
 #[derive(Clone)]
@@ -45,16 +45,6 @@ impl AlertingService {
     }
 }
 
-/// Runs `work` until it ends or its caller disconnects. Limits count a request only while its caller waits, so abandoned ones are
-/// cancelled.
-async fn run_on<T, F>(workers: &Handle, work: F) -> Result<T, Status>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, Status>> + Send + 'static,
-{
-    AbortOnDropHandle::new(workers.spawn(work)).await.map_err(|error| Status::internal(error.to_string()))?
-}
-
 #[tonic::async_trait]
 impl Alerting for AlertingService {
     async fn post_alerts(&self, request: Request<wire::PostAlertsRequest>) -> Result<Response<wire::PostAlertsReply>, Status> {
@@ -63,26 +53,5 @@ impl Alerting for AlertingService {
 
     async fn call_api(&self, request: Request<wire::ApiCall>) -> Result<Response<wire::ApiAnswer>, Status> {
         self.work(|manager| async move { manager.call_for_peer(request.into_inner()).await }).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use futures::FutureExt;
-    use tokio::sync::oneshot;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_forwarded_call_is_dropped_when_its_caller_has_gone() {
-        let (body, is_dropped) = oneshot::channel::<()>();
-        let queued = async move {
-            let _body = body;
-            std::future::pending::<Result<(), Status>>().await
-        };
-        assert!(run_on(&Handle::current(), queued).now_or_never().is_none());
-        assert!(tokio::time::timeout(Duration::from_secs(60), is_dropped).await.is_ok());
     }
 }

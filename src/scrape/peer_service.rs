@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use proto::scrape as wire;
 use proto::scrape::scrape_server::{Scrape, ScrapeServer};
+use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
 use tonic::{Request, Response, Status};
 
@@ -11,7 +12,7 @@ use super::scraper::Scraper;
 use super::sharing::leader::receive_list;
 use super::sharing::target_list::{MESSAGE_BYTES_MAX, encode};
 use crate::large_calls::LargeCalls;
-use crate::peers::answer_peer;
+use crate::peers::{answer_peer, run_on};
 use crate::system::blocking::spawn_blocking;
 
 /// Separate slots, so that requests for metadata do not make this node's targets look unavailable.
@@ -19,12 +20,18 @@ static HEALTH_CALLS: Semaphore = Semaphore::const_new(2);
 static METADATA_CALLS: Semaphore = Semaphore::const_new(2);
 
 /// Registered before the scraper exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct ScrapeService {
     scraper: Arc<OnceCell<Arc<Scraper>>>,
+    /// The runtime of scrapes. A target decides what a request to it costs, so none may run on Raft's threads, where calls arrive.
+    workers: Handle,
 }
 
 impl ScrapeService {
+    pub fn new(workers: Handle) -> ScrapeService {
+        ScrapeService { scraper: Arc::default(), workers }
+    }
+
     /// Called once, when the node has started.
     pub fn attach(&self, scraper: Arc<Scraper>) {
         let _ = self.scraper.set(scraper);
@@ -56,8 +63,8 @@ impl Scrape for ScrapeService {
     }
 
     async fn reach(&self, request: Request<wire::ReachRequest>) -> Result<Response<wire::ReachReply>, Status> {
-        let target = request.into_inner().target.unwrap_or_default();
-        Ok(Response::new(wire::ReachReply { is_reached: self.scraper()?.reaches(&target).await }))
+        let (scraper, target) = (Arc::clone(self.scraper()?), request.into_inner().target.unwrap_or_default());
+        run_on(&self.workers, async move { Ok(Response::new(wire::ReachReply { is_reached: scraper.reaches(&target).await })) }).await
     }
 
     async fn health(&self, _: Request<wire::HealthRequest>) -> Result<Response<wire::HealthReply>, Status> {

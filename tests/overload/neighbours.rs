@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use anyhow::Context;
 use futures::future::try_join_all;
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
@@ -301,5 +302,30 @@ async fn ask_while_all_slots_are_held(accept: &str) -> TestResult {
         ended = try_join_all(slow) => anyhow::bail!("the slow queries have ended: {ended:?}"),
         text = tokio::time::timeout(LIMIT, ask(4, 6, format!("1{}", " ".repeat(33 << 10)))) => assert!(text??.contains("scalar")),
     }
+    cluster.finish()
+}
+
+/// Strace shows the name of the thread that connects.
+#[tokio::test]
+async fn a_target_is_checked_for_another_node_on_the_threads_of_scrapes() -> TestResult {
+    let silent = Target::start(|_, _| None).await?;
+    let job = json!({"job_name": "j", "scrape_interval": "2s", "static_configs": [{"targets": [silent.address]}]});
+    let configuration = Configuration::new(&json!({"scrape_configs": [job]}).to_string())?;
+    let (cluster, trace) = (scraping::cluster(3, &configuration.path()).await?, tempfile::NamedTempFile::new()?);
+    let mut strace = tokio::process::Command::new("strace");
+    strace.args(["-f", "-qq", "--decode-pids=comm", "-e", "trace=connect", "-o"]).arg(trace.path());
+    strace.args(cluster.process_ids().iter().map(|process| format!("--attach={process}")));
+    let strace = strace.kill_on_drop(true).spawn().context("start strace")?;
+    let port = format!("htons({})", silent.address.rsplit(':').next().unwrap_or_default());
+    let threads = wait::until("three scrapes, each with the checks of two nodes", LIMIT, || async {
+        let lines = std::fs::read_to_string(trace.path()).map_err(|error| error.to_string())?;
+        let threads = lines.lines().filter(|line| line.contains(&port)).filter_map(|line| Some(line.split_once(' ')?.0.to_owned()));
+        let threads = Vec::from_iter(threads);
+        if threads.len() >= 9 { Ok(threads) } else { Err(format!("{threads:?}")) }
+    })
+    .await?;
+    assert!(threads.iter().any(|thread| *thread != threads[0]), "only the owner connects: {threads:?}");
+    assert!(threads.iter().all(|thread| thread.ends_with("<tern-scrape>")), "{threads:?}");
+    drop(strace);
     cluster.finish()
 }

@@ -31,7 +31,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between checks whether the target is reachable again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Peers are asked about this many targets at once, and each question keeps its slot a little longer. Tens of thousands of targets can be
-/// down, and peers answer on the threads that carry heartbeats.
+/// down, and the calls arrive on the threads that carry heartbeats.
 const QUESTIONS_MAX: usize = 16;
 const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 /// How many targets that responded are remembered, and how many of them a check tries.
