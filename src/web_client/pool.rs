@@ -1,7 +1,7 @@
 //! Connections that are kept open for the next request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::address::Origin;
 use super::connection::Connection;
 use super::destinations::Destinations;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// How long an unused connection stays open, as in Prometheus.
@@ -18,12 +19,19 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const KEPT_MAX: usize = 64;
 /// The most servers with pooled connections, unless the pool is for scrapes. Redirects and templates can name any number of them.
 const SERVERS_MAX: usize = 64;
-/// Permits for the pooled connections of notifications, in all pools together: every receiver may have its own.
-static KEPT_FOR_NOTIFICATIONS: Semaphore = Semaphore::const_new(1024);
+/// What a server can make an idle connection keep in its buffers, and with TLS in certificates too. Most take a third of that.
+const PLAIN_KIB: u32 = 64;
+const TLS_KIB: u32 = 160;
+/// KiB for the pooled connections of notifications, in all pools together: every receiver may have its own.
+static KEPT_FOR_NOTIFICATIONS: LazyLock<Semaphore> = LazyLock::new(|| kibibytes(128 << 20, 32));
 /// The same for servers that a redirect has named: a target can name new ones at every scrape.
-static KEPT_FOR_REDIRECTS: Semaphore = Semaphore::const_new(1024);
-/// The same for scrapes. An idle connection takes about 40 KB.
-static KEPT_FOR_SCRAPES: Semaphore = Semaphore::const_new(16_384);
+static KEPT_FOR_REDIRECTS: LazyLock<Semaphore> = LazyLock::new(|| kibibytes(128 << 20, 32));
+/// The same for scrapes.
+static KEPT_FOR_SCRAPES: LazyLock<Semaphore> = LazyLock::new(|| kibibytes(2560 << 20, 4));
+
+fn kibibytes(bytes_max: usize, divisor: usize) -> Semaphore {
+    Semaphore::new(memory_limiter::capped(bytes_max, divisor) >> 10)
+}
 
 /// Requests with the same key may share a connection.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -70,7 +78,8 @@ impl Pool {
             matches!(key.destinations, Destinations::Notifications { .. } | Destinations::NotificationsFromElsewhere { .. });
         let permits = if key.is_elsewhere { Some(&KEPT_FOR_REDIRECTS) } else { is_notification.then_some(&KEPT_FOR_NOTIFICATIONS) };
         let permits = permits.or(has_any_number_of_servers.then_some(&KEPT_FOR_SCRAPES));
-        let Ok(_permit) = permits.map(Semaphore::try_acquire).transpose() else { return };
+        let size = if key.tls_generation.is_some() { TLS_KIB } else { PLAIN_KIB };
+        let Ok(_permit) = permits.map(|permits| permits.try_acquire_many(size)).transpose() else { return };
         let mut kept = self.0.lock();
         if !has_any_number_of_servers && kept.connections.len() >= SERVERS_MAX && !kept.connections.contains_key(&key) {
             let oldest = kept.connections.iter().min_by_key(|(_, connections)| connections.last().map(|idle| idle.used));
