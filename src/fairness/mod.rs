@@ -15,7 +15,7 @@ mod outgoing;
 
 pub use budget::{BudgetExceeded, FairBudget, Lease, Share};
 pub use client::Client;
-pub use outgoing::OutgoingQuota;
+pub use outgoing::{OutgoingQuota, without_turns};
 pub use semaphore::{FairSemaphore, Permit, QueueFull};
 pub use shares::Shares;
 pub use virtual_time::{Flow, VirtualTimeQueue};

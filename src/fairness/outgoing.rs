@@ -2,6 +2,7 @@
 //!
 //! Whoever adds targets chooses their number, names, certificates and responses. So each job or namespace has one quota, like each client.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
@@ -25,6 +26,11 @@ const QUANTUM: Duration = Duration::from_millis(2);
 /// A longer poll counts as this: its thread was probably stopped.
 const POLL_MAX: Duration = Duration::from_millis(100);
 static THREADS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(2, usize::from));
+
+thread_local! {
+    /// Whether the task that was just polled waits in [`without_turns`].
+    static NEEDS_NO_TURN: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The share of a client, or of the targets of one job or namespace.
 pub struct OutgoingQuota {
@@ -57,39 +63,63 @@ impl OutgoingQuota {
 
     /// Runs `ask` on a blocking thread, once this quota and `domain` have their turn. A caller that is cancelled leaves the queue.
     pub async fn look_up<T: Send + 'static>(&self, domain: String, ask: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-        let (of_domain, of_quota) = (self.look_ups.acquire(domain).await.ok(), self.all_look_ups.acquire(self.id).await.ok());
-        let ask = move || {
-            let (began, found) = (Instant::now(), ask());
-            // So that many that are down do not take all turns together.
-            if let Some((of_domain, of_quota)) = of_domain.zip(of_quota).filter(|_| found.is_err() && began.elapsed() > SILENT_AFTER) {
-                of_domain.charge(began.elapsed());
-                of_quota.charge(began.elapsed());
-            }
-            found
+        let of_domain = self.look_ups.acquire(domain).await.ok();
+        let asking = async {
+            let of_quota = self.all_look_ups.acquire(self.id).await.ok();
+            let ask = move || {
+                let (began, found) = (Instant::now(), ask());
+                // So that many that are down do not take all turns together.
+                if let Some((of_domain, of_quota)) = of_domain.zip(of_quota).filter(|_| found.is_err() && began.elapsed() > SILENT_AFTER) {
+                    of_domain.charge(began.elapsed());
+                    of_quota.charge(began.elapsed());
+                }
+                found
+            };
+            spawn_blocking(ask).await?
         };
-        spawn_blocking(ask).await?
+        without_turns(Box::pin(asking)).await
     }
 
     /// Runs one of the quota's tasks. Tokio polls all ready tasks in a round, so thousands of one quota would make each round take seconds.
     /// Once they have used their quantum, they wait here instead of in the runtime's queue (deficit round robin). On an idle thread a round
-    /// takes microseconds. `task` must not call this again for the same quota.
+    /// takes microseconds. `task` must not call this again for the same quota, and must use shared locks [`without_turns`].
     pub async fn run<F: Future + Unpin>(&self, mut task: F) -> F::Output {
+        let mut needs_turn = true;
         loop {
-            let turn = self.turns.acquire().await;
+            let turn = if needs_turn { self.turns.acquire().await.ok() } else { None };
             // Before the poll, or it would swallow the task's wakeup.
-            while *self.used.lock() > QUANTUM {
+            while needs_turn && *self.used.lock() > QUANTUM {
                 tokio::task::yield_now().await;
                 let mut used = self.used.lock();
                 *used = used.saturating_sub(QUANTUM);
             }
+            NEEDS_NO_TURN.set(false);
             let began = Instant::now();
             let polled = futures::poll!(&mut task);
             *self.used.lock() += began.elapsed().min(POLL_MAX);
+            needs_turn = !NEEDS_NO_TURN.take();
             drop(turn);
             match polled {
                 Poll::Ready(output) => return output,
                 Poll::Pending => futures::pending!(),
             }
+        }
+    }
+}
+
+/// For the part of a task in [`OutgoingQuota::run`] that takes a lock or permit which other quotas need too. If it then waited for its turn,
+/// so would they (priority inversion). It must be cheap, and the task must do nothing else meanwhile.
+pub async fn without_turns<F: Future + Unpin>(mut part: F) -> F::Output {
+    if let Poll::Ready(output) = futures::poll!(&mut part) {
+        return output;
+    }
+    loop {
+        NEEDS_NO_TURN.set(true);
+        futures::pending!();
+        if let Poll::Ready(output) = futures::poll!(&mut part) {
+            // What follows needs a turn again.
+            tokio::task::yield_now().await;
+            return output;
         }
     }
 }
@@ -121,17 +151,25 @@ mod tests {
         drop(silent);
     }
 
+    /// Each task uses `lock` first, which is then released while they all wait for it.
     #[tokio::test]
     async fn many_costly_tasks_delay_one_of_another_quota_by_a_few_of_their_polls() {
-        let (costly, done) = (Arc::new(OutgoingQuota::default()), Arc::new(AtomicUsize::new(0)));
-        let tasks = Vec::from_iter((0..200).map(|_| {
-            let (costly, done) = (Arc::clone(&costly), Arc::clone(&done));
-            let task = async move { (std::thread::sleep(2 * QUANTUM), done.fetch_add(1, Ordering::Relaxed)) };
-            tokio::spawn(async move { costly.run(Box::pin(task)).await })
-        }));
-        let other = async move { (tokio::task::yield_now().await, done.load(Ordering::Relaxed)).1 };
-        let before = tokio::spawn(async move { OutgoingQuota::default().run(Box::pin(other)).await }).await.unwrap();
-        assert!(before < 20, "{before}");
+        let (costly, done, lock) = (Arc::new(OutgoingQuota::default()), Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+        let spawn = |quota: Arc<OutgoingQuota>, cost| {
+            let (done, lock) = (Arc::clone(&done), Arc::clone(&lock));
+            let task = async move {
+                without_turns(Box::pin(async { drop(lock.acquire().await) })).await;
+                std::thread::sleep(cost);
+                done.fetch_add(1, Ordering::Relaxed)
+            };
+            tokio::spawn(async move { quota.run(Box::pin(task)).await })
+        };
+        let tasks = Vec::from_iter((0..200).map(|_| spawn(Arc::clone(&costly), 2 * QUANTUM)));
+        let other = spawn(Arc::default(), Duration::ZERO);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        lock.add_permits(1);
+        let before = other.await.unwrap();
+        assert!(before < 50, "{before}");
         assert!(futures::future::try_join_all(tasks).await.is_ok());
     }
 }

@@ -247,7 +247,7 @@ impl Scraper {
         let pools = self.pools();
         let Some(pool) = pools.get(&target.job) else { return false };
         match pool.active.iter().find(|active| active.hash == target.hash) {
-            Some(active) => pool.job.checks.run(Box::pin(self.context.reachability.reaches(&pool.job, active))).await,
+            Some(active) => self.context.reachability.reaches(&pool.job, active).await,
             None => false,
         }
     }

@@ -1,6 +1,7 @@
 //! Sends requests with the settings of an `http_config`.
 
 use std::path::Path;
+use std::pin::pin;
 
 use anyhow::Context as _;
 use hyper::header::HeaderMap;
@@ -14,6 +15,7 @@ use super::credentials::Credentials;
 use super::redirects::follow;
 use super::request::Request;
 use super::transport::Transport;
+use crate::fairness::without_turns;
 
 /// How much of an error response is read.
 const ERROR_BYTES_MAX: usize = 16 << 10;
@@ -44,7 +46,7 @@ impl WebClient {
     /// Sends a request and returns the response with its body unread, whatever its status. Errors never show the URL, which may hold a
     /// password. The caller sets the timeout.
     pub async fn send(&self, mut request: Request) -> Result<Response, String> {
-        self.credentials.add_to(&mut request.headers).await?;
+        without_turns(pin!(self.credentials.add_to(&mut request.headers))).await?;
         let response = follow(&self.transport, request).await?;
         if let (Some(tokens), StatusCode::UNAUTHORIZED) = (&self.credentials.tokens, response.status()) {
             tokens.record_refusal();
@@ -83,7 +85,7 @@ impl WebClient {
     /// The headers that the configuration adds to requests. It renews the token of `oauth2` if needed, so the next request need not wait.
     pub async fn credentials(&self) -> Result<HeaderMap, String> {
         let mut headers = HeaderMap::new();
-        self.credentials.add_to(&mut headers).await?;
+        without_turns(pin!(self.credentials.add_to(&mut headers))).await?;
         Ok(headers)
     }
 }

@@ -4,6 +4,7 @@
 //! So a GET whose kept connection ends before the first byte of an answer is sent once more, on a new one (RFC 9110, 9.2.2). Other requests
 //! are retried only if they were never sent: the caller decides whether a duplicate is safe.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
@@ -17,7 +18,7 @@ use super::proxy::Proxies;
 use super::read_ahead::OUT_OF_MEMORY;
 use super::request::Request;
 use super::tls_files::TlsFiles;
-use crate::fairness::OutgoingQuota;
+use crate::fairness::{OutgoingQuota, without_turns};
 
 /// After a longer path and query a connection is closed, because it would keep a buffer of that size.
 const KEPT_PATH_BYTES_MAX: usize = 8 << 10;
@@ -51,7 +52,7 @@ impl Transport {
         let (server, unix_socket) = (&request.address.origin, request.unix_socket.as_deref());
         let proxy = if unix_socket.is_some() { None } else { self.proxies.to(server)? };
         let needs_tls = server.is_tls() || proxy.is_some_and(|proxy| proxy.address.origin.is_tls());
-        let tls = if needs_tls { Some(self.tls.current().await?) } else { None };
+        let tls = if needs_tls { Some(without_turns(pin!(self.tls.current())).await?) } else { None };
         let route = Route {
             server,
             unix_socket,

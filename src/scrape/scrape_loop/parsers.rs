@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use crate::fairness::FairSemaphore;
+use crate::fairness::{FairSemaphore, without_turns};
 use crate::system::blocking::spawn_blocking;
 use crate::system::cpu_time::CpuTimer;
 
@@ -68,15 +68,18 @@ impl Parsers {
             let has_exceeded = level > before / PAGES_PER_LEVEL;
             let (own, full) = (&self.own[level], |_| "too many scrapes wait to be parsed");
             let permit = own.acquire((!has_exceeded).then_some(target)).await.map_err(full)?;
-            let of_node = self.node.0[level].acquire(Arc::as_ptr(own).addr()).await.map_err(full)?;
-            let parsing = spawn_blocking(move || {
-                let timer = CpuTimer::start();
-                let (parsed, took) = (parse(time_max), timer.elapsed());
-                drop(of_node);
-                permit.charge(if has_exceeded { Duration::ZERO } else { took });
-                (parsed, took, parse)
-            });
-            let (parsed, took, again) = parsing.await.map_err(|error| error.to_string())?;
+            let parsing = async {
+                let of_node = self.node.0[level].acquire(Arc::as_ptr(own).addr()).await.map_err(full)?;
+                let parsing = spawn_blocking(move || {
+                    let timer = CpuTimer::start();
+                    let (parsed, took) = (parse(time_max), timer.elapsed());
+                    drop(of_node);
+                    permit.charge(if has_exceeded { Duration::ZERO } else { took });
+                    (parsed, took, parse)
+                });
+                parsing.await.map_err(|error| error.to_string())
+            };
+            let (parsed, took, again) = without_turns(Box::pin(parsing)).await?;
             if let Some(parsed) = parsed? {
                 let exceeded = LEVELS.iter().flatten().filter(|limit| took > **limit).count();
                 let needed = if has_exceeded { level.max(exceeded) } else { exceeded };

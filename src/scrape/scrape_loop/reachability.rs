@@ -18,6 +18,7 @@ use raft::{Node, NodeId};
 use rand::seq::SliceRandom;
 use scraping::scrape_target::{Failure, Target};
 use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::quota::Quota;
 use super::request::{Job, RawResponse, ScrapeError};
@@ -88,7 +89,9 @@ impl Reachability {
         let began = Instant::now();
         let checking = async {
             tokio::time::sleep(PEER_CHECK_DELAY).await;
-            self.is_target_down(job, target, began).await;
+            // Outside the target's quota, because it takes locks that all share.
+            let (this, job, target) = (Arc::clone(self), Arc::clone(job), Arc::clone(target));
+            _ = AbortOnDropHandle::new(tokio::spawn(async move { this.is_target_down(&job, &target, began).await })).await;
             std::future::pending().await
         };
         let answer = tokio::select! {
@@ -184,7 +187,7 @@ impl Reachability {
     /// Whether a target sends this node any response quickly.
     pub async fn reaches(&self, job: &Job, target: &Target) -> bool {
         let mut held = self.share.lease();
-        let asking = tokio::time::timeout(CHECK_TIMEOUT, job.ask(target, &job.checks, &mut held));
+        let asking = tokio::time::timeout(CHECK_TIMEOUT, job.checks.run(Box::pin(job.ask(target, &job.checks, &mut held))));
         asking.await.is_ok_and(|answer| !is_unreachable(&answer))
     }
 
