@@ -1,6 +1,7 @@
 //! Expressions that may match anywhere in a text, as the functions of templates use them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
 use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -39,14 +40,47 @@ pub struct SearchRegex {
     names: Arc<[(String, usize)]>,
 }
 
+/// Large patterns are compiled one at a time: a hundred templates may run at once, and their memory is counted only afterwards.
+struct LargeTurn;
+
+static IS_TURN_TAKEN: Mutex<bool> = Mutex::new(false);
+static TURN_ENDED: Condvar = Condvar::new();
+/// How often a thread that waits for the turn checks whether it should give up.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+impl LargeTurn {
+    fn take(check: &dyn Fn() -> Result<(), String>) -> Result<LargeTurn, RegexError> {
+        loop {
+            let is_taken = IS_TURN_TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let waited = TURN_ENDED.wait_timeout_while(is_taken, CHECK_INTERVAL, |is_taken| *is_taken);
+            if !std::mem::replace(&mut *waited.unwrap_or_else(PoisonError::into_inner).0, true) {
+                return Ok(LargeTurn);
+            }
+            check().map_err(RegexError)?;
+        }
+    }
+}
+
+impl Drop for LargeTurn {
+    fn drop(&mut self) {
+        *IS_TURN_TAKEN.lock().unwrap_or_else(PoisonError::into_inner) = false;
+        TURN_ENDED.notify_one();
+    }
+}
+
 impl SearchRegex {
-    /// Large patterns are compiled one at a time: a hundred templates may run at once, and their memory is counted only afterwards.
+    /// A large pattern waits until no other is being compiled.
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        static LARGE: Mutex<()> = Mutex::new(());
+        Self::interruptibly(pattern, &|| Ok(()))
+    }
+
+    /// Like [`Self::new`]. It calls `check` while it waits, and fails with its error.
+    pub fn interruptibly(pattern: &str, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
         let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
-        let turn = (pattern.len() + UNICODE_CLASS_SIZE * unicode_classes > SMALL_SIZE_MAX).then(|| LARGE.lock());
+        let turn_if = |size: usize| (size > SMALL_SIZE_MAX).then(|| LargeTurn::take(check)).transpose();
+        let turn = turn_if(pattern.len() + UNICODE_CLASS_SIZE * unicode_classes)?;
         let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
-        let _turn = turn.or_else(|| (parsed.steps > SMALL_SIZE_MAX).then(|| LARGE.lock()));
+        let _turn = if turn.is_some() { turn } else { turn_if(parsed.steps)? };
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len(), parsed.steps)?,
             parse_steps: parsed.steps,
@@ -182,5 +216,14 @@ mod tests {
     fn a_part_is_enough() {
         assert!(SearchRegex::new("b").unwrap().is_match("abc") && !SearchRegex::new("a.c").unwrap().is_match("a\nc"));
         assert_eq!(SearchRegex::new("a(").map(|_| ()).unwrap_err().to_string(), "error parsing regexp: missing closing ): `a(`");
+    }
+
+    #[test]
+    fn a_large_pattern_can_give_up_waiting_for_another() {
+        let (turn, large, give_up) = (LargeTurn::take(&|| Ok(())), "a".repeat(2 * SMALL_SIZE_MAX), || Err("cancelled".to_owned()));
+        assert_eq!(SearchRegex::interruptibly(&large, &give_up).err().map(|error| error.0).as_deref(), Some("cancelled"));
+        assert!(SearchRegex::interruptibly("small", &give_up).is_ok());
+        drop(turn);
+        assert!(SearchRegex::new(&large).is_ok());
     }
 }
