@@ -30,7 +30,7 @@ use crate::coordination::members::Members;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store::BatchWriter;
-use crate::fairness::FairBudget;
+use crate::fairness::{FairBudget, VirtualTimeQueue};
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
@@ -43,8 +43,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The limit for concurrent API writes of groups. The size checks of small ones do not count each other, so together they can exceed the limits.
 const EDITS_MAX: usize = 4;
-/// Concurrent commits of states, per concurrent query. They mostly wait for disks and other nodes.
-const COMMITS_PER_QUERY: usize = 16;
+/// Concurrent writes of samples, and commits of states, per concurrent query. They mostly wait for disks and other nodes.
+const WRITES_PER_QUERY: usize = 16;
 
 /// The rule manager. Each node has one.
 pub struct RuleDriver {
@@ -105,10 +105,11 @@ impl RuleDriver {
             catalog: Arc::new(Catalog::new(defaults, rules.memory_bytes)),
             queries,
             samples: SampleWriter::new(writer),
+            write_slots: VirtualTimeQueue::new(rules.concurrency * WRITES_PER_QUERY),
             barrier: SharedBarrier::default(),
             states: BatchWriter::new(Arc::clone(&node)),
             node,
-            commits: Semaphore::new(rules.concurrency * COMMITS_PER_QUERY),
+            commits: Semaphore::new(rules.concurrency * WRITES_PER_QUERY),
             admission: Admission::new("queries of rules (rules.concurrency)", query_slots.count(), settings.query.timeout),
             query_slots,
             template_slots: Slots::for_templates(),

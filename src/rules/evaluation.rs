@@ -20,20 +20,20 @@ use super::metrics::{GroupMetrics, RuleMetrics};
 use super::running_step::{
     INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_result, size_in_samples,
 };
-use super::samples::{SampleWriter, WrittenSeries};
+use super::samples::{SampleWriter, WrittenSeries, staged_bytes};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::slots::{Flows, GroupUsage, Slots};
 use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
-use crate::fairness::{Client, FairBudget};
+use crate::fairness::{Client, FairBudget, VirtualTimeQueue};
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
 use crate::query::runner::{Query, Runner, Times};
-use crate::system::blocking::run_waiting;
+use crate::system::blocking::WaitingThread;
 
 /// The interval and the time limit of retries while shards elect leaders.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,6 +48,8 @@ pub struct Evaluator {
     pub catalog: Arc<Catalog>,
     pub queries: Arc<Runner>,
     pub samples: SampleWriter,
+    /// See [`GroupUsage::write`].
+    pub write_slots: VirtualTimeQueue,
     /// Limits the states of all groups.
     pub memory: Arc<FairBudget>,
     pub barrier: SharedBarrier,
@@ -266,24 +268,26 @@ impl Evaluator {
             return rule.step(state, result, &Iteration { reserve: Some(&|bytes| allowance.reserve(bytes)), ..iteration });
         }
         let (state, queries) = (Arc::new(state), &usage.queries);
-        let lock = || Arc::clone(allowance).lock_owned();
+        let prepare = async || (Arc::clone(allowance).lock_owned().await, WaitingThread::acquire().await);
         let attempt =
-            |result, locked| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), locked);
+            |result, prepared| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), prepared);
         if result.is_err() || !rule.definition.is_alert() {
             // No template runs. The result of a recording rule becomes its series at once, and counts as those.
-            return attempt(result, lock().await).await;
+            return attempt(result, prepare().await).await;
         }
         let (key, timeout) = (xxh3_64_with_seed(group.id.path().as_bytes(), index as u64), allowance.lock().await.timeout);
         let step = async {
             let value = result?;
             let _held = hold_result(&*allowance.lock().await, &value)?;
-            let step =
-                self.template_slots.run((key, &mut usage.templates), timeout, lock, |locked, _| attempt(Ok(value.clone()), locked)).await;
+            let step = self
+                .template_slots
+                .run((key, &mut usage.templates), timeout, prepare, |prepared, _| attempt(Ok(value.clone()), prepared))
+                .await;
             step.ok_or_else(|| TOO_MANY_SLOW.to_owned())
         };
         match step.await {
             Ok(step) => step,
-            Err(error) => attempt(Err(error), lock().await).await,
+            Err(error) => attempt(Err(error), prepare().await).await,
         }
     }
 
@@ -294,11 +298,12 @@ impl Evaluator {
         state: &Arc<RuleState>,
         result: Result<Value, String>,
         (eval_ms, is_settling, queries): (i64, bool, Flows),
-        mut allowance: OwnedMutexGuard<EvaluationBudget>,
+        (mut allowance, thread): (OwnedMutexGuard<EvaluationBudget>, WaitingThread),
     ) -> Step {
         let (evaluator, group, before, canceled) = (Arc::clone(self), Arc::clone(group), Arc::clone(state), CancellationToken::new());
         let _cancels_when_dropped = canceled.clone().drop_guard();
-        let work = run_waiting(move || {
+        let work = thread.run(move || {
+            // The wait in queues does not count.
             allowance.roll_back();
             let (running, queries) = (RunningStep::new(&allowance, &evaluator.compilations, canceled.clone()), RefCell::new(queries));
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
@@ -436,16 +441,15 @@ impl Evaluator {
         if samples.is_empty() {
             return Ok(());
         }
-        let samples = Arc::new(samples);
+        let (bytes, samples) = (samples.iter().map(staged_bytes).sum(), Arc::new(samples));
         let origin = rule.map(|name| Arc::new(Origin::new(Protocol::Rule, Client::Node, format!("rule {name}"))));
         let give_up = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let (began, samples) = (Instant::now(), Arc::clone(&samples));
+            let (samples, origins) = (Arc::clone(&samples), origin.as_ref().map(Origins::from).unwrap_or_default());
             let written = match !usage.writes_alone() && origin.is_none() {
-                true => self.samples.write(samples).await,
-                false => self.samples.write_alone(samples, origin.as_ref().map(Origins::from).unwrap_or_default()).await,
+                true => usage.write(&self.write_slots, bytes, self.samples.write(samples)).await,
+                false => usage.write(&self.write_slots, bytes, self.samples.write_alone(samples, origins)).await,
             };
-            usage.record_write(began.elapsed());
             match written {
                 Ok(None) => return Ok(()),
                 Ok(Some(refused)) => return Err(EvalError::Rule(refused)),

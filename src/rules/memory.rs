@@ -142,8 +142,9 @@ impl EvaluationBudget {
         Ok(())
     }
 
-    /// Frees what a cancelled attempt has reserved.
+    /// Frees what a cancelled attempt has reserved, and starts the timeout again.
     pub fn roll_back(&mut self) {
+        self.began = Instant::now();
         self.reserved_bytes.set(0);
         // It can only fail to grow.
         _ = self.lease.get_mut().resize(self.previous_bytes);

@@ -7,6 +7,7 @@
 //! Templates wait for queries, but never the reverse. A group holds no slot while it waits for anything else.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -22,6 +23,10 @@ pub const SLOW: Duration = Duration::from_millis(500);
 /// How long work may have run at each level but the last.
 const LIMITS: [Duration; 2] = [Duration::from_millis(100), SLOW];
 const LEVELS: usize = LIMITS.len() + 1;
+/// Writes up to this size need no slot: they cost about as much as their queries.
+const SMALL_WRITE_BYTES: usize = 4 << 10;
+/// A write is charged by its size, beforehand: its duration is mostly that of the writes before it.
+const WRITTEN_BYTES_PER_MICROSECOND: usize = 20;
 /// Levels are forgotten when they are this many. Templates can make any number of queries.
 const REMEMBERED_MAX: usize = 100_000;
 
@@ -121,6 +126,7 @@ impl Slots {
 pub struct GroupUsage {
     pub queries: Flows,
     pub templates: Flows,
+    writes: Flow,
     /// Whether a write took over [`SLOW`] in the last iteration that wrote.
     wrote_slowly: bool,
     /// `None` before the first write of an iteration.
@@ -129,7 +135,8 @@ pub struct GroupUsage {
 
 impl GroupUsage {
     pub fn begin_iteration(&mut self) {
-        (self.queries, self.templates, self.writes_alone) = (self.queries.resume(), self.templates.resume(), None);
+        (self.queries, self.templates, self.writes) = (self.queries.resume(), self.templates.resume(), self.writes.resume());
+        self.writes_alone = None;
     }
 
     /// Whether the next write must not be shared with other groups, because a recent one was slow.
@@ -137,10 +144,19 @@ impl GroupUsage {
         *self.writes_alone.get_or_insert_with(|| std::mem::take(&mut self.wrote_slowly))
     }
 
-    pub fn record_write(&mut self, took: Duration) {
-        if took > SLOW {
-            (self.wrote_slowly, self.writes_alone) = (true, Some(true));
+    /// Runs a write of so many `bytes` in one of `slots`, because it is served in order of arrival from there on. A slow one goes on
+    /// without its slot.
+    pub async fn write<F: Future>(&mut self, slots: &VirtualTimeQueue, bytes: usize, write: F) -> F::Output {
+        self.writes.charge(Duration::from_micros((bytes / WRITTEN_BYTES_PER_MICROSECOND) as u64));
+        let slot = if bytes > SMALL_WRITE_BYTES { Some(slots.acquire(&mut self.writes).await) } else { None };
+        let (began, mut write) = (Instant::now(), pin!(write));
+        let output = timeout_at(began + SLOW, &mut write).await;
+        drop(slot);
+        if let Ok(output) = output {
+            return output;
         }
+        (self.wrote_slowly, self.writes_alone) = (true, Some(true));
+        write.await
     }
 }
 
@@ -249,13 +265,31 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_group_with_a_slow_write_writes_alone_until_an_iteration_had_none() {
-        let mut usage = GroupUsage::default();
-        let alone = [[0, 0], [5, 0], [0, 5], [0, 0], [0, 0]].map(|writes| {
+    #[tokio::test(start_paused = true)]
+    async fn a_group_with_a_slow_write_writes_alone_until_an_iteration_had_none() {
+        let (slots, mut usage, mut alone) = (VirtualTimeQueue::new(1), GroupUsage::default(), Vec::new());
+        for writes in [[0, 0], [5, 0], [0, 5], [0, 0], [0, 0]] {
             usage.begin_iteration();
-            writes.map(|seconds| (usage.writes_alone(), usage.record_write(Duration::from_secs(seconds))).0)
-        });
-        assert_eq!(alone, [[false, false], [false, true], [true, true], [true, true], [false, false]]);
+            for seconds in writes {
+                alone.push(usage.writes_alone());
+                usage.write(&slots, 1, sleep(Duration::from_secs(seconds))).await;
+            }
+        }
+        assert_eq!(alone, [[false, false], [false, true], [true, true], [true, true], [false, false]].concat());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_write_overtakes_large_ones_and_slow_ones_give_up_their_slots() {
+        let (slots, in_order) = (VirtualTimeQueue::new(4), tokio::sync::Mutex::new(()));
+        let write = async |bytes| {
+            let began = Instant::now();
+            GroupUsage::default().write(&slots, bytes, async { drop((in_order.lock().await, sleep(CHEAP).await)) }).await;
+            began.elapsed()
+        };
+        let small = async { (sleep(SLOW).await, write(100).await, write(20_000).await) };
+        let (_, (_, tiny, small)) = tokio::join!(join_all((0..1000).map(|_| write(1 << 20))), small);
+        assert!(tiny <= 5 * CHEAP && small <= 7 * CHEAP, "{tiny:?} {small:?}");
+        let slow = join_all((0..4).map(async |_| GroupUsage::default().write(&slots, 1 << 20, sleep(MINUTE)).await));
+        assert_eq!(tokio::join!(biased; slow, write(1 << 20)).1, SLOW + CHEAP);
     }
 }

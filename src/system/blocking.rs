@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinError;
 
 use super::{priority, throttle};
@@ -100,11 +100,22 @@ where
     }))
 }
 
-/// Like [`spawn_blocking`], for work that itself waits for other blocking work. It gets at most half of tokio's 512 threads, so that the
-/// other work can run. It counts until it ends, even if the caller is cancelled.
-pub async fn run_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    static THREADS: Semaphore = Semaphore::const_new(256);
-    run_in_slot(&THREADS, work).await
+/// A permit for work that itself waits for other blocking work. It gets at most half of tokio's 512 threads, so that the other work can run.
+pub struct WaitingThread(Option<SemaphorePermit<'static>>);
+
+impl WaitingThread {
+    pub async fn acquire() -> WaitingThread {
+        static THREADS: Semaphore = Semaphore::const_new(256);
+        WaitingThread(THREADS.acquire().await.ok())
+    }
+
+    /// Like [`spawn_blocking`]. The work keeps the permit until it ends, even if the caller is cancelled.
+    pub fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> BlockingJob<T> {
+        spawn_blocking(move || {
+            let _permit = self.0;
+            work()
+        })
+    }
 }
 
 /// Like [`spawn_blocking`], once one of `slots` is free. A caller that is cancelled leaves the queue, but work that has begun keeps its slot.
@@ -170,7 +181,7 @@ mod tests {
         let _ends = end.clone().drop_guard();
         for _ in 0..600 {
             let end = end.clone();
-            let job = run_waiting(move || Handle::current().block_on(end.cancelled()));
+            let job = async { WaitingThread::acquire().await.run(move || Handle::current().block_on(end.cancelled())).await };
             assert!(tokio::task::unconstrained(job).now_or_never().is_none());
         }
         assert!(tokio::time::timeout(Duration::from_secs(60), spawn_blocking(|| ())).await.is_ok());
