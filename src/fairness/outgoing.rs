@@ -34,7 +34,8 @@ thread_local! {
 
 /// The share of a client, or of the targets of one job or namespace.
 pub struct OutgoingQuota {
-    id: u64,
+    /// Random.
+    pub id: u64,
     all_look_ups: Arc<FairSemaphore<u64>>,
     /// By domain, so that one that is down does not stop the others.
     look_ups: Arc<FairSemaphore<String>>,

@@ -43,6 +43,8 @@ pub struct Key {
     pub tls_generation: Option<u64>,
     /// Whether a redirect has named this server, which is not the configured one.
     pub is_elsewhere: bool,
+    /// The id of the quota in which the connection's tasks run.
+    pub quota: u64,
 }
 
 /// A connection is returned as soon as the response headers arrive, and is ready again when the body has been read.

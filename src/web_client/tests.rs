@@ -416,3 +416,24 @@ async fn frames_of_an_http2_extension_are_overhead() {
         assert!(answer.as_ref().map_or_else(|error| !fits && error.contains("not a body"), |_| fits), "{count}: {answer:?}");
     }
 }
+
+#[tokio::test]
+async fn a_kept_connection_serves_only_the_quota_that_has_opened_it() {
+    let connections = Arc::new(Mutex::new(0));
+    let counted = Arc::clone(&connections);
+    let address = serve(move |mut stream| {
+        *counted.lock() += 1;
+        async move {
+            loop {
+                answer(&mut stream, PAGE).await?;
+            }
+        }
+    });
+    let (client, url, quotas) = (client("{}"), format!("http://{}/", address.await), [Arc::default(), Arc::default()]);
+    for quota in quotas.iter().cycle().take(6) {
+        let request = Request { quota: Some(Arc::clone(quota)), ..Request::new(Method::GET, &url).expect("a URL") };
+        read_whole(client.send(request).await.expect("a response"), 100).await.expect("a body");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(*connections.lock() >= 2);
+}

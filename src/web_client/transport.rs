@@ -65,7 +65,8 @@ impl Transport {
             quota: request.quota.as_ref().unwrap_or(&self.quota),
         };
         let tls_generation = tls.as_ref().map(|tls| tls.generation);
-        let key = Key { server: server.clone(), unix_socket: request.unix_socket.clone(), destinations, tls_generation, is_elsewhere };
+        let (unix_socket, quota) = (request.unix_socket.clone(), route.quota.id);
+        let key = Key { server: server.clone(), unix_socket, destinations, tls_generation, is_elsewhere, quota };
         let mut kept = self.pool.take(&key);
         loop {
             let is_kept = kept.is_some();
