@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, template_samples};
+use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, template_samples, vector};
 use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::engine::StatsDetail;
@@ -185,7 +185,8 @@ impl Evaluator {
         let time_ms = eval_ms - group.group.query_offset_ms;
         let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, &mut usage.queries)).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
-        let result = result.map_err(EvalError::text);
+        // Only a vector is measured and charged, so nothing else may be kept while the step waits.
+        let result = result.map_err(EvalError::text).and_then(vector).map(Value::Vector);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
         let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
@@ -268,12 +269,13 @@ impl Evaluator {
             return rule.step(state, result, &Iteration { reserve: Some(&|bytes| allowance.reserve(bytes)), ..iteration });
         }
         let (state, queries) = (Arc::new(state), &usage.queries);
-        let prepare = async || (Arc::clone(allowance).lock_owned().await, WaitingThread::acquire().await);
+        let lock = || Arc::clone(allowance).lock_owned();
+        let prepare = async || (lock().await, WaitingThread::acquire().await);
         let attempt =
             |result, prepared| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), prepared);
         if result.is_err() || !rule.definition.is_alert() {
             // No template runs. The result of a recording rule becomes its series at once, and counts as those.
-            return attempt(result, prepare().await).await;
+            return attempt(result, (lock().await, WaitingThread::NEVER_WAITS)).await;
         }
         let (key, timeout) = (xxh3_64_with_seed(group.id.path().as_bytes(), index as u64), allowance.lock().await.timeout);
         let step = async {
@@ -287,7 +289,7 @@ impl Evaluator {
         };
         match step.await {
             Ok(step) => step,
-            Err(error) => attempt(Err(error), prepare().await).await,
+            Err(error) => attempt(Err(error), (lock().await, WaitingThread::NEVER_WAITS)).await,
         }
     }
 

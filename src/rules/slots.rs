@@ -16,13 +16,15 @@ use tokio::time::{Instant, timeout_at};
 use crate::fairness::{Flow, VirtualTimeQueue};
 use crate::system::mutex::Mutex;
 
-/// Most queries and templates take less. It is far below the first limit, because they share the cores.
-const CHEAP: Duration = Duration::from_millis(20);
+/// Work that takes less returns to the first level. It is far below that level's limit, because more run at once there.
+const CHEAP: Duration = Duration::from_millis(40);
 /// Work that takes longer is slow.
 pub const SLOW: Duration = Duration::from_millis(500);
 /// How long work may have run at each level but the last.
 const LIMITS: [Duration; 2] = [Duration::from_millis(100), SLOW];
 const LEVELS: usize = LIMITS.len() + 1;
+/// Slow work that gets no slot is tried as quick work once, and again after so many timeouts.
+const TIMEOUTS_PER_TRIAL: u32 = 16;
 /// Writes up to this size need no slot: they cost about as much as their queries.
 const SMALL_WRITE_BYTES: usize = 4 << 10;
 /// A write is charged by its size, beforehand: its duration is mostly that of the writes before it.
@@ -34,7 +36,15 @@ const REMEMBERED_MAX: usize = 100_000;
 pub struct Slots {
     levels: [VirtualTimeQueue; LEVELS],
     /// By key, for work that does not begin at the first level.
-    first_levels: Mutex<HashMap<u64, usize>>,
+    history: Mutex<HashMap<u64, History>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct History {
+    /// Where it begins the next time.
+    level: usize,
+    /// How often it has timed out in the queue for slow slots since it last was not slow.
+    timeouts: u32,
 }
 
 /// The time that a group has used at each level of one [`Slots`].
@@ -60,7 +70,7 @@ impl Slots {
     }
 
     fn new(slots: [usize; LEVELS]) -> Slots {
-        Slots { levels: slots.map(VirtualTimeQueue::new), first_levels: Mutex::default() }
+        Slots { levels: slots.map(VirtualTimeQueue::new), history: Mutex::default() }
     }
 
     /// The number of slots of all levels.
@@ -78,7 +88,7 @@ impl Slots {
         prepare: impl Fn() -> P,
         work: impl Fn(P::Output, Instant) -> F,
     ) -> Option<F::Output> {
-        let first = self.first_levels.lock().get(&key).copied().unwrap_or(0);
+        let History { level: first, timeouts } = self.history.lock().get(&key).copied().unwrap_or_default();
         let mut level = first;
         loop {
             let (acquiring, deadline) = (self.levels[level].acquire(&mut flows.0[level]), Instant::now() + timeout);
@@ -87,8 +97,10 @@ impl Slots {
             } else if let Ok(slot) = timeout_at(deadline, acquiring).await {
                 (slot, deadline)
             } else {
-                // Perhaps it was slow only because the machine was busy.
-                self.remember(key, if first == level { level - 1 } else { level });
+                // Perhaps it was slow only because the machine was busy. Each such trial takes a quick slot, so they are rare.
+                let timeouts = timeouts.saturating_add(u32::from(first == level));
+                let is_tried = first == level && (timeouts == 1 || timeouts % TIMEOUTS_PER_TRIAL == 0);
+                self.remember(key, level - usize::from(is_tried), timeouts);
                 return None;
             };
             let (mut running, began) = (Box::pin(work(prepare().await, deadline)), Instant::now());
@@ -101,23 +113,24 @@ impl Slots {
                 flows.0[level].charge(took);
                 drop(slot);
                 if output.is_some() {
-                    self.remember(key, usize::from(took > CHEAP) + usize::from(took > SLOW));
+                    let needed = usize::from(took > if level == 0 { LIMITS[0] } else { CHEAP }) + usize::from(took > SLOW);
+                    self.remember(key, needed, if took > SLOW { timeouts } else { 0 });
                     return output;
                 }
                 level += 1;
-                self.remember(key, level);
+                self.remember(key, level, timeouts);
                 let Some(next) = self.levels[level].acquire(&mut flows.0[level]).now_or_never() else { break };
                 slot = next;
             }
         }
     }
 
-    fn remember(&self, key: u64, level: usize) {
-        let mut levels = self.first_levels.lock();
-        if levels.len() >= REMEMBERED_MAX {
-            levels.clear();
+    fn remember(&self, key: u64, level: usize, timeouts: u32) {
+        let mut history = self.history.lock();
+        if history.len() >= REMEMBERED_MAX {
+            history.clear();
         }
-        _ = if level == 0 { levels.remove(&key) } else { levels.insert(key, level) };
+        _ = if level == 0 { history.remove(&key) } else { history.insert(key, History { level, timeouts }) };
     }
 }
 
@@ -200,7 +213,7 @@ mod tests {
     async fn a_slow_preparation_does_not_make_work_slow() {
         let slots = Slots::for_queries(1);
         slots.run((0, &mut Flows::default()), MINUTE, || sleep(2 * SLOW), |(), _| sleep(TINY)).await;
-        assert!(slots.first_levels.lock().is_empty());
+        assert!(slots.history.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -254,6 +267,15 @@ mod tests {
         for (others, spread) in shapes.into_iter().flat_map(|shape| [(shape, Duration::ZERO), (shape, MINUTE / 4)]) {
             let light = beside(&Slots::for_queries(1), others, spread, (6, TINY)).await;
             assert!(light.iter().all(|time| time.as_secs() < 3), "{others:?} over {spread:?}: {light:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_that_always_time_out_leave_the_other_slots_free() {
+        for (own_ms, seconds_max) in [(60, 3), (150, 6)] {
+            let own = beside(&Slots::for_queries(1), (40, 1, 600_000), MINUTE / 4, (20, Duration::from_millis(own_ms))).await;
+            let late = own.iter().filter(|time| time.as_secs() >= seconds_max).count();
+            assert!(late < own.len() / 4, "{own_ms} ms: {own:?}");
         }
     }
 

@@ -104,6 +104,9 @@ where
 pub struct WaitingThread(Option<SemaphorePermit<'static>>);
 
 impl WaitingThread {
+    /// For work that is known not to wait.
+    pub const NEVER_WAITS: WaitingThread = WaitingThread(None);
+
     pub async fn acquire() -> WaitingThread {
         static THREADS: Semaphore = Semaphore::const_new(256);
         WaitingThread(THREADS.acquire().await.ok())

@@ -52,5 +52,5 @@ pub use left_out::{LeftOut, Part};
 pub use problem::{Problem, RuleLocation};
 pub use schedule::{Due, Schedule};
 pub use state::{Alert, AlertState, GroupState, RuleState};
-pub use step::{Iteration, OutgoingAlert, Reserve, Step, template_samples};
+pub use step::{Iteration, OutgoingAlert, Reserve, Step, template_samples, vector};
 pub use view::{alert_json, rule_json};

@@ -104,8 +104,8 @@ pub(super) fn stale_markers(series: impl IntoIterator<Item = Labels>, time_ms: i
     series.into_iter().map(move |labels| Sample { labels, time_ms, value: SampleValue::Float(STALE_MARKER) })
 }
 
-/// Converts a query result to a vector: a scalar becomes one sample without labels.
-pub(super) fn vector(value: Value) -> Result<Vec<Sample>, String> {
+/// Converts a query result to a vector: a scalar becomes one sample without labels. Fails for a matrix or a string.
+pub fn vector(value: Value) -> Result<Vec<Sample>, String> {
     match value {
         Value::Vector(samples) => Ok(samples),
         Value::Scalar { time_ms, value } => Ok(vec![Sample { labels: Labels::empty(), time_ms, value: SampleValue::Float(value) }]),
