@@ -78,7 +78,9 @@ impl SearchRegex {
     pub fn interruptibly(pattern: &str, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
         let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
         let turn_if = |size: usize| (size > SMALL_SIZE_MAX).then(|| LargeTurn::take(check)).transpose();
-        let turn = turn_if(pattern.len() + UNICODE_CLASS_SIZE * unicode_classes)?;
+        // Folding the case of a wide class takes milliseconds, and cannot be interrupted.
+        let may_fold = pattern.contains("(?") && pattern.contains('[') && (!pattern.is_ascii() || pattern.contains(['\\', '^']));
+        let turn = turn_if(if may_fold { usize::MAX } else { pattern.len() + UNICODE_CLASS_SIZE * unicode_classes })?;
         let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
         let _turn = if turn.is_some() { turn } else { turn_if(parsed.steps)? };
         Ok(Self {
@@ -222,7 +224,8 @@ mod tests {
     fn a_large_pattern_can_give_up_waiting_for_another() {
         let (turn, large, give_up) = (LargeTurn::take(&|| Ok(())), "a".repeat(2 * SMALL_SIZE_MAX), || Err("cancelled".to_owned()));
         assert_eq!(SearchRegex::interruptibly(&large, &give_up).err().map(|error| error.0).as_deref(), Some("cancelled"));
-        assert!(SearchRegex::interruptibly("small", &give_up).is_ok());
+        assert!(SearchRegex::interruptibly(r"(?i)[\x{100}-\x{200}]", &give_up).is_err());
+        assert!(SearchRegex::interruptibly("(?i)[a-z]mall", &give_up).is_ok());
         drop(turn);
         assert!(SearchRegex::new(&large).is_ok());
     }
