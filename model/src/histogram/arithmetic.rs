@@ -256,6 +256,18 @@ mod tests {
     }
 
     #[test]
+    fn buckets_may_be_further_apart_than_one_offset() {
+        for (low, high) in [(-2, i32::MAX - 1), (i32::MIN + 1, 5), (i32::MIN + 1, i32::MAX - 1)] {
+            let mut sum = histogram(0, low, &[1.0]);
+            sum.add(&histogram(0, high, &[2.0])).unwrap();
+            sum.compact(0);
+            assert!(sum.positive_spans[1..].iter().all(|span| span.offset >= 0), "{:?}", sum.positive_spans);
+            assert_eq!(Vec::from_iter(crate::histogram::buckets::indexes(&sum.positive_spans)), [low, high]);
+            assert_eq!(sum.positive_buckets, [1.0, 2.0]);
+        }
+    }
+
+    #[test]
     fn compensated_sum_keeps_small_counts() {
         let mut sum = histogram(0, 0, &[1e17]);
         let mut carried = None;

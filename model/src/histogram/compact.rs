@@ -33,7 +33,7 @@ fn compact_side(spans: &mut Vec<Span>, counts: &mut Vec<f64>, compensation: Opti
             continue;
         }
         if let Some(previous) = previous
-            && (index - previous - 1) as usize <= empty_buckets_max
+            && index.abs_diff(previous) as usize - 1 <= empty_buckets_max
         {
             (previous + 1..index).for_each(|empty| compacted.push(empty, 0.0, 0.0));
         }

@@ -27,7 +27,14 @@ impl<T> Layout<T> {
     fn push_uncompensated(&mut self, index: i32, count: T) {
         match self.spans.last_mut() {
             Some(span) if index == self.end => span.length += 1,
-            _ => self.spans.push(Span { offset: index - self.end, length: 1 }),
+            _ => {
+                // Buckets of two histograms can be further apart than an offset can say. Empty spans bridge that.
+                while index.checked_sub(self.end).is_none() && index > self.end {
+                    self.spans.push(Span { offset: i32::MAX, length: 0 });
+                    self.end += i32::MAX;
+                }
+                self.spans.push(Span { offset: index - self.end, length: 1 });
+            }
         }
         self.end = index + 1;
         self.counts.push(count);
