@@ -35,6 +35,18 @@ fn valid_files_are_taken_and_print_as_valid_files() {
 }
 
 #[test]
+fn a_password_in_a_url_is_not_printed_whatever_the_field() {
+    for receiver in [
+        "sns_configs: [{topic_arn: t, api_url: 'https://user:hidden@sns.test'}]",
+        "pushover_configs: [{user_key: k, token: t, url: 'https://user:hidden@link.test/{{ .Status }}'}]",
+        "webex_configs: [{room_id: r, api_url: 'https://user:hidden/too@webex.test', http_config: {authorization: {credentials: c}}}]",
+    ] {
+        let printed = Config::parse("file", &format!("{{route: {{receiver: r}}, receivers: [{{name: r, {receiver}}}]}}")).unwrap().print();
+        assert!(printed.contains("user:xxxxx@") && !printed.contains("hidden"), "{printed}");
+    }
+}
+
+#[test]
 fn invalid_files_are_refused_in_the_words_of_alertmanager() {
     let Some(table) = shared("alertmanager/invalid.tsv") else { return };
     let table = fs::read_to_string(table).unwrap();

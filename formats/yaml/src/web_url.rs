@@ -31,7 +31,9 @@ impl WebUrl {
     pub fn redacted(&self) -> String {
         let (scheme, rest) = self.0.split_at(self.0.find("://").map_or(0, |at| at + 3));
         let authority = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
-        let password = authority.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
+        // A password with an unescaped `/`, `?` or `#` ends the authority early, and its beginning can pass for a port.
+        let may_be_cut = !authority.starts_with('[') && authority.contains(':');
+        let password = if may_be_cut { rest } else { authority }.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
         match password {
             Some((user, password)) => format!("{scheme}{user}:xxxxx{}", &rest[user.len() + 1 + password.len()..]),
             None => self.0.clone(),
@@ -72,9 +74,11 @@ mod tests {
     #[test]
     fn passwords_are_hidden() {
         let shown = |url: &str| WebUrl(url.to_owned()).redacted();
-        assert_eq!(shown("http://a:b@c:1/d@e"), "http://a:xxxxx@c:1/d@e");
+        assert_eq!(shown("http://a:b@c:1/d"), "http://a:xxxxx@c:1/d");
         assert_eq!(shown("http://a:p@q@c"), "http://a:xxxxx@c");
         assert_eq!(shown("a:b@c"), "a:xxxxx@c");
+        assert_eq!(["http://a:12/q@c", "http://a:p?q@c", "http://a:#q@c", "http://a:p@q/r@c"].map(shown), ["http://a:xxxxx@c"; 4]);
+        assert_eq!(["http://c:80/d", "http://[::1]/d@e"].map(shown), ["http://c:80/d", "http://[::1]/d@e"]);
         assert_eq!(shown("https://c/x:y@z"), "https://c/x:y@z");
         assert_eq!(WebUrl("http://a:b@c:1/d".into()).authority(), "c:1");
     }

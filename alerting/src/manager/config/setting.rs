@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_yaml_ng::Value;
 use yaml::setting::Context;
 pub use yaml::setting::Secret;
+use yaml::web_url::WebUrl;
 use yaml::{Node, YamlError};
 
 use crate::duration::duration_ms;
@@ -134,8 +135,10 @@ impl Setting for String {
         node.text().map(str::to_owned)
     }
 
+    /// Any text may be a URL with a password, such as `api_url` of SNS or a link.
     fn print(&self) -> Option<Value> {
-        (!self.is_empty()).then(|| self.as_str().into())
+        let url = WebUrl(self.clone());
+        (!self.is_empty()).then(|| if url.scheme().is_some() { url.redacted() } else { url.0 }.into())
     }
 }
 
