@@ -300,10 +300,9 @@ impl Work {
         }
     }
 
-    /// The compiled regular expression of a pattern. It charges for one search in `text`. For `check`, see
-    /// [`SearchRegex::interruptibly`].
-    pub fn expression(&self, pattern: &str, text: &str, check: &dyn Fn() -> Result<(), String>) -> Result<SearchRegex, String> {
-        let expression = self.compiled(pattern, check)?;
+    /// The compiled regular expression of a pattern. It charges for one search in `text`. Only rules have a `checkpoint`.
+    pub fn expression(&self, pattern: &str, text: &str, checkpoint: Option<&Checkpoint<'_>>) -> Result<SearchRegex, String> {
+        let expression = self.compiled(pattern, checkpoint)?;
         self.spend(expression.search_cost(text.len()) / BYTES_PER_STEP)?;
         Ok(expression)
     }
@@ -313,7 +312,7 @@ impl Work {
         if length > self.limits.output_bytes_max { Err(self.too_long()) } else { self.spend(cost / BYTES_PER_STEP) }
     }
 
-    fn compiled(&self, pattern: &str, check: &dyn Fn() -> Result<(), String>) -> Result<SearchRegex, String> {
+    fn compiled(&self, pattern: &str, checkpoint: Option<&Checkpoint<'_>>) -> Result<SearchRegex, String> {
         let mut known = self.expressions.borrow_mut();
         if let Some(expression) = known.get(pattern) {
             return Ok(expression.clone());
@@ -323,7 +322,7 @@ impl Work {
         if may_be_large && self.is_overdrawn {
             self.spend(self.limits.steps_max + 1)?;
         }
-        let expression = SearchRegex::interruptibly(pattern, check);
+        let expression = checkpoint.map_or_else(|| SearchRegex::new(pattern), |check| SearchRegex::for_rule(pattern, &|| check(0)));
         let of_failure = if may_be_large { go_regex::COMPILED_BYTES_MAX } else { 0 };
         let steps = expression.as_ref().map_or(of_failure, |it| it.cost_bytes().max(it.search_bytes())) / BYTES_PER_STEP;
         self.compile_steps.set(self.compile_steps.get() + steps);
@@ -361,7 +360,7 @@ mod tests {
     #[test]
     fn patterns_that_fail_to_compile_use_up_a_shared_budget() {
         let budget = SharedBudget::for_small_message();
-        let compile = |pattern: &str| budget.run(1000, Limits::default(), |work| work.compiled(pattern, &|| Ok(())).map(|_| String::new()));
+        let compile = |pattern: &str| budget.run(1000, Limits::default(), |work| work.compiled(pattern, None).map(|_| String::new()));
         assert!(compile("a{2}").is_ok_and(|compiled| compiled.is_ok()));
         (0..20).for_each(|_| drop(compile("a{1001}")));
         assert!(compile("a{2}").is_err() && compile("a+").is_ok_and(|compiled| compiled.is_ok()));

@@ -1,6 +1,8 @@
 //! Expressions that may match anywhere in a text, as the functions of templates use them.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use regex_automata::meta;
@@ -40,49 +42,65 @@ pub struct SearchRegex {
     names: Arc<[(String, usize)]>,
 }
 
-/// Large patterns are compiled one at a time: a hundred templates may run at once, and their memory is counted only afterwards.
-struct LargeTurn;
+/// Large patterns are compiled one at a time, in order of arrival: a hundred templates may run at once, and their memory is counted only
+/// afterwards.
+struct CompileQueue {
+    /// The first one has the turn.
+    threads: Mutex<VecDeque<Thread>>,
+}
 
-static IS_TURN_TAKEN: Mutex<bool> = Mutex::new(false);
-static TURN_ENDED: Condvar = Condvar::new();
+/// Rules have a queue of their own, so that they cannot delay notifications.
+static OF_RULES: CompileQueue = CompileQueue { threads: Mutex::new(VecDeque::new()) };
+static OF_OTHERS: CompileQueue = CompileQueue { threads: Mutex::new(VecDeque::new()) };
 /// How often a thread that waits for the turn checks whether it should give up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-impl LargeTurn {
-    fn take(check: &dyn Fn() -> Result<(), String>) -> Result<LargeTurn, RegexError> {
-        loop {
-            let is_taken = IS_TURN_TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-            let waited = TURN_ENDED.wait_timeout_while(is_taken, CHECK_INTERVAL, |is_taken| *is_taken);
-            if !std::mem::replace(&mut *waited.unwrap_or_else(PoisonError::into_inner).0, true) {
-                return Ok(LargeTurn);
-            }
+/// The calling thread's place in a [`CompileQueue`].
+struct Place(&'static CompileQueue);
+
+impl CompileQueue {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Thread>> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_for_turn(&'static self, check: &dyn Fn() -> Result<(), String>) -> Result<Place, RegexError> {
+        self.lock().push_back(thread::current());
+        let place = Place(self);
+        while self.lock().front().is_some_and(|first| first.id() != thread::current().id()) {
             check().map_err(RegexError)?;
+            thread::park_timeout(CHECK_INTERVAL);
         }
+        Ok(place)
     }
 }
 
-impl Drop for LargeTurn {
+impl Drop for Place {
     fn drop(&mut self) {
-        *IS_TURN_TAKEN.lock().unwrap_or_else(PoisonError::into_inner) = false;
-        TURN_ENDED.notify_one();
+        let mut threads = self.0.lock();
+        threads.retain(|other| other.id() != thread::current().id());
+        threads.front().inspect(|next| next.unpark());
     }
 }
 
 impl SearchRegex {
-    /// A large pattern waits until no other is being compiled.
+    /// A large pattern waits until those before it are compiled.
     pub fn new(pattern: &str) -> Result<Self, RegexError> {
-        Self::interruptibly(pattern, &|| Ok(()))
+        Self::in_queue(pattern, &OF_OTHERS, &|| Ok(()))
     }
 
-    /// Like [`Self::new`]. It calls `check` while it waits, and fails with its error.
-    pub fn interruptibly(pattern: &str, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
+    /// Like [`Self::new`], but it waits only for other rules. It calls `check` meanwhile, and fails with its error.
+    pub fn for_rule(pattern: &str, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
+        Self::in_queue(pattern, &OF_RULES, check)
+    }
+
+    fn in_queue(pattern: &str, queue: &'static CompileQueue, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
+        let parse = |steps_max| syntax::parse_plain(pattern, steps_max)?.with_repetitions();
         let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
-        let turn_if = |size: usize| (size > SMALL_SIZE_MAX).then(|| LargeTurn::take(check)).transpose();
-        // Folding the case of a wide class takes milliseconds, and cannot be interrupted.
-        let may_fold = pattern.contains("(?") && pattern.contains('[') && (!pattern.is_ascii() || pattern.contains(['\\', '^']));
-        let turn = turn_if(if may_fold { usize::MAX } else { pattern.len() + UNICODE_CLASS_SIZE * unicode_classes })?;
-        let parsed = syntax::parse_plain(pattern)?.with_repetitions()?;
-        let _turn = if turn.is_some() { turn } else { turn_if(parsed.steps)? };
+        let is_short = pattern.len() + UNICODE_CLASS_SIZE * unicode_classes <= SMALL_SIZE_MAX;
+        let (_place, parsed) = match is_short.then(|| parse(SMALL_SIZE_MAX)) {
+            Some(Ok(parsed)) if parsed.steps <= SMALL_SIZE_MAX => (None, parsed),
+            _ => (Some(queue.wait_for_turn(check)?), parse(usize::MAX)?),
+        };
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len(), parsed.steps)?,
             parse_steps: parsed.steps,
@@ -221,12 +239,17 @@ mod tests {
     }
 
     #[test]
-    fn a_large_pattern_can_give_up_waiting_for_another() {
-        let (turn, large, give_up) = (LargeTurn::take(&|| Ok(())), "a".repeat(2 * SMALL_SIZE_MAX), || Err("cancelled".to_owned()));
-        assert_eq!(SearchRegex::interruptibly(&large, &give_up).err().map(|error| error.0).as_deref(), Some("cancelled"));
-        assert!(SearchRegex::interruptibly(r"(?i)[\x{100}-\x{200}]", &give_up).is_err());
-        assert!(SearchRegex::interruptibly("(?i)[a-z]mall", &give_up).is_ok());
-        drop(turn);
-        assert!(SearchRegex::new(&large).is_ok());
+    fn only_large_patterns_of_rules_wait_for_a_rule_and_they_can_give_up() {
+        let (place, long) = (OF_RULES.wait_for_turn(&|| Ok(())), "a".repeat(2 * SMALL_SIZE_MAX));
+        let large = [&long, r"(?i)[\x{100}-\x{1ffff}]", r"\pL{100}"];
+        let error_of = |pattern| SearchRegex::for_rule(pattern, &|| Err("cancelled".to_owned())).err().map(|error| error.0);
+        let while_taken = || {
+            assert_eq!(large.map(error_of), [(); 3].map(|()| Some("cancelled".to_owned())));
+            assert_eq!(["(?i)[a-z]mall", "(?P<host>[^:]+):.*", r"(?i)(?:[^\s.]+)\.test"].map(error_of), [None, None, None]);
+            assert!(large.iter().all(|pattern| SearchRegex::new(pattern).is_ok()));
+        };
+        thread::scope(|scope| drop(scope.spawn(while_taken)));
+        drop(place);
+        assert_eq!(large.map(error_of), [None, None, None]);
     }
 }

@@ -27,9 +27,8 @@ pub struct Call<'a> {
 impl Call<'_> {
     /// Compiles a pattern, and charges the steps and the memory of one search in `text`.
     pub(in crate::template) fn expression(&self, pattern: &str, text: &str) -> Result<SearchRegex, String> {
-        let checkpoint = |bytes| self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(bytes));
-        let expression = self.work.expression(pattern, text, &|| checkpoint(0))?;
-        checkpoint(expression.search_bytes()).map(|()| expression)
+        let expression = self.work.expression(pattern, text, self.context.checkpoint)?;
+        self.context.checkpoint.map_or(Ok(()), |checkpoint| checkpoint(expression.search_bytes())).map(|()| expression)
     }
 
     /// All arguments, of which there must be this many.

@@ -33,19 +33,21 @@ pub(super) struct Parsed {
 
 /// Reads `pattern`; the dot matches newlines unless the pattern switches that off.
 pub(super) fn parse(pattern: &str) -> Result<Parsed, RegexError> {
-    parse_with(pattern, Flags { fold_case: false, multi_line: false, dot_newline: true, ungreedy: false })
+    parse_with(pattern, Flags { fold_case: false, multi_line: false, dot_newline: true, ungreedy: false }, STEPS_MAX)
 }
 
-/// Reads `pattern` as `regexp.Compile` does: the dot matches no newline unless the pattern switches that on.
-pub(super) fn parse_plain(pattern: &str) -> Result<Parsed, RegexError> {
-    parse_with(pattern, Flags { fold_case: false, multi_line: false, dot_newline: false, ungreedy: false })
+/// Reads `pattern` as `regexp.Compile` does: the dot matches no newline unless the pattern switches that on. It fails before it takes
+/// more than `steps_max`, or [`STEPS_MAX`].
+pub(super) fn parse_plain(pattern: &str, steps_max: usize) -> Result<Parsed, RegexError> {
+    parse_with(pattern, Flags { fold_case: false, multi_line: false, dot_newline: false, ungreedy: false }, steps_max.min(STEPS_MAX))
 }
 
-fn parse_with(pattern: &str, flags: Flags) -> Result<Parsed, RegexError> {
+fn parse_with(pattern: &str, flags: Flags, steps_max: usize) -> Result<Parsed, RegexError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(RegexError::too_large());
     }
-    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names: Vec::new(), nesting: 0, class_ranges: 0, steps: Cell::new(0) };
+    let (names, steps) = Default::default();
+    let mut parser = Parser { pattern, position: 0, flags, groups: 0, names, nesting: 0, class_ranges: 0, steps, steps_max };
     let piece = parser.alternation()?;
     parser.spend(0)?;
     if !parser.rest().is_empty() {
@@ -110,6 +112,7 @@ struct Parser<'a> {
     nesting: usize,
     class_ranges: usize,
     steps: Cell<usize>,
+    steps_max: usize,
 }
 
 impl<'a> Parser<'a> {
@@ -238,12 +241,11 @@ impl<'a> Parser<'a> {
 
     fn spend(&self, steps: usize) -> Result<(), RegexError> {
         self.steps.update(|count| count + steps);
-        if self.steps.get() > STEPS_MAX { Err(RegexError::too_large()) } else { Ok(()) }
+        if self.steps.get() > self.steps_max { Err(RegexError::too_large()) } else { Ok(()) }
     }
 
     fn folded(&self, mut class: ClassUnicode) -> ClassUnicode {
-        if self.flags.fold_case && self.steps.get() <= STEPS_MAX {
-            self.steps.update(|count| count + class.iter().map(|range| range.len()).sum::<usize>());
+        if self.flags.fold_case && self.spend(class.iter().map(|range| range.len()).sum()).is_ok() {
             class.case_fold_simple();
         }
         class
