@@ -76,7 +76,12 @@ impl ReadMemory {
     /// [`Self::resize`], unless the read was larger before.
     #[must_use]
     pub fn grow_to(&self, bytes: usize) -> bool {
-        bytes <= self.0.load(Ordering::Relaxed) || self.resize(bytes)
+        bytes <= self.bytes() || self.resize(bytes)
+    }
+
+    /// The size of this read.
+    pub fn bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
     }
 
     /// The size of all reads, in bytes.
@@ -85,7 +90,7 @@ impl ReadMemory {
     }
 
     fn set(&self, bytes: usize) {
-        if self.0.load(Ordering::Relaxed) != bytes {
+        if self.bytes() != bytes {
             ALL_READS.fetch_add(bytes.wrapping_sub(self.0.swap(bytes, Ordering::Relaxed)) as isize, Ordering::Relaxed);
         }
     }
@@ -121,6 +126,11 @@ pub fn serve_request<T>(memory: Arc<ReadMemory>, handler: impl FnOnce() -> T) ->
     REQUEST.with_borrow(|request| request.as_ref().is_some_and(|request| !request.is_refused)).then_some(result)
 }
 
+/// Whether this thread is in [`serve_request`].
+pub fn is_serving_request() -> bool {
+    REQUEST.with_borrow(Option::is_some)
+}
+
 /// Whether there is room for what this thread has allocated for its request, and `more` bytes. They stay reserved until the next call.
 /// Always true outside [`serve_request`]: rules and log entries must parse alike on every node.
 pub fn request_may_allocate(more: usize) -> bool {
@@ -134,8 +144,8 @@ pub fn request_may_allocate(more: usize) -> bool {
 }
 
 /// Adds to each further [`request_may_allocate`] bytes that the request will allocate where it cannot be refused.
-pub fn request_allocates_later(bytes: impl Fn() -> usize) {
-    REQUEST.with_borrow_mut(|request| request.iter_mut().for_each(|request| request.later_bytes += bytes()));
+pub fn request_allocates_later(bytes: usize) {
+    REQUEST.with_borrow_mut(|request| request.iter_mut().for_each(|request| request.later_bytes += bytes));
 }
 
 /// Bytes that this thread has allocated and neither freed nor given away. Negative if it has freed more of what other threads allocated.

@@ -94,26 +94,34 @@ pub fn compile_for_request(
     pattern: &str,
     compile: impl FnOnce(&str) -> Result<AnchoredRegex, RegexError>,
 ) -> Result<AnchoredRegex, RegexError> {
-    /// Only counted repetitions and Unicode classes compile to more.
+    /// For each copy that counted repetitions make. Only Unicode classes compile to more.
     const BYTES_PER_BYTE: usize = 1 << 10;
-    let may_be_large = pattern.contains('{') || pattern.contains(r"\p") || pattern.contains(r"\P");
-    let bytes = if may_be_large { usize::MAX } else { pattern.len() * BYTES_PER_BYTE };
+    let has_unicode_class = pattern.contains(r"\p") || pattern.contains(r"\P");
+    let bytes = if has_unicode_class { usize::MAX } else { copies_max(pattern).saturating_mul(pattern.len() * BYTES_PER_BYTE) };
     // An automaton for each direction, their builder, and the syntax tree.
     let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX + parse_bytes_max(pattern))).then(|| compile(pattern));
     regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
 }
 
+/// How often counted repetitions copy a part of `pattern`, if they are all nested.
+fn copies_max(pattern: &str) -> usize {
+    let count = |after_brace: &str| {
+        let bounds = after_brace.split('}').next().unwrap_or_default().split(',');
+        bounds.filter_map(|bound| bound.parse().ok()).fold(1, usize::max)
+    };
+    pattern.split('{').skip(1).map(count).fold(1, usize::saturating_mul)
+}
+
 impl Matcher {
     /// Fails only on a bad regular expression, or if a request has no memory for it ([`compile_for_request`]).
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
-        Self::compiled(op, name.into(), value.into(), |pattern| {
-            compile_for_request(pattern, |pattern| {
-                let regex = AnchoredRegex::for_matching(pattern)?;
-                // A long value gives it a second automaton, and its shape needs the syntax tree again.
-                heap::request_allocates_later(|| pattern::LITERAL_BYTES + regex.memory_bytes() + parse_bytes_max(pattern));
-                Ok(regex)
-            })
-        })
+        let matcher = Self::compiled(op, name.into(), value.into(), |pattern| compile_for_request(pattern, AnchoredRegex::for_matching))?;
+        let Some(pattern) = matcher.pattern.as_ref().filter(|_| heap::is_serving_request()) else { return Ok(matcher) };
+        // A long value gives it a second automaton.
+        heap::request_allocates_later(pattern.regex.memory_bytes());
+        // The shape needs the syntax tree again. If it were computed later, that would stay reserved for as long as the client reads.
+        let shape = heap::request_may_allocate(parse_bytes_max(&matcher.value)).then(|| pattern.shape());
+        if shape.is_some() && heap::request_may_allocate(0) { Ok(matcher) } else { Err(RegexError(ReadMemory::REFUSAL.to_owned())) }
     }
 
     /// Like [`Self::new`], for a matcher in a log entry; see [`AnchoredRegex::of_log`].
@@ -280,6 +288,30 @@ mod tests {
 
     fn matcher(op: MatchOp, value: &str) -> Matcher {
         Matcher::new(op, "label", value).expect("valid pattern")
+    }
+
+    /// The size of a read request while it compiles `pattern`, and after it has made a matcher of it.
+    fn reserved(pattern: &str) -> (usize, usize) {
+        let (memory, mut while_compiling) = (Arc::<ReadMemory>::default(), 0);
+        let compile = |pattern: &str| {
+            while_compiling = memory.bytes();
+            AnchoredRegex::for_matching(pattern)
+        };
+        heap::serve_request(Arc::clone(&memory), || (compile_for_request(pattern, compile).is_ok(), matcher(MatchOp::Regex, pattern)));
+        (while_compiling, memory.bytes())
+    }
+
+    #[test]
+    fn a_request_keeps_no_reservation_for_syntax_trees() {
+        let (while_compiling, afterwards) = reserved(&"(?:)".repeat(50_000));
+        assert!(while_compiling > 100 << 20 && afterwards < 1 << 20, "{while_compiling} {afterwards}");
+    }
+
+    #[test]
+    fn only_patterns_that_can_be_large_make_a_large_read() {
+        let is_large = |pattern| reserved(pattern).0 > ReadMemory::SMALL_BYTES;
+        assert_eq!(["5[0-9]{2}", r"(\d{1,3}\.){3}\d{1,3}", "[0-9a-f]{40}", r"\{a\}"].map(is_large), [false; 4]);
+        assert_eq!(["(.{30}){2,30}", ".{1000,}", r"\pL"].map(is_large), [true; 3]);
     }
 
     #[test]
