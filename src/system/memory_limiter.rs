@@ -3,7 +3,7 @@
 //! Like the OpenTelemetry Collector's processor of this name, it measures the process and has work refused near the limit. But it refuses
 //! only those that hold much: it publishes how much one client, job, rule group or query may hold, and their budgets ask
 //! [`heap::may_hold`]. Whoever holds memory while it waits for a peer asks again ([`while_it_fits`]), and so makes room for what cannot be
-//! refused: what a replica must apply, seal and compact. deploy/README.md says how much that can be.
+//! refused: what a replica must apply, seal and compact. deploy/limits.md says how much that can be.
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
 //! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and HTTP/2 connections closed. If that does not

@@ -7,8 +7,9 @@ const ENDINGS: [&str; 4] = [".rs", ".ts", ".proto", ".cfg"];
 
 /// `files` are the paths of all files of the repository.
 pub fn breaches(root: &Path, files: &[String]) -> Vec<String> {
-    let documents =
-        files.iter().filter(|path| path.ends_with("README.md") || ["ARCHITECTURE.md", "CONTRIBUTING.md"].contains(&path.as_str()));
+    let documents = files
+        .iter()
+        .filter(|path| path.ends_with("README.md") || ["ARCHITECTURE.md", "CONTRIBUTING.md", "deploy/limits.md"].contains(&path.as_str()));
     let read = |path: &String| std::fs::read_to_string(root.join(path)).unwrap_or_else(|error| panic!("read {path}: {error}"));
     documents.flat_map(|path| lost(path, &read(path), files)).collect()
 }
