@@ -31,6 +31,7 @@ use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{HeldBytes, REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
+use crate::system::throttle::Owner;
 
 /// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
 const QUICK_BYTES_MAX: usize = 4 << 10;
@@ -190,7 +191,8 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
         encoding: Encoding::negotiate(request.headers()),
         deadline: Instant::now() + lane.delivery_timeout(&app.settings),
     };
-    let refusal = match try_admit(app, lane, &delivery, request, next).await {
+    let admitted = Owner::Client(delivery.client.id()).scope(pin!(try_admit(app, lane, &delivery, request, next))).await;
+    let refusal = match admitted {
         Ok(response) => return response,
         Err(failure) if is_native => NativeFailure::from(failure).into_response(),
         Err(failure) if is_search => failure.for_search().into_response(),

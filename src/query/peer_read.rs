@@ -66,7 +66,7 @@ impl PeerRead {
         };
         let busy = || Status::unavailable("too many queries are waiting (query.concurrency)");
         let (slot, deadline) = (slot.map_err(|_| busy())?, self.deadline.clone());
-        let job = spawn_for_peer(move || {
+        let job = spawn_for_peer(self.client, move || {
             let _slot = slot;
             deadline.check("reading for another node").map_err(status)?;
             work()

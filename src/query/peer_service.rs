@@ -280,7 +280,7 @@ where
     F: FnOnce(&mpsc::Sender<Result<T, Status>>) -> Result<(), Status> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(FRAMES_WAITING);
-    spawn_for_peer(move || {
+    spawn_for_peer(read.client, move || {
         if let Err(status) = send(&sender) {
             let _ = sender.blocking_send(Err(status));
         }

@@ -51,8 +51,13 @@ pub fn send_evaluated(
     sender: &mpsc::Sender<Result<wire::EvaluateFrame, Status>>,
 ) -> Result<(), Status> {
     let QueryDeadline { at, is_canceled } = source.deadline.clone();
-    let limits =
-        QueryOptions { cancel: Some(is_canceled), deadline: Some(at), checkpoint: Some(throttle::checkpoint), ..QueryOptions::default() };
+    let limits = QueryOptions {
+        cancel: Some(is_canceled),
+        deadline: Some(at),
+        checkpoint: Some(throttle::checkpoint),
+        thread_scope: Some(throttle::thread_scope),
+        ..QueryOptions::default()
+    };
     let runtime = Handle::current();
     let send = |frame: Vec<u8>| {
         let is_sent = runtime.block_on(send_frame(sender, wire::EvaluateFrame { frame: frame.into() }));

@@ -287,6 +287,7 @@ impl Runner {
             cancel,
             deadline: None,
             checkpoint: Some(throttle::checkpoint),
+            thread_scope: Some(throttle::thread_scope),
             stats: query.stats,
             text,
         };

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::memory::{EvaluationBudget, out_of_memory};
 use super::slots::SLOW;
 use crate::fairness::Lease;
-use crate::system::throttle;
+use crate::system::throttle::{self, Owner};
 
 /// The results of all queries in one rendering of a template.
 const TEMPLATE_QUERIES_BYTES_MAX: usize = 64 << 20;
@@ -116,7 +116,7 @@ impl<'a> RunningStep<'a> {
         }
         let now = Instant::now();
         if now - self.began > SLOW {
-            throttle::checkpoint(now);
+            Owner::Templates.sync_scope(|| throttle::checkpoint(now));
         }
         self.budget.reserve(bytes)
     }

@@ -14,7 +14,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinError;
 
-use super::{priority, throttle};
+use super::priority;
+use super::throttle::{self, Owner};
 
 type Start = Box<dyn FnOnce() + Send>;
 
@@ -55,21 +56,21 @@ where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
 {
-    spawn_in(POOL.get(), HANDS_OVER.get(), work)
+    spawn_in(POOL.get(), HANDS_OVER.get(), Owner::current(), work)
 }
 
-/// Like [`spawn_blocking`], for what a client of another node has asked for. Its calls arrive on the Raft threads, whose own pool has
+/// Like [`spawn_blocking`], for what a `client` of another node has asked for. Its calls arrive on the Raft threads, whose own pool has
 /// normal priority: there it would outweigh this node's queries, and compete with heartbeats.
-pub fn spawn_for_peer<T, W>(work: W) -> BlockingJob<T>
+pub fn spawn_for_peer<T, W>(client: u64, work: W) -> BlockingJob<T>
 where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
 {
     static FOR_PEERS: LazyLock<Option<BlockingPool>> = LazyLock::new(|| BlockingPool::new().ok());
-    spawn_in(*FOR_PEERS, true, work)
+    spawn_in(*FOR_PEERS, true, Owner::Client(client), work)
 }
 
-fn spawn_in<T, W>(pool: Option<BlockingPool>, hands_over: bool, work: W) -> BlockingJob<T>
+fn spawn_in<T, W>(pool: Option<BlockingPool>, hands_over: bool, owner: Owner, work: W) -> BlockingJob<T>
 where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
@@ -81,7 +82,7 @@ where
     let work = move || {
         POOL.set(pool);
         let _for_tasks_and_timers = runtime.enter();
-        drop(finished.send(throttle::run(work)));
+        drop(finished.send(owner.sync_scope(|| throttle::run(work))));
     };
     let start: Start = Box::new(move || drop(started.send(threads.spawn_blocking(work))));
     match hands_over.then(|| STARTER.as_ref()).flatten() {
@@ -165,6 +166,13 @@ mod tests {
         let (done, is_done) = oneshot::channel();
         drop(spawn_blocking(move || done.send(())));
         assert_eq!(is_done.await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn work_and_the_work_that_it_starts_have_the_owner_of_their_task() {
+        let nested = || Handle::current().block_on(spawn_blocking(Owner::current)).ok();
+        assert_eq!(Owner::Client(7).scope(async { spawn_blocking(nested).await }).await.ok(), Some(Some(Owner::Client(7))));
+        assert_eq!(spawn_blocking(nested).await.ok(), Some(Some(Owner::Node)));
     }
 
     #[tokio::test]

@@ -6,12 +6,16 @@
 //! A thread that computes holds a *turn* for one time slice, and then queues again. Nothing tells this module when a thread blocks, so the
 //! first in the queue asks the kernel, and ends the overdue turns of threads that sleep. A thread that only waits for a core keeps its turn:
 //! if turns ended by the clock, more threads would become runnable just when the cores are scarce.
+//!
+//! The threads of one [`Owner`] share its time, so a client gains nothing by keeping many of them busy.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
+
+use promql::engine::ThreadScope;
 
 use super::cpu_time::CpuTimer;
 use super::mutex::Mutex;
@@ -36,6 +40,44 @@ thread_local! {
     static CURRENT: RefCell<Option<Slice>> = RefCell::new(priority::is_lowered().then(Slice::first));
 }
 
+tokio::task_local! {
+    static OWNER: Owner;
+}
+
+/// Whom a thread computes for. It passes from a task to the blocking work that it starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// A client, by a number that is the same in all its requests.
+    Client(u64),
+    /// The slow templates of all rules.
+    Templates,
+    /// The node's own work, such as the queries of rules. Its threads are few, and each has a share of its own.
+    Node,
+}
+
+impl Owner {
+    /// The owner of the calling task or thread.
+    pub fn current() -> Owner {
+        OWNER.try_get().unwrap_or(Owner::Node)
+    }
+
+    /// Makes this the owner of `task`.
+    pub fn scope<F: Future>(self, task: F) -> impl Future<Output = F::Output> {
+        OWNER.scope(self, task)
+    }
+
+    /// Makes this the owner of the calling thread during `work`.
+    pub fn sync_scope<T>(self, work: impl FnOnce() -> T) -> T {
+        OWNER.sync_scope(self, work)
+    }
+}
+
+/// For a thread that the caller is about to start: runs its work with the caller's owner.
+pub fn thread_scope() -> ThreadScope {
+    let owner = Owner::current();
+    Box::new(move |work| owner.sync_scope(work))
+}
+
 /// The turns of all threads: a semaphore that shares out CPU time by self-clocked fair queueing (Golestani, 1994). A thread that overran
 /// its slice waits longer for the next.
 struct Turns {
@@ -48,8 +90,9 @@ struct Turns {
 struct State {
     /// When each turn began.
     running: Vec<(ThreadId, Instant)>,
-    /// By the virtual time of their arrival, plus the CPU time of their last slice up to [`TURN_MAX`], which bounds the wait.
-    waiting: BTreeMap<(Duration, ThreadId), Thread>,
+    /// By the key of their owner's last waiting thread, or else the virtual time of their arrival; plus the CPU time of their last slice up
+    /// to [`TURN_MAX`], which bounds the wait.
+    waiting: BTreeMap<(Duration, ThreadId), (Thread, Owner)>,
     /// The key of the last thread that got a turn.
     virtual_time: Duration,
     next_poll: Option<Instant>,
@@ -65,11 +108,12 @@ impl Turns {
 
     /// Ends the turn of the calling thread, if it has one, and waits for its next. `computed` is the CPU time of its last slice.
     fn take(&self, computed: Duration) {
-        let own = thread_id();
+        let (own, owner) = (thread_id(), Owner::current());
         let key = self.change(|state| {
-            let key = (state.virtual_time + computed.min(TURN_MAX), own);
+            let ahead = state.waiting.iter().rev().find(|(_, (_, other))| *other == owner && owner != Owner::Node);
+            let key = (ahead.map_or(state.virtual_time, |((time, _), _)| *time) + computed.min(TURN_MAX), own);
             state.running.retain(|(id, _)| *id != own);
-            state.waiting.insert(key, thread::current());
+            state.waiting.insert(key, (thread::current(), owner));
             key
         });
         loop {
@@ -110,13 +154,13 @@ impl Turns {
         let (mut state, mut woken) = (self.state.lock(), Vec::new());
         let result = change(&mut state);
         while state.running.len() < self.threads
-            && let Some(((virtual_time, id), thread)) = state.waiting.pop_first()
+            && let Some(((virtual_time, id), (thread, _))) = state.waiting.pop_first()
         {
             state.virtual_time = virtual_time;
             state.running.push((id, Instant::now()));
             woken.push(thread);
         }
-        woken.extend(state.waiting.values().next().filter(|_| !woken.is_empty()).cloned());
+        woken.extend(state.waiting.values().next().filter(|_| !woken.is_empty()).map(|(thread, _)| thread.clone()));
         drop(state);
         woken.iter().for_each(Thread::unpark);
         result
@@ -216,25 +260,38 @@ mod tests {
         thread::scope(|scope| drop(scope.spawn(check)));
     }
 
-    #[test]
-    fn a_thread_that_overran_its_slice_waits_for_those_that_did_not() {
-        let (turns, order) = (&Turns::new(1), &Mutex::new(Vec::new()));
+    /// Queues a thread for each owner and time of its last slice. Returns their positions in `threads`, in the order of their turns.
+    fn order_of_turns(turns: &Turns, threads: &[(Owner, Duration)]) -> Vec<usize> {
+        let order = &Mutex::new(Vec::new());
         turns.take(TURN);
         // Nobody polls, so that only `leave` ends a turn.
         turns.state.lock().next_poll = Some(Instant::now() + Duration::from_secs(3600));
         thread::scope(|scope| {
-            for (ahead, computed) in [TURN_MAX * 100, TURN, TURN * 2].into_iter().enumerate() {
+            for (ahead, &(owner, computed)) in threads.iter().enumerate() {
                 scope.spawn(move || {
-                    turns.take(computed);
-                    order.lock().push(computed);
+                    owner.sync_scope(|| turns.take(computed));
+                    order.lock().push(ahead);
                     turns.leave();
                 });
                 wait_until(|| turns.state.lock().waiting.len() > ahead);
             }
             turns.leave();
         });
-        assert_eq!(*order.lock(), [TURN, TURN * 2, TURN_MAX * 100]);
+        order.lock().clone()
+    }
+
+    #[test]
+    fn a_thread_that_overran_its_slice_waits_for_those_that_did_not() {
+        let turns = Turns::new(1);
+        assert_eq!(order_of_turns(&turns, &[TURN_MAX * 100, TURN, TURN * 2].map(|computed| (Owner::Node, computed))), [1, 2, 0]);
         assert_eq!(turns.state.lock().virtual_time, TURN + TURN_MAX, "a long slice counts as the longest turn");
+    }
+
+    #[test]
+    fn many_threads_of_one_client_delay_others_by_one_turn() {
+        let mut threads = vec![(Owner::Client(1), TURN); 4];
+        threads.extend([(Owner::Client(2), TURN * 5 / 4), (Owner::Node, TURN * 6 / 4), (Owner::Node, TURN * 7 / 4)]);
+        assert_eq!(order_of_turns(&Turns::new(1), &threads), [0, 4, 5, 6, 1, 2, 3]);
     }
 
     /// Half of the threads end without leaving, so the queue must find their turns. A lost wakeup would hang this test.

@@ -16,7 +16,7 @@ use model::histogram::{BUCKETS_MAX, FloatHistogram};
 
 use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
-use super::options::{EngineOptions, QueryOptions};
+use super::options::{EngineOptions, QueryOptions, ThreadScope};
 use crate::source::SourceError;
 
 /// In which part of the engine a limit is hit.
@@ -47,6 +47,7 @@ pub struct Budget {
     deadline: Option<Instant>,
     cancel: Option<Arc<AtomicBool>>,
     checkpoint: Option<fn(Instant)>,
+    thread_scope: Option<fn() -> ThreadScope>,
     samples: AtomicUsize,
     samples_peak: AtomicUsize,
     bytes: AtomicUsize,
@@ -128,6 +129,7 @@ impl Budget {
             deadline: None,
             cancel: None,
             checkpoint: None,
+            thread_scope: None,
             samples: AtomicUsize::new(0),
             samples_peak: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -142,18 +144,22 @@ impl Budget {
     pub fn of(engine: &EngineOptions, query: &QueryOptions) -> Budget {
         let timeout = Instant::now().checked_add(engine.timeout);
         let deadline = query.deadline.into_iter().chain(timeout).min();
-        Budget { deadline, is_rule: query.is_rule, cancel: query.cancel.clone(), checkpoint: query.checkpoint, ..Budget::new(engine) }
+        let QueryOptions { is_rule, checkpoint, thread_scope, .. } = *query;
+        Budget { deadline, is_rule, cancel: query.cancel.clone(), checkpoint, thread_scope, ..Budget::new(engine) }
     }
 
     pub fn samples_max(&self) -> usize {
         self.samples_max
     }
 
-    /// Runs `work` for this query on a thread other than the one that made the budget.
-    pub fn on_other_thread(&self, work: impl FnOnce()) {
-        REPORTED.set(heap::held_by_thread());
-        work();
-        self.report_allocated(0);
+    /// What a new thread calls to do `work` for this query.
+    pub fn for_other_thread(&self, work: impl Fn() + Send) -> impl FnOnce() + Send {
+        let scope = self.thread_scope.map(|make| make());
+        move || {
+            REPORTED.set(heap::held_by_thread());
+            scope.map_or_else(&work, |scope| scope(&work));
+            self.report_allocated(0);
+        }
     }
 
     /// Adds what this thread has allocated or freed since its last report, if that is at least `bytes_min`. Returns the total.

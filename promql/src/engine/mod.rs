@@ -42,7 +42,7 @@ use crate::value::Value;
 use crate::value_type::ValueType;
 
 pub use error::QueryError;
-pub use options::{EngineOptions, QueryOptions, StatsDetail};
+pub use options::{EngineOptions, QueryOptions, StatsDetail, ThreadScope};
 pub use stats::{QueryStats, QueryTimings};
 
 use budget::Budget;

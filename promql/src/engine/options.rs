@@ -70,11 +70,16 @@ pub struct QueryOptions {
     pub deadline: Option<Instant>,
     /// Called with the time at each check of the deadline, on any thread of the query. It may sleep, to let others run.
     pub checkpoint: Option<fn(Instant)>,
+    /// Called for each further thread that the query starts, on the thread that starts it.
+    pub thread_scope: Option<fn() -> ThreadScope>,
     /// Whether to count samples for every step.
     pub stats: StatsDetail,
     /// The query's text. Without it nothing is pushed down.
     pub text: Option<QueryText>,
 }
+
+/// Runs the work of a new thread, with what that should inherit from the thread that has started it.
+pub type ThreadScope = Box<dyn FnOnce(&dyn Fn()) + Send>;
 
 /// How much of a query's work is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

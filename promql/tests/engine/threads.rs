@@ -2,10 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use model::labels::Labels;
-use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput, StatsDetail};
+use promql::engine::{Engine, EngineOptions, QueryError, QueryOptions, QueryOutput, StatsDetail, ThreadScope};
 use promql::memory_source::MemorySource;
 use promql::source::{SelectRequest, SeriesBuffer, SeriesCursor, Source, SourceError};
 use promql::{ParserOptions, parse};
@@ -122,6 +123,29 @@ fn parts_are_read_at_the_same_time() {
     let expr = parse("sum(a)", ParserOptions::default()).expect("valid query");
     let engine = Engine::new(EngineOptions { threads_max: 2, ..EngineOptions::default() });
     engine.range(&Rendezvous::default(), &expr, 0, 1_000_000, 5_000, &QueryOptions::default()).expect("both were read");
+}
+
+#[test]
+fn a_further_thread_runs_in_the_scope_that_the_first_has_made() {
+    static MADE_AND_RUN_BY: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
+    fn note() {
+        MADE_AND_RUN_BY.lock().expect("no panic").push(std::thread::current().id());
+    }
+    fn scope() -> ThreadScope {
+        note();
+        Box::new(|work| {
+            note();
+            work();
+        })
+    }
+    let expr = parse("sum(a)", ParserOptions::default()).expect("valid query");
+    let engine = Engine::new(EngineOptions { threads_max: 2, ..EngineOptions::default() });
+    let options = QueryOptions { thread_scope: Some(scope), ..QueryOptions::default() };
+    engine.range(&Rendezvous::default(), &expr, 0, 1_000_000, 5_000, &options).expect("both were read");
+    assert_eq!(
+        Vec::from_iter(MADE_AND_RUN_BY.lock().expect("no panic").iter().map(|id| *id == std::thread::current().id())),
+        [true, false]
+    );
 }
 
 /// One series holds this many samples, and a query may hold but a few more.

@@ -21,6 +21,7 @@ use crate::query::shards::label_memory::{LABEL_MEMORY, hold_labels};
 use crate::query::shards::local::read_failed;
 use crate::query::shards::remote::{cut_short, status};
 use crate::system::mutex::Mutex;
+use crate::system::throttle::Owner;
 
 /// How many series' labels are read under one index lock, which blocks ingestion.
 const SERIES_AT_ONCE: usize = 10_000;
@@ -157,6 +158,8 @@ impl LabelLookup<'_> {
             }
             Ok(tables)
         };
+        let owner = Owner::current();
+        let work = move || owner.sync_scope(work);
         let tables: Vec<Result<Vec<LabelTable>, SourceError>> = std::thread::scope(|scope| {
             // If no thread can be spawned, this one does all the work.
             let others: Vec<_> = (1..threads).map_while(|_| std::thread::Builder::new().spawn_scoped(scope, work).ok()).collect();

@@ -121,7 +121,7 @@ pub(super) fn read<S: Send>(
     };
     std::thread::scope(|scope| {
         // If no thread can be spawned, this one does all the work.
-        let spawn = |_| std::thread::Builder::new().spawn_scoped(scope, || evaluator.budget.on_other_thread(work)).ok();
+        let spawn = |_| std::thread::Builder::new().spawn_scoped(scope, evaluator.budget.for_other_thread(work)).ok();
         let others: Vec<_> = (1..threads).map_while(spawn).collect();
         work();
         for other in others {
