@@ -31,7 +31,7 @@ use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{HeldBytes, REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
-use crate::system::throttle::Owner;
+use crate::system::throttle::{self, Owner};
 
 /// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
 const QUICK_BYTES_MAX: usize = 4 << 10;
@@ -340,6 +340,9 @@ impl Call {
         let (runtime, starting) = (Handle::current(), app.lanes.starting.acquire((client, lane)).await);
         let job = spawn_blocking(move || {
             drop(starting);
+            if matches!(lane, Lane::List | Lane::Status) {
+                throttle::queue_behind_owner();
+            }
             let handler = || runtime.block_on(gone.run_until_cancelled(answer));
             if matches!(lane, Lane::Change | Lane::Alerts | Lane::Admin) { Some(handler()) } else { heap::serve_request(memory, handler) }
         });

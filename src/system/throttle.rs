@@ -98,6 +98,13 @@ struct State {
     next_poll: Option<Instant>,
 }
 
+impl State {
+    /// The virtual time of the last waiting thread that shares its time with those of `owner`.
+    fn last_waiting(&self, owner: Owner) -> Option<Duration> {
+        self.waiting.iter().rev().find(|(_, (_, other))| *other == owner && owner != Owner::Node).map(|((time, _), _)| *time)
+    }
+}
+
 /// The kernel's ID of a thread.
 type ThreadId = libc::pid_t;
 
@@ -110,8 +117,7 @@ impl Turns {
     fn take(&self, computed: Duration) {
         let (own, owner) = (thread_id(), Owner::current());
         let key = self.change(|state| {
-            let ahead = state.waiting.iter().rev().find(|(_, (_, other))| *other == owner && owner != Owner::Node);
-            let key = (ahead.map_or(state.virtual_time, |((time, _), _)| *time) + computed.min(TURN_MAX), own);
+            let key = (state.last_waiting(owner).unwrap_or(state.virtual_time) + computed.min(TURN_MAX), own);
             state.running.retain(|(id, _)| *id != own);
             state.waiting.insert(key, (thread::current(), owner));
             key
@@ -189,6 +195,11 @@ impl Slice {
     fn first() -> Slice {
         Slice { end: Instant::now() + WITHOUT_TURN, computed: CpuTimer::start(), has_turn: false }
     }
+
+    fn wait_for_turn(&mut self, computed: Duration) {
+        TURNS.take(computed);
+        (self.end, self.computed, self.has_turn) = (Instant::now() + TURN, CpuTimer::start(), true);
+    }
 }
 
 impl Drop for Slice {
@@ -217,9 +228,15 @@ pub fn checkpoint(now: Instant) {
             slice.end = now + COMPUTED_MIN;
             return;
         }
-        TURNS.take(computed);
-        (slice.end, slice.computed, slice.has_turn) = (Instant::now() + TURN, CpuTimer::start(), true);
+        slice.wait_for_turn(computed);
     });
+}
+
+/// Call before work that passes no checkpoint, and never under a lock that others need. Sleeps if other threads of its owner do.
+pub fn queue_behind_owner() {
+    if TURNS.state.lock().last_waiting(Owner::current()).is_some() {
+        CURRENT.with_borrow_mut(|slice| slice.iter_mut().for_each(|slice| slice.wait_for_turn(TURN)));
+    }
 }
 
 #[cfg(test)]
