@@ -153,8 +153,8 @@ fn check(answers: &[Value], start_s: i64) {
 /// Every other late sample repeats a stored one, whose chunk must be decoded. The others are new. One of the nodes has no replica.
 #[tokio::test]
 async fn a_small_write_whose_lookups_take_long_is_stored_in_several_log_entries() -> TestResult {
-    const CHUNKS: i64 = 500;
-    let (start_s, cluster) = (recent_second() - 1000, Cluster::start_with(TERN, 2, &["--cluster-replication-factor", "1"]).await?);
+    const CHUNKS: i64 = 1200;
+    let (start_s, cluster) = (recent_second() - 2 * CHUNKS, Cluster::start_with(TERN, 2, &["--cluster-replication-factor", "1"]).await?);
     let client = cluster.client(1);
     let empty = |number: i64, after_ms: i64| Histogram {
         count: Some(Count::Float(0.0)),
@@ -186,7 +186,9 @@ async fn a_small_write_whose_lookups_take_long_is_stored_in_several_log_entries(
         let after = write(&client, (0..CHUNKS).flat_map(|number| [empty(number, at), empty(number, at + 1)]).collect()).await?;
         assert!(after > before + 2, "node {node}: entries {before} to {after}");
     }
-    assert_eq!(client.number("count_over_time(h[1h])", (start_s + 2 * CHUNKS) as f64).await?, Some((CHUNKS * 742 + 2) as f64));
+    // In parts, because all of them are too large for one query.
+    let count = ["0s", "10m", "20m", "30m"].map(|offset| format!("count_over_time(h[10m] offset {offset})")).join(" + ");
+    assert_eq!(client.number(&count, (start_s + CHUNKS * 3 / 2 + 1) as f64).await?, Some((CHUNKS * 742 + 2) as f64));
     cluster.finish()?;
     Ok(())
 }
