@@ -53,6 +53,7 @@ use crate::system::memory_limiter;
 use crate::system::open_files::OpenFiles;
 use crate::system::service_manager;
 use crate::system::supervision::supervised;
+use crate::system::throttle;
 use crate::trust::Trust;
 use crate::version;
 
@@ -68,6 +69,7 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     let mut settings = Settings::read(&layers)?;
     logging::start(&settings.log);
     memory_limiter::start(settings.memory_limit).context("start the memory limiter")?;
+    model::matcher::schedule_compiling_with(throttle::uninterruptible);
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
     let http_pool = BlockingPool::new()?;

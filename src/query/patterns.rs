@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use go_regex::AnchoredRegex;
 use model::heap::{self, ReadMemory};
-use model::matcher::compile_for_request;
+use model::matcher::{compile_for_request, compile_in_turn};
 use promql::function_signatures::Function;
 use promql::lexer::{Language, Lexer};
 use promql::literal::unquote;
@@ -108,7 +108,8 @@ impl PatternBudget {
             Some(&bytes) => bytes,
             None => {
                 let compile = |pattern: &str| AnchoredRegex::new(pattern).or_else(|_| AnchoredRegex::for_matching(pattern));
-                let pattern = unquote(literal).ok().and_then(|pattern| compile_for_request(&pattern, compile).ok());
+                let pattern =
+                    unquote(literal).ok().and_then(|pattern| compile_in_turn(&pattern, || compile_for_request(&pattern, compile)).ok());
                 // Rejecting a pattern can take as long as compiling the largest one.
                 let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.cost_bytes());
                 self.known.insert(literal.to_owned(), bytes);

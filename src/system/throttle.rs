@@ -33,7 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// More than one, so that no core idles when a thread blocks in its turn.
 const THREADS_PER_CORE: usize = 2;
 
-static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(THREADS_PER_CORE * thread::available_parallelism().map_or(2, usize::from)));
+static CORES: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(2, usize::from));
+static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(THREADS_PER_CORE * *CORES));
 
 thread_local! {
     /// `None` on threads of normal priority, which must never sleep.
@@ -239,6 +240,43 @@ pub fn queue_behind_owner() {
     }
 }
 
+/// Runs a `step` that passes no checkpoint; never call it under a lock that others need. A long one outlasts its turn, so an owner may run
+/// only as many of those as there are cores. Otherwise the kernel would share the cores between all of its threads and those of others.
+pub fn uninterruptible(is_long: bool, step: &mut dyn FnMut()) {
+    let owner = Owner::current();
+    let _place = (is_long && owner != Owner::Node && CURRENT.with_borrow(Option::is_some)).then(|| LongStep::wait(owner));
+    checkpoint(Instant::now());
+    step();
+}
+
+/// The calling thread's place in [`LONG_STEPS`].
+struct LongStep(Owner);
+
+/// The threads that run a long step or wait for that, in order of arrival.
+static LONG_STEPS: Mutex<Vec<(Owner, Thread)>> = Mutex::new(Vec::new());
+
+impl LongStep {
+    /// Returns when fewer steps of `owner` are ahead than there are cores.
+    fn wait(owner: Owner) -> LongStep {
+        let own = thread::current();
+        LONG_STEPS.lock().push((owner, own.clone()));
+        while LONG_STEPS.lock().iter().filter(|step| step.0 == owner).take(*CORES).all(|step| step.1.id() != own.id()) {
+            thread::park();
+        }
+        LongStep(owner)
+    }
+}
+
+impl Drop for LongStep {
+    fn drop(&mut self) {
+        let mut steps = LONG_STEPS.lock();
+        steps.retain(|step| step.1.id() != thread::current().id());
+        let next = Vec::from_iter(steps.iter().filter(|step| step.0 == self.0).take(*CORES).map(|step| step.1.clone()));
+        drop(steps);
+        next.iter().for_each(Thread::unpark);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -309,6 +347,31 @@ mod tests {
         let mut threads = vec![(Owner::Client(1), TURN); 4];
         threads.extend([(Owner::Client(2), TURN * 5 / 4), (Owner::Node, TURN * 6 / 4), (Owner::Node, TURN * 7 / 4)]);
         assert_eq!(order_of_turns(&Turns::new(1), &threads), [0, 4, 5, 6, 1, 2, 3]);
+    }
+
+    #[test]
+    fn a_client_runs_few_long_steps_at_once_and_delays_no_other_step() {
+        let (begun, gate, count) = (&Mutex::new(0), &std::sync::RwLock::new(()), *CORES + 3);
+        let run_as = |client, is_long, step: &mut dyn FnMut()| {
+            priority::lower_this_thread();
+            Owner::Client(client).sync_scope(|| uninterruptible(is_long, step));
+        };
+        let long = || {
+            run_as(1, true, &mut || {
+                *begun.lock() += 1;
+                drop(gate.read());
+            })
+        };
+        thread::scope(|scope| {
+            let _closed = gate.write();
+            (0..count).for_each(|_| drop(scope.spawn(long)));
+            wait_until(|| LONG_STEPS.lock().len() == count && *begun.lock() >= *CORES);
+            for (client, is_long) in [(1, false), (2, true)] {
+                scope.spawn(move || run_as(client, is_long, &mut || ())).join().unwrap();
+            }
+            assert_eq!(*begun.lock(), *CORES);
+        });
+        assert_eq!(*begun.lock(), count);
     }
 
     /// Half of the threads end without leaving, so the queue must find their turns. A lost wakeup would hang this test.

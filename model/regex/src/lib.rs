@@ -29,7 +29,7 @@ use cache::Caches;
 pub use cache::set_search_cache_bytes_max;
 use captures::QuickSearch;
 use lazy_dfa::{InterruptibleSearch, is_cache_too_small};
-pub use search::SearchRegex;
+pub use search::{SearchRegex, is_large};
 
 /// A pattern longer than this is rejected.
 pub const PATTERN_BYTES_MAX: usize = 256 << 10;

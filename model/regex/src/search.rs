@@ -42,6 +42,13 @@ pub struct SearchRegex {
     names: Arc<[(String, usize)]>,
 }
 
+/// Whether compiling a pattern may take more than a few milliseconds or megabytes. Finding that out does not. True for an invalid one.
+pub fn is_large(pattern: &str) -> bool {
+    let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
+    let steps = || syntax::parse_plain(pattern, SMALL_SIZE_MAX)?.with_repetitions().map(|parsed| parsed.steps);
+    pattern.len() + UNICODE_CLASS_SIZE * unicode_classes > SMALL_SIZE_MAX || !steps().is_ok_and(|steps| steps <= SMALL_SIZE_MAX)
+}
+
 /// Large patterns are compiled one at a time, in order of arrival: a hundred templates may run at once, and their memory is counted only
 /// afterwards.
 struct CompileQueue {
@@ -94,13 +101,8 @@ impl SearchRegex {
     }
 
     fn in_queue(pattern: &str, queue: &'static CompileQueue, check: &dyn Fn() -> Result<(), String>) -> Result<Self, RegexError> {
-        let parse = |steps_max| syntax::parse_plain(pattern, steps_max)?.with_repetitions();
-        let unicode_classes = pattern.matches(r"\p").chain(pattern.matches(r"\P")).count();
-        let is_short = pattern.len() + UNICODE_CLASS_SIZE * unicode_classes <= SMALL_SIZE_MAX;
-        let (_place, parsed) = match is_short.then(|| parse(SMALL_SIZE_MAX)) {
-            Some(Ok(parsed)) if parsed.steps <= SMALL_SIZE_MAX => (None, parsed),
-            _ => (Some(queue.wait_for_turn(check)?), parse(usize::MAX)?),
-        };
+        let _place = is_large(pattern).then(|| queue.wait_for_turn(check)).transpose()?;
+        let parsed = syntax::parse_plain(pattern, usize::MAX)?.with_repetitions()?;
         Ok(Self {
             compiled: compile(&parsed.hir, WhichCaptures::All, pattern.len(), parsed.steps)?,
             parse_steps: parsed.steps,

@@ -89,6 +89,23 @@ impl PartialEq for Matcher {
     }
 }
 
+/// Runs a step that cannot be interrupted, once. It may sleep first, to let others run. The flag says that the step may be long.
+type Scheduler = fn(bool, &mut dyn FnMut());
+
+static SCHEDULER: OnceLock<Scheduler> = OnceLock::new();
+
+/// Sets what [`compile_in_turn`] calls. Only the first call has an effect.
+pub fn schedule_compiling_with(scheduler: Scheduler) {
+    let _ = SCHEDULER.set(scheduler);
+}
+
+/// Calls `compile`, which compiles a client's `pattern`, when the program's scheduler allows it. Never call it under a lock, or nested.
+pub fn compile_in_turn<T>(pattern: &str, compile: impl Fn() -> T) -> T {
+    let mut compiled = None;
+    SCHEDULER.get().inspect(|schedule| schedule(go_regex::is_large(pattern), &mut || compiled = Some(compile())));
+    compiled.unwrap_or_else(compile)
+}
+
 /// Calls `compile` if the request that this thread serves has the memory for it; see [`heap::request_may_allocate`].
 pub fn compile_for_request(
     pattern: &str,
@@ -115,8 +132,16 @@ fn copies_max(pattern: &str) -> usize {
 impl Matcher {
     /// Fails only on a bad regular expression, or if a request has no memory for it ([`compile_for_request`]).
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
-        let matcher = Self::compiled(op, name.into(), value.into(), |pattern| compile_for_request(pattern, AnchoredRegex::for_matching))?;
-        let Some(pattern) = matcher.pattern.as_ref().filter(|_| heap::is_serving_request()) else { return Ok(matcher) };
+        let (name, value) = (name.into(), value.into());
+        match op.is_regex() && heap::is_serving_request() {
+            true => compile_in_turn(&value, || Self::for_request(op, Arc::clone(&name), Arc::clone(&value))),
+            false => Self::compiled(op, name, value, AnchoredRegex::for_matching),
+        }
+    }
+
+    fn for_request(op: MatchOp, name: Arc<str>, value: Arc<str>) -> Result<Self, RegexError> {
+        let matcher = Self::compiled(op, name, value, |pattern| compile_for_request(pattern, AnchoredRegex::for_matching))?;
+        let Some(pattern) = &matcher.pattern else { return Ok(matcher) };
         // A long value gives it a second automaton.
         heap::request_allocates_later(pattern.regex.memory_bytes());
         // The shape needs the syntax tree again. If it were computed later, that would stay reserved for as long as the client reads.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use go_regex::AnchoredRegex;
 use model::labels::METRIC_NAME;
+use model::matcher::compile_in_turn;
 
 use super::super::budget::{Budget, Charge};
 use super::super::column::Column;
@@ -25,7 +26,7 @@ impl LabelReplacement {
     /// `pattern` must match the whole value of `source`; `replacement` may name its groups.
     pub fn new(target: &Text, replacement: &Text, source: &Text, pattern: &Text) -> Result<LabelReplacement, QueryError> {
         let (name, pattern) = (&target.value, &pattern.value);
-        let regex = AnchoredRegex::new(pattern)
+        let regex = compile_in_turn(pattern, || AnchoredRegex::new(pattern))
             .map_err(|_| QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
         if !target.is_label_name() {
             return Err(QueryError::execution(format!("invalid destination label name in label_replace(): {name}")));
