@@ -16,11 +16,12 @@ use proto::query::MatcherSet;
 use storage::labels::ShardId;
 
 use crate::config::Consistency;
-use crate::fairness::Permit;
+use crate::fairness::{Lease, Permit};
 use crate::query::admission::{Admitted, QueryDeadline};
 use crate::query::failure::QueryFailure;
 use crate::query::runner::Runner;
 use crate::query::shards::convert::matchers_to_wire;
+use crate::query::shards::label_memory::LABEL_MEMORY;
 use crate::query::shards::local::select_until;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::RemoteCursor;
@@ -86,7 +87,7 @@ impl WholeSeries {
     ) -> Result<SeriesStream, QueryFailure> {
         let source = &self.source;
         let start_ms = start_ms.max(source.oldest_ms);
-        let (mut cursors, mut bytes) = (Vec::new(), 0_usize);
+        let (mut cursors, mut bytes, share) = (Vec::new(), 0_usize, LABEL_MEMORY.share());
         if start_ms <= end_ms {
             for shard in 0..source.replicas.shards() {
                 match source.replicas.local(shard) {
@@ -100,7 +101,7 @@ impl WholeSeries {
                         cursor.set_only_newest(self.only_newest);
                         cursors.push(Cursor::Local(Box::new(cursor)));
                     }
-                    None => cursors.extend(self.remote(shard, selectors, (start_ms, end_ms), deadline)?),
+                    None => cursors.extend(self.remote(shard, selectors, (start_ms, end_ms), deadline, share.lease())?),
                 }
             }
         }
@@ -114,6 +115,7 @@ impl WholeSeries {
         selectors: &[Vec<Matcher>],
         (start_ms, end_ms): (i64, i64),
         deadline: &QueryDeadline,
+        memory: Lease,
     ) -> Result<Option<Cursor>, QueryFailure> {
         if selectors.len() > REMOTE_SELECTORS_MAX {
             return Err(QueryFailure::BadQuery(format!(
@@ -126,7 +128,7 @@ impl WholeSeries {
         let selection = source.selection(shard, matchers_to_wire(&first[..common]), start_ms, end_ms);
         let several = if others.is_empty() { &[] } else { selectors };
         let sets = several.iter().map(|selector| MatcherSet { matchers: matchers_to_wire(selector) }).collect();
-        let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets, self.only_newest);
+        let cursor = RemoteCursor::open_by_labels(&source.peers, &source.runtime, deadline, selection, sets, self.only_newest, memory);
         Ok(Some(Cursor::Remote(cursor, several.to_vec(), deadline.clone())))
     }
 }

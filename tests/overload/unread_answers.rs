@@ -95,3 +95,21 @@ async fn an_unread_list_keeps_no_deleted_dashboard_in_memory() -> TestResult {
     assert_eq!(unread.json::<serde_json::Value>().await?["data"].as_array().map(Vec::len), Some(29));
     cluster.finish()
 }
+
+#[tokio::test]
+async fn the_streams_of_many_remote_shards_count_as_memory_of_their_read() -> TestResult {
+    let shards = ["--cluster-replication-factor", "1", "--cluster-shards-per-node", "16"];
+    let cluster = Cluster::start_with(TERN, 2, &[&shards[..], &["--memory-limit", "2GiB", "--bulk-read-timeout", "15s"]].concat()).await?;
+    let padding = "x".repeat(16_000);
+    for part in 0..16 {
+        let lines = String::from_iter((0..500).map(|series| format!("m{{v=\"{part} {series} {padding}\"}} 1\n")));
+        expect_status(&cluster.client(2).post("/api/v1/import/prometheus", &[], lines).await?, 204);
+    }
+    let (unread, url) = (reqwest::Client::builder().no_proxy().no_gzip().build()?, cluster.node(1)?.http.address());
+    let paths = ["/api/v1/export", "/federate"].repeat(10);
+    let answers =
+        futures::future::try_join_all(paths.iter().map(|path| unread.get(format!("http://{url}{path}?match[]=m")).send())).await?;
+    assert!(answers.iter().any(|answer| answer.status() == 200));
+    assert!(peak_mib(&cluster)? < 768, "{} MiB", peak_mib(&cluster)?);
+    cluster.finish()
+}

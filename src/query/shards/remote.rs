@@ -2,6 +2,7 @@
 //! thread, so frames come through a channel that a task of the runtime fills; the channel's capacity applies backpressure to a fast peer.
 //! That task ends the call at the query's deadline, when its client has disconnected, and when the engine stops reading.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use formats::stored_series::StoredSeries;
@@ -17,14 +18,20 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::{Code, Response, Status, Streaming};
 
+use crate::fairness::Lease;
 use crate::peers::{Peers, code_of};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::convert::labels_from_canonical;
+use crate::query::shards::label_memory::hold_labels;
 use crate::query::shards::local::SERIES_BYTES_MAX;
 use crate::query::shards::{growing_limit, histograms};
+use crate::system::mutex::Mutex;
 
 /// Frames of about 256 KiB each that wait for the engine.
-const FRAMES_WAITING: usize = 4;
+const FRAMES_WAITING: usize = 2;
+/// What a stream of several frames holds while its reader is slow: its HTTP/2 window of 2 MiB, and four frames, which take up to 1 MiB
+/// each once they are decoded.
+const READ_AHEAD_BYTES: usize = 6 << 20;
 /// See [`send_frame`].
 const LARGE_FRAME_BYTES: usize = 1 << 20;
 /// Completes "query timed out while …".
@@ -45,6 +52,8 @@ pub struct RemoteCursor {
     bytes_max: usize,
     /// What sufficed for every series so far; see [`growing_limit::decode`].
     series_bytes: usize,
+    /// For [`READ_AHEAD_BYTES`]. The task that receives the frames takes them.
+    _memory: Option<Arc<Mutex<Lease>>>,
 }
 
 impl RemoteCursor {
@@ -58,10 +67,10 @@ impl RemoteCursor {
     ) -> RemoteCursor {
         let request =
             wire::SamplesRequest { step_ms: hints.step_ms, range_ms: hints.range_ms, only_newest: hints.only_newest, ..Default::default() };
-        RemoteCursor::ask(peers, runtime, deadline, selection, request)
+        RemoteCursor::ask(peers, runtime, deadline, selection, request, None)
     }
 
-    /// The same with the series of any of `selectors`, in the order of their labels.
+    /// The same with the series of any of `selectors`, in the order of their labels. It fails if `memory` has no room for its read-ahead.
     pub fn open_by_labels(
         peers: &Peers,
         runtime: &Handle,
@@ -69,9 +78,10 @@ impl RemoteCursor {
         selection: wire::Selection,
         selectors: Vec<wire::MatcherSet>,
         only_newest: bool,
+        memory: Lease,
     ) -> RemoteCursor {
         let request = wire::SamplesRequest { by_labels: true, selectors, only_newest, ..Default::default() };
-        RemoteCursor::ask(peers, runtime, deadline, selection, request)
+        RemoteCursor::ask(peers, runtime, deadline, selection, request, Some(memory))
     }
 
     fn ask(
@@ -80,16 +90,22 @@ impl RemoteCursor {
         deadline: &QueryDeadline,
         selection: wire::Selection,
         request: wire::SamplesRequest,
+        memory: Option<Lease>,
     ) -> RemoteCursor {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
-        let cursor = RemoteCursor::over(selection.shard, selection.start_ms, frames);
+        let mut memory = memory.map(|memory| Arc::new(Mutex::new(memory)));
+        let cursor = RemoteCursor { _memory: memory.clone(), ..RemoteCursor::over(selection.shard, selection.start_ms, frames) };
+        let reserve = move |frame: &wire::SamplesFrame| match memory.take().filter(|_| !frame.is_last) {
+            Some(memory) => hold_labels(&mut memory.lock(), READ_AHEAD_BYTES).map_err(status),
+            None => Ok(()),
+        };
         let (peers, deadline) = (peers.clone(), deadline.clone());
         runtime.spawn(async move {
             let answer = peers.ask(selection.shard, |mut client| {
                 let request = wire::SamplesRequest { selection: Some(selection.clone()), ..request.clone() };
                 async move { client.samples(request).await }
             });
-            pump(answer, &deadline, sender).await;
+            pump(answer, &deadline, sender, reserve).await;
         });
         cursor
     }
@@ -104,6 +120,7 @@ impl RemoteCursor {
             is_complete: false,
             bytes_max: SERIES_BYTES_MAX,
             series_bytes: 0,
+            _memory: None,
         }
     }
 
@@ -206,13 +223,15 @@ impl SeriesCursor for RemoteCursor {
 }
 
 /// Forwards the frames of a call while the query needs them. Dropping the call resets its stream, which cancels the work on the peer.
+/// An error of `reserve`, which sees each frame first, ends the call.
 async fn pump<T: Message>(
     answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
     deadline: &QueryDeadline,
     sender: mpsc::Sender<Result<T, Status>>,
+    reserve: impl FnMut(&T) -> Result<(), Status>,
 ) {
     let passed = tokio::select! {
-        passed = deadline.wait_for(WAITING_FOR_PEER, pass_on(answer, &sender)) => passed,
+        passed = deadline.wait_for(WAITING_FOR_PEER, pass_on(answer, &sender, reserve)) => passed,
         () = sender.closed() => return,
     };
     if let Err(failure) = passed.unwrap_or_else(|stopped| Err(status(stopped))) {
@@ -224,9 +243,11 @@ async fn pump<T: Message>(
 async fn pass_on<T: Message>(
     answer: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
     sender: &mpsc::Sender<Result<T, Status>>,
+    mut reserve: impl FnMut(&T) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let mut stream = answer.await?.into_inner();
     while let Some(frame) = stream.message().await? {
+        reserve(&frame)?;
         if !send_frame(sender, frame).await {
             break;
         }
@@ -263,7 +284,7 @@ impl RemoteFrames {
                 let question = question.clone();
                 async move { client.evaluate(question).await }
             });
-            pump(answer, &deadline, sender).await;
+            pump(answer, &deadline, sender, |_| Ok(())).await;
         });
         RemoteFrames { shard, frames }
     }
@@ -391,7 +412,7 @@ mod tests {
     async fn a_call_to_a_silent_peer_ends_with_the_deadline_the_client_or_the_reader() {
         let call = |deadline: QueryDeadline| {
             let (sender, frames) = mpsc::channel::<Frame>(FRAMES_WAITING);
-            (Box::pin(async move { pump(std::future::pending(), &deadline, sender).await }), frames)
+            (Box::pin(async move { pump(std::future::pending(), &deadline, sender, |_| Ok(())).await }), frames)
         };
         let code = |frame: Option<Frame>| frame.and_then(Result::err).map(|failure| failure.code());
         let (cancel, far) = (Cancel::default(), Instant::now() + Duration::from_secs(3600));
