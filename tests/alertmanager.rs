@@ -82,6 +82,26 @@ async fn wait_for(sink: &Sink, what: &str, wanted: impl Fn(&Received) -> bool) -
 }
 
 #[tokio::test]
+async fn thousands_of_groups_of_one_sender_do_not_hold_up_another_at_their_receiver() -> TestResult {
+    let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
+    let (config, route) =
+        (folder.path().join("alertmanager.yml"), json!({"receiver": "hook", "group_by": ["alertname"], "group_wait": "0s"}));
+    let receiver = json!({"name": "hook", "webhook_configs": [{"url": format!("{}/hook", sink.url())}]});
+    std::fs::write(&config, json!({"route": route, "receivers": [receiver]}).to_string())?;
+    let flags = ["--alertmanager-config-file", &config.to_string_lossy(), "--alertmanager-concurrency", "4"];
+    let cluster = Cluster::start_with(TERN, 1, &flags).await?;
+    sink.set_trouble("hook", Trouble { answer: None, delay_ms: 200, until_ms: i64::MAX });
+    // More than the memory for attempts lets one sender start.
+    post_alerts(&cluster.client(1), (0..8000).map(|number| json!({"labels": {"alertname": format!("Flood{number}")}})).collect()).await?;
+    wait_for(&sink, "the flood", |_| true).await?;
+    let other = reqwest::Client::builder().no_proxy().local_address(std::net::IpAddr::from([127, 0, 0, 2])).build()?;
+    let post = other.post(format!("http://{}/api/v2/alerts", cluster.node(1)?.http.address())).header(JSON[0].0, JSON[0].1);
+    post.body(json!([{"labels": {"alertname": "Other"}}]).to_string()).send().await?.error_for_status()?;
+    wait_for(&sink, "the other sender's alert", |received| received.body["groupLabels"]["alertname"] == "Other").await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn a_leader_that_dies_while_it_tells_costs_one_repetition_with_the_same_key() -> TestResult {
     let (sink, folder) = (Sink::start().await?, tempfile::tempdir()?);
     let mut cluster = telling(&sink, folder.path()).await?;

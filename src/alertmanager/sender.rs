@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use alerting::manager::Outcome;
 use alerting::manager::config::host_or_name;
 use alerting::manager::config::integration::Settings;
 use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
+use alerting::manager::{self, Outcome};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::mail_client;
@@ -48,6 +48,8 @@ pub struct Sender {
     concurrency: usize,
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
     slots: Mutex<HashMap<&'static str, Slots>>,
+    /// See [`Self::take_place`].
+    places: Mutex<HashMap<PlaceKey, Weak<Semaphore>>>,
     memory_kib: Arc<Semaphore>,
     holders: Mutex<Vec<MemoryHolder>>,
     /// Large notifications are rendered one at a time for a receiver and two in all, which bounds their memory and CPU time.
@@ -56,6 +58,9 @@ pub struct Sender {
     small_rendering: Arc<FairSemaphore<String>>,
     tokens: Mutex<Vec<Token>>,
 }
+
+/// The kind of integration, the receiver, the sender of the alerts, and whether the notification is large.
+type PlaceKey = (&'static str, String, manager::Sender, bool);
 
 /// Shared fairly among receivers, so that one that hangs does not delay the others.
 #[derive(Clone)]
@@ -87,6 +92,7 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
+            places: Mutex::default(),
             memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
             holders: Mutex::default(),
             large_rendering: FairSemaphore::new(1, usize::MAX),
@@ -100,6 +106,7 @@ impl Sender {
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
         let (kind, mut waited) = (notification.settings.kind(), Duration::ZERO);
+        let mut place = self.take_place(notification, is_large).await;
         let mut slots = self.take_slots(kind, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
@@ -107,8 +114,9 @@ impl Sender {
             let rendering = next_step(notification, &answers, &files, is_large);
             let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(&notification.receiver, rendering).await }) else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
-                drop(slots);
+                drop((slots, place));
                 is_large = true;
+                place = self.take_place(notification, is_large).await;
                 slots = self.take_slots(kind, &notification.receiver, is_large).await?;
                 continue;
             };
@@ -182,6 +190,23 @@ impl Sender {
         holders.retain(|holder| holder.memory.strong_count() > 0);
         holders.push(MemoryHolder { kind, receiver: host_or_name(receiver).to_owned(), memory: Arc::downgrade(&memory) });
         Some(memory)
+    }
+
+    /// A receiver's notifications get their slots in order of arrival. So each sender may queue only as many as can be sent at once, or
+    /// thousands of its alert groups would hold up those of others.
+    async fn take_place(&self, notification: &Notification, is_large: bool) -> Option<OwnedSemaphorePermit> {
+        let key = (notification.settings.kind(), host_or_name(&notification.receiver).to_owned(), notification.sender, is_large);
+        let of_sender = {
+            let mut places = self.places.lock();
+            if places.len() == places.capacity() {
+                places.retain(|_, of_sender| of_sender.strong_count() > 0);
+            }
+            let known = places.entry(key).or_default();
+            let of_sender = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(self.concurrency)));
+            *known = Arc::downgrade(&of_sender);
+            of_sender
+        };
+        of_sender.acquire_owned().await.ok()
     }
 
     async fn take_slots(&self, kind: &'static str, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {

@@ -21,6 +21,8 @@ const PAUSE_MS_MAX: f64 = 60_000.0;
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
+/// An attempt counts for the sender of one of its first so many alerts.
+const SENDERS_COMPARED: usize = 16;
 /// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
@@ -261,9 +263,10 @@ impl Manager {
                 let pending = entry.pending.as_ref().filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms);
                 let Some(pending) = pending else { continue };
                 let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
+                let sender = records.clone().take(SENDERS_COMPARED).map(|record| record.sender).min().unwrap_or_default();
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
                 let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
-                let queue = SendQueue { receiver: receiver.to_owned(), integration: name.clone(), is_large };
+                let queue = SendQueue { sender, receiver: receiver.to_owned(), integration: name.clone(), is_large };
                 due.push((pending.deadline_ms, id.clone(), queue));
             }
         }
@@ -285,7 +288,7 @@ impl Manager {
             }
             pending.in_flight = true;
             pending.attempts += 1;
-            let Some(notification) = self.notification(&id, &queue.integration, now_ms) else { continue };
+            let Some(notification) = self.notification(&id, &queue, now_ms) else { continue };
             if notification.alerts.is_empty() {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
                 continue;
@@ -307,8 +310,8 @@ impl Manager {
         self.in_flight.iter().map(|(queue, sizes)| (queue.clone(), sum(sizes))).collect()
     }
 
-    fn notification(&self, id: &str, name: &str, now_ms: i64) -> Option<Notification> {
-        let group = self.groups.get(id)?;
+    fn notification(&self, id: &str, queue: &SendQueue, now_ms: i64) -> Option<Notification> {
+        let (group, name) = (self.groups.get(id)?, queue.integration.as_str());
         let entry = group.log.get(name)?;
         let pending = entry.pending.as_ref()?;
         let Recipient { receiver, integration, fallback_reason, .. } = recipient(self.config(), group, name)?;
@@ -331,6 +334,7 @@ impl Manager {
             held_bytes: Arc::new(held_bytes),
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: pending.key.clone() },
             receiver: receiver.name.clone(),
+            sender: queue.sender,
             settings: settings.clone(),
             reason: pending.reason,
             group_key: group.key(),

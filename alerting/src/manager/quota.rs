@@ -26,7 +26,7 @@ const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (OF_NAME, 3)];
 
 /// The sender of an alert or a silence. The default is for documents from versions that did not record it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender(u64);
 
 impl Sender {

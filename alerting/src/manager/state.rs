@@ -10,7 +10,7 @@ use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::labels::Substitutes;
 use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
-use super::quota::Quota;
+use super::quota::{Quota, Sender};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
@@ -432,6 +432,7 @@ pub(super) fn routing_steps_min(current: &Snapshot) -> u64 {
 /// The attempts that share a limit on their memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SendQueue {
+    pub sender: Sender,
     /// The receiver that has the integration, which may be a fallback receiver.
     pub receiver: String,
     pub integration: String,
