@@ -22,6 +22,7 @@ use crate::http::failure::{Failure, Kind};
 use crate::http::prometheus::freshness;
 use crate::http::transport::answer::{deliver, events, pieces};
 use crate::query::progress::Progress;
+use crate::system::throttle::Owner;
 
 const LINES: &str = "application/x-ndjson";
 /// Queries that finish within this time get no progress reports.
@@ -48,14 +49,15 @@ pub async fn follow(
         return response;
     }
     // In its own task the query finishes and releases its slot even if the client does not read.
-    let task = AbortOnDropHandle::new(tokio::spawn(async move {
+    let finish = async move {
         let response = tokio::select! {
             response = answer => response,
             // The response has begun, so the request cannot start again.
             () = preemption => Failure::new(Kind::Unavailable, PREEMPTED).into_response(),
         };
         deliver(read.delivery, response, read.admitted).await
-    }));
+    };
+    let task = AbortOnDropHandle::new(tokio::spawn(Owner::current().scope(finish)));
     let lines = stream::unfold(Some(task), move |task| next_lines(task, Arc::clone(&progress)));
     events([(header::CONTENT_TYPE, LINES)], lines.flatten())
 }
