@@ -22,11 +22,11 @@ use crate::support::*;
 
 const LIMIT_MIB: u64 = 768;
 
-async fn limited_node(flags: &[&str]) -> anyhow::Result<Cluster> {
+pub async fn limited_node(flags: &[&str]) -> anyhow::Result<Cluster> {
     Cluster::start_with(TERN, 1, &[&["--memory-limit", &format!("{LIMIT_MIB}MiB")], flags].concat()).await
 }
 
-fn finish(cluster: Cluster) -> TestResult {
+pub fn finish(cluster: Cluster) -> TestResult {
     assert!(peak_mib(&cluster)? < LIMIT_MIB, "{} MiB", peak_mib(&cluster)?);
     cluster.finish()
 }
@@ -403,24 +403,6 @@ async fn a_histogram_is_copied_for_all_steps_only_if_there_is_memory() -> TestRe
         ask_at_once(cluster, 8, "/api/v1/query", &format!("query={}", query("160s"))).await?;
     }
     Ok(())
-}
-
-#[tokio::test]
-async fn patterns_that_ignore_case_are_parsed_only_if_there_is_memory() -> TestResult {
-    let form = format!("match[]=m{{z=~`(?i){}`}}", r"\p{Cyrl}".repeat(32_000));
-    ask_at_once(limited_node(&["--bulk-read-concurrency", "16"]).await?, 16, "/api/v1/export", &form).await
-}
-
-#[tokio::test]
-async fn the_pattern_of_label_replace_is_parsed_only_if_there_is_memory() -> TestResult {
-    let form = format!("query=label_replace(vector(1),'a','b','c','{}')", ".".repeat(262_000));
-    ask_at_once(limited_node(&["--query-concurrency", "32"]).await?, 32, "/api/v1/query", &form).await
-}
-
-#[tokio::test]
-async fn the_pattern_of_a_deletion_is_parsed_only_if_there_is_memory() -> TestResult {
-    let form = format!("match[]=m{{z=~'{}'}}", ".".repeat(262_000));
-    ask_at_once(limited_node(&["--web-enable-admin-api", "true"]).await?, 32, "/api/v1/admin/tsdb/delete_series", &form).await
 }
 
 #[tokio::test]

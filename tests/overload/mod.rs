@@ -8,6 +8,7 @@ mod federation;
 mod reads;
 mod neighbours;
 mod memory_limit;
+mod large_patterns;
 mod rule_memory;
 mod unread_answers;
 mod writes;

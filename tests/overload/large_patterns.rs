@@ -1,0 +1,44 @@
+//! Many clients that each send a large regular expression do not take a node past `memory_limit`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tern_jepsen::cluster::Cluster;
+
+use super::memory_limit::{finish, limited_node};
+use crate::support::*;
+
+/// Posts `form` from so many addresses, because one client compiles few patterns at once. Some must be refused.
+async fn ask_at_once(cluster: Cluster, clients: u8, path: &str, form: &str) -> TestResult {
+    let url = format!("http://{}{path}", cluster.node(1)?.http.address());
+    let client = |host| reqwest::Client::builder().no_proxy().local_address(IpAddr::from([127, 0, 0, host])).build();
+    let ask = async |client: &reqwest::Client| -> anyhow::Result<_> {
+        let request = client.post(&url).header("content-type", "application/x-www-form-urlencoded").body(form.to_owned());
+        let answer = request.timeout(Duration::from_secs(300)).send().await?;
+        Ok((answer.status(), answer.text().await?))
+    };
+    let clients = (1..=clients).map(client).collect::<Result<Vec<_>, _>>()?;
+    let answers = try_join_all(clients.iter().map(ask)).await?;
+    finish(cluster)?;
+    assert!(answers.iter().any(|(status, text)| *status == 503 && text.contains("memory_limit")), "{:.200}", answers[0].1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn patterns_that_ignore_case_are_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("match[]=m{{z=~`(?i){}`}}", r"\p{Cyrl}".repeat(32_000));
+    ask_at_once(limited_node(&["--bulk-read-concurrency", "16"]).await?, 16, "/api/v1/export", &form).await
+}
+
+#[tokio::test]
+async fn the_pattern_of_label_replace_is_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("query=label_replace(vector(1),'a','b','c','{}')", ".".repeat(262_000));
+    ask_at_once(limited_node(&["--query-concurrency", "32"]).await?, 32, "/api/v1/query", &form).await
+}
+
+#[tokio::test]
+async fn the_pattern_of_a_deletion_is_parsed_only_if_there_is_memory() -> TestResult {
+    let form = format!("match[]=m{{z=~'{}'}}", ".".repeat(262_000));
+    ask_at_once(limited_node(&["--web-enable-admin-api", "true"]).await?, 32, "/api/v1/admin/tsdb/delete_series", &form).await
+}
