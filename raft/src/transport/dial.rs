@@ -39,6 +39,8 @@ pub fn link(address: &str, node: NodeId, tls: Option<&Arc<NodeTls>>, connect_tim
         .tcp_nodelay(true)
         .initial_stream_window_size(RESPONSE_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES_MAX)
+        // Frames that were under way when their call was cancelled count as errors. At 1024, h2 would close the connection with all its calls.
+        .http2_max_local_error_reset_streams(None)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
@@ -61,4 +63,45 @@ async fn secure(uri: &Uri, node: NodeId, tls: &NodeTls, warnings: &RateLimitedLo
             tracing::warn!(node, address, %error, "failed to authenticate a peer as the node that was dialled");
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use bytes::Bytes;
+    use futures::future::try_join_all;
+    use futures::stream;
+    use http_body_util::{BodyExt, StreamBody};
+    use hyper::body::Frame;
+    use hyper::server::conn::http2;
+    use hyper_util::rt::TokioExecutor;
+    use tokio::net::TcpListener;
+    use tonic::body::Body;
+    use tonic::codegen::http::{Request, Response};
+    use tower::ServiceExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn cancelled_calls_do_not_end_the_other_calls_of_their_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let link = link(&listener.local_addr().unwrap().to_string(), 1, None, Duration::from_secs(60)).unwrap();
+        let endless = hyper::service::service_fn(async |_| {
+            let frames = stream::repeat_with(|| Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[0; 1024]))));
+            Ok::<_, Infallible>(Response::new(StreamBody::new(frames)))
+        });
+        // Only one connection is accepted.
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            drop(listener);
+            http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), endless).await
+        });
+        let call = || link.clone().oneshot(Request::post("http://peer/").body(Body::empty()).unwrap());
+        let mut other = call().await.unwrap().into_body();
+        for _ in 0..40 {
+            drop(try_join_all((0..150).map(|_| call())).await.unwrap());
+            assert!(other.frame().await.unwrap().is_ok());
+        }
+    }
 }
