@@ -23,6 +23,8 @@ pub use pattern::Shape;
 /// A selector with more patterns or more matchers than these limits is slow, even if all patterns stand for literal values.
 const FEW_PATTERNS: usize = 32;
 const FEW_MATCHERS: usize = 256;
+/// A match without checkpoints of its own takes up to a millisecond.
+const MATCHES_PER_CHECKPOINT: usize = 16;
 
 /// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -269,13 +271,15 @@ impl Matcher {
         for (name, group) in by_name {
             let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
             let tried = values.into_iter().chain([Arc::default()]).take_while(|_| !group[0].is_overdue());
-            let tried = tried.enumerate().map(|(number, value)| {
-                if number % 16 == 0 {
-                    group[0].checkpoint();
+            let mut matches = 0_usize;
+            let mut passes = |matcher: &Self, value: &str| {
+                if matches.is_multiple_of(MATCHES_PER_CHECKPOINT) {
+                    matcher.checkpoint();
                 }
-                value
-            });
-            let passing = tried.filter(|value| group.iter().all(|it| it.matches(value)));
+                matches += 1;
+                matcher.matches(value)
+            };
+            let passing = tried.filter(|value| group.iter().all(|matcher| passes(matcher, value)));
             let mut literals: Vec<Arc<str>> = passing.collect();
             literals.sort_unstable();
             // Only the shape is looked at, never the regular expression.
@@ -490,6 +494,15 @@ mod tests {
             Matcher::until(&[&many], RegexDeadline::new(Instant::now(), None, drop), |selectors| selectors[0][0].is_overdue()),
             None
         );
+    }
+
+    #[test]
+    fn many_patterns_pass_checkpoints_within_one_value() {
+        thread_local!(static CHECKPOINTS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
+        let many = vec![Matcher::new(MatchOp::NotRegex, "a", ".*x").unwrap(); 10 * MATCHES_PER_CHECKPOINT];
+        let deadline = RegexDeadline::new(Instant::now() + Duration::from_secs(3600), None, |_| CHECKPOINTS.set(CHECKPOINTS.get() + 1));
+        Matcher::without_patterns(&Matcher::with_deadline(&many, &deadline), |_| Vec::new());
+        assert!(CHECKPOINTS.get() >= 10);
     }
 
     #[test]
