@@ -53,7 +53,7 @@ use crate::system::memory_limiter;
 use crate::system::open_files::OpenFiles;
 use crate::system::service_manager;
 use crate::system::supervision::supervised;
-use crate::system::throttle;
+use crate::system::{pinning, priority, throttle};
 use crate::trust::Trust;
 use crate::version;
 
@@ -69,6 +69,7 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     let mut settings = Settings::read(&layers)?;
     logging::start(&settings.log);
     memory_limiter::start(settings.memory_limit).context("start the memory limiter")?;
+    priority::check().and_then(|()| pinning::start()).context("start a thread")?;
     model::matcher::schedule_compiling_with(throttle::uninterruptible);
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
@@ -461,7 +462,6 @@ mod tests {
     use super::*;
     use crate::config::Manual;
     use crate::system::blocking::spawn_blocking;
-    use crate::system::priority;
 
     fn add_series(shard: &Shard, entry: u64) {
         let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());

@@ -18,4 +18,5 @@ pub mod dry_run;
 mod committer;
 pub mod size_class;
 pub mod raw_body;
+mod parsers;
 pub mod writer;

@@ -1,8 +1,7 @@
 //! The write gateway: turns the body of one request into an acknowledged write on every shard that it touches.
 //!
 //! [`Writer::write`] admits a request; `write_admitted` decodes, routes and commits it. Decoding and routing run as one job on a blocking
-//! thread, encoding as another; both run inline if they are expected to be quick. Large and medium requests each get a job per core at
-//! most, so that parsing cannot starve other work.
+//! thread, encoding as another; both run inline if they are expected to be quick. [`Parsers`] limits those jobs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +23,7 @@ use crate::ingest::budget::{ByteBudget, Reservation, WriteMemory};
 use crate::ingest::committer::{Commit, Committer};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::origin::{Origins, Protocol};
+use crate::ingest::parsers::{Parsers, too_many_writes};
 use crate::ingest::raw_body::{Parser, RawBody};
 use crate::ingest::refusal_log::RefusalLog;
 use crate::ingest::router::Router;
@@ -32,11 +32,8 @@ use crate::ingest::size_class::SizeClass;
 use crate::ingest::topology::Topology;
 use crate::ingest::write_report::{WriteFailure, WriteReport, unaccounted, unavailable};
 use crate::self_metrics::SelfMetrics;
-use crate::system::cpu_time::CpuTimer;
-use crate::system::inline_pause::InlinePause;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
-use crate::system::priority::as_batch;
 use crate::system::uncancellable::Uncancellable;
 
 /// Limit on the bytes of all `SampleColumns` that are pooled for reuse.
@@ -47,8 +44,6 @@ const POOLED_MAX: usize = 64;
 const WAITING_FACTOR: usize = 14;
 /// A commit that takes longer waits for its shard, perhaps for minutes. With one such write each, many clients would hold all slots.
 const STEP_ASIDE_AFTER: Duration = Duration::from_millis(100);
-/// After a [`Parser::Linear`] job has taken more CPU time, they go to blocking threads for a while. A full one takes half a millisecond.
-const LINEAR_TIME_MAX: Duration = Duration::from_millis(3);
 /// A job that decompresses part of a stream ends after this many steps, however little they yield.
 const STREAM_JOB_STEPS_MAX: usize = 64;
 /// It also ends once it has made this many bytes.
@@ -70,16 +65,6 @@ pub struct WriteRules {
     pub may_be_ha_pair: bool,
     /// Whether the work is proportional to the body's size. It is not if one label of the request can be given to many series.
     pub has_linear_cost: bool,
-}
-
-/// The result of `job`, and the CPU time that it took.
-fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {
-    let timer = CpuTimer::start();
-    (job(), timer.elapsed())
-}
-
-fn too_many_writes() -> WriteFailure {
-    WriteFailure::Unavailable("too many writes under way (ingest.concurrency); try again".to_string())
 }
 
 /// Decompresses a prefix of `packed` into `plain`, and returns how many bytes were consumed.
@@ -109,20 +94,7 @@ pub struct Writer {
     budget: Arc<ByteBudget>,
     /// The write slots.
     slots: Arc<FairSemaphore<SlotQueue>>,
-    /// Limits concurrent parse jobs of large requests.
-    large_parsers: Arc<FairSemaphore<Client>>,
-    /// The same for medium requests.
-    medium_parsers: Arc<FairSemaphore<Client>>,
-    /// The same for those of linear cost. They wait apart, because another medium request can take seconds.
-    linear_parsers: Arc<FairSemaphore<Client>>,
-    /// The same for small requests that are not parsed inline.
-    small_parsers: Arc<FairSemaphore<Client>>,
-    /// The runtime whose blocking threads parse. The query threads have a lower priority, which would slow writes by a tenth.
-    parser_runtime: Handle,
-    /// For all inline jobs, by the wall clock.
-    pause: InlinePause,
-    /// For [`Parser::Linear`], by CPU time.
-    linear_pause: InlinePause,
+    parsers: Parsers,
     refusals: Arc<RefusalLog>,
     /// Held while a deletion is in the logs, so that writes never wait behind many.
     deleting: tokio::sync::Mutex<()>,
@@ -145,15 +117,8 @@ impl Writer {
         Writer {
             budget: ByteBudget::new(settings.bytes_in_flight_max),
             slots: FairSemaphore::new(settings.concurrency, settings.concurrency * WAITING_FACTOR),
-            // Only requests that have a slot wait here, and imports, whose decompressors count against the budget.
-            large_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
-            medium_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
-            linear_parsers: FairSemaphore::new(cores.min(bodies_max), usize::MAX),
-            small_parsers: FairSemaphore::new(cores, usize::MAX),
+            parsers: Parsers::new(cores, bodies_max, parser_runtime),
             committer: Committer::new(Arc::clone(&node), Arc::clone(&router), limits, Arc::clone(&metrics), dry_runs, settings.timeout),
-            parser_runtime,
-            pause: InlinePause::default(),
-            linear_pause: InlinePause::after(LINEAR_TIME_MAX),
             refusals,
             deleting: tokio::sync::Mutex::default(),
             columns: Mutex::new(Vec::new()),
@@ -246,7 +211,7 @@ impl Writer {
         // Decode and route, as one job.
         let (writer, topology, client, part_starts) =
             (Arc::clone(self), Topology::of(&self.node)?, origins.client(), origins.part_starts());
-        let parser = body.parser(rules.has_linear_cost, self.pause.is_on(client, Instant::now()));
+        let parser = self.parsers.choose(client, &body, rules.has_linear_cost);
         let RawBody { bytes: body, encoding, claimed_bytes, reservation } = body;
         let mut reservation = reservation.unwrap_or_else(|| self.budget.reservation(client.clone()));
         let job = move || -> Result<_, WriteFailure> {
@@ -262,7 +227,7 @@ impl Writer {
             memory.check()?;
             Ok((routed?, memory))
         };
-        let (mut routed, memory) = self.run(parser, client, job).await??;
+        let (mut routed, memory) = self.parsers.run(parser, client, job).await??;
 
         // Finish routing: get the ids that only other nodes know, and encode the batches of each shard.
         // Only a lookup refuses new series, and other nodes are about as full as this one.
@@ -273,7 +238,7 @@ impl Writer {
         let conflicts = if routed.columns().must_not_replace { ConflictPolicy::Reject } else { rules.conflicts };
         let (writer, parser) = (Arc::clone(self), parser.for_encoding(memory.bytes(), self.router.checks_selector_limits(&routed)));
         let encode = move || (writer.router.encode(&mut routed, conflicts, &memory), routed, memory);
-        let (batches, mut routed, memory) = self.run(parser, client, encode).await?;
+        let (batches, mut routed, memory) = self.parsers.run(parser, client, encode).await?;
 
         // Commit. A proposed batch stays in its shard's log when the client disconnects, so the write keeps its slot, memory and turn.
         let (batches, writer, origins) = (batches?, Arc::clone(self), Arc::clone(origins));
@@ -316,7 +281,7 @@ impl Writer {
             let taken = decompress_prefix(&mut decompressor, &input, &mut output);
             (taken, decompressor, output)
         };
-        let (taken, decompressor, output) = self.run(Parser::Medium, client, job).await?;
+        let (taken, decompressor, output) = self.parsers.run(Parser::Medium, client, job).await?;
         *plain = output;
         *packed = packed.slice(taken?..);
         Ok(decompressor)
@@ -329,45 +294,7 @@ impl Writer {
         body: RawBody,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WriteFailure> {
-        self.run(body.parser(false, self.pause.is_on(client, Instant::now())), client, job).await
-    }
-
-    /// Runs `job` inline, or on a blocking thread with a permit. The job holds the permit until it ends, even if the client
-    /// disconnects. Body size is a poor measure of cost, so the client is charged for the job's CPU time.
-    async fn run<T: Send + 'static>(
-        &self,
-        parser: Parser,
-        client: &Client,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, WriteFailure> {
-        let parsers = match parser {
-            Parser::Inline => {
-                let (begun, done) = (Instant::now(), job());
-                self.pause.record(client, begun, Instant::now());
-                return Ok(done);
-            }
-            Parser::Small => &self.small_parsers,
-            Parser::Linear => &self.linear_parsers,
-            Parser::Medium => &self.medium_parsers,
-            Parser::Large => &self.large_parsers,
-        };
-        let permit = parsers.acquire(client.clone()).await.map_err(|_| too_many_writes())?;
-        let begun = Instant::now();
-        if parser == Parser::Linear && !self.pause.is_on(client, begun) && !self.linear_pause.is_on(client, begun) {
-            let (done, took) = timed(job);
-            self.pause.record(client, begun, Instant::now());
-            self.linear_pause.record(client, begun, begun + took);
-            // The worker serves whatever else is ready, and polls its sockets, before the permit starts the next such job.
-            tokio::task::yield_now().await;
-            permit.charge(took);
-            return Ok(done);
-        }
-        let job = self.parser_runtime.spawn_blocking(move || {
-            let (done, took) = if parser == Parser::Small { timed(job) } else { as_batch(|| timed(job)) };
-            permit.charge(took);
-            done
-        });
-        job.await.map_err(|error| WriteFailure::Internal(format!("parse or encode a write: {error}")))
+        self.parsers.run(self.parsers.choose(client, &body, false), client, job).await
     }
 
     /// Stops when `memory` cannot grow.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::fairness::Client;
 use crate::query::failure::QueryFailure;
-use crate::system::blocking::spawn_blocking;
+use crate::system::blocking::{spawn_blocking, spawn_for_rule};
 use crate::system::inline_pause::InlinePause;
 
 /// Work that took longer is not run inline next time. This is a few times the cost of two thread switches.
@@ -61,10 +61,11 @@ impl InlineExecution {
                 return answer;
             }
         }
-        let job = spawn_blocking(move || {
+        let timed = move || {
             let begun = Instant::now();
             (work(deadline, false), begun.elapsed())
-        });
+        };
+        let job = if client.is_remote() { spawn_blocking(timed) } else { spawn_for_rule(timed) };
         let (answer, took) = job.await.map_err(|error| QueryFailure::Internal(format!("evaluate: {error}")))?;
         self.learn(hash, answer.is_ok() && took <= QUICK);
         answer
@@ -106,6 +107,16 @@ mod tests {
         assert_eq!(thread_of(&inline, "a", true).await, here);
         assert_ne!(thread_of(&inline, "a", false).await, here);
         assert_ne!(thread_of(&inline, "b", true).await, here);
+    }
+
+    #[tokio::test]
+    async fn the_query_of_a_rule_has_a_higher_priority_than_that_of_a_client() {
+        crate::system::blocking::BlockingPool::new().unwrap().use_on_this_thread();
+        let inline = InlineExecution::default();
+        let niceness =
+            async |client| inline.run(1, &client, false, Instant::now() + LONG, |_, _| Ok(crate::system::priority::lowered_by())).await;
+        let (rule, client) = (niceness(Client::Node).await.unwrap(), niceness(Client::numbered(1)).await.unwrap());
+        assert!(0 < rule && rule < client, "{rule}, {client}");
     }
 
     #[tokio::test]

@@ -39,7 +39,11 @@ pub struct BlockingPool(&'static Runtime);
 
 impl BlockingPool {
     pub fn new() -> std::io::Result<BlockingPool> {
-        let runtime = Builder::new_current_thread().thread_name("tern-blocking").on_thread_start(priority::lower_this_thread).build()?;
+        BlockingPool::with(priority::lower_this_thread)
+    }
+
+    fn with(set_priority: fn()) -> std::io::Result<BlockingPool> {
+        let runtime = Builder::new_current_thread().thread_name("tern-blocking").on_thread_start(set_priority).build()?;
         Ok(BlockingPool(Box::leak(Box::new(runtime))))
     }
 
@@ -68,6 +72,16 @@ where
 {
     static FOR_PEERS: LazyLock<Option<BlockingPool>> = LazyLock::new(|| BlockingPool::new().ok());
     spawn_in(*FOR_PEERS, true, Owner::Client(client), work)
+}
+
+/// Like [`spawn_blocking`], for the query of a rule: see [`priority::lower_this_thread_for_rules`]. Only a few of those may run at once.
+pub fn spawn_for_rule<T, W>(work: W) -> BlockingJob<T>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    static FOR_RULES: LazyLock<Option<BlockingPool>> = LazyLock::new(|| BlockingPool::with(priority::lower_this_thread_for_rules).ok());
+    spawn_in(*FOR_RULES, true, Owner::Node, work)
 }
 
 fn spawn_in<T, W>(pool: Option<BlockingPool>, hands_over: bool, owner: Owner, work: W) -> BlockingJob<T>

@@ -11,6 +11,7 @@ pub mod stack;
 pub mod supervision;
 pub mod cpu_time;
 pub mod yielding;
+pub mod pinning;
 pub mod throttle;
 pub mod blocking;
 pub mod disk_space;

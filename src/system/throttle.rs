@@ -7,7 +7,8 @@
 //! first in the queue asks the kernel, and ends the overdue turns of threads that sleep. A thread that only waits for a core keeps its turn:
 //! if turns ended by the clock, more threads would become runnable just when the cores are scarce.
 //!
-//! The threads of one [`Owner`] share its time, so a client gains nothing by keeping many of them busy.
+//! The threads of one [`Owner`] share its time, so a client gains nothing by keeping many of them busy. For those that pass no checkpoint,
+//! see [`pinning`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ use promql::engine::ThreadScope;
 
 use super::cpu_time::CpuTimer;
 use super::mutex::Mutex;
-use super::priority;
+use super::pinning;
+use super::priority::{self, ThreadId, is_runnable, thread_id};
 
 const TURN: Duration = Duration::from_millis(4);
 /// A thread that passes no checkpoint loses its turn after this time, and keeps running without one.
@@ -76,7 +78,7 @@ impl Owner {
 /// For a thread that the caller is about to start: runs its work with the caller's owner.
 pub fn thread_scope() -> ThreadScope {
     let owner = Owner::current();
-    Box::new(move |work| owner.sync_scope(work))
+    Box::new(move |work| owner.sync_scope(|| run(work)))
 }
 
 /// The turns of all threads: a semaphore that shares out CPU time by self-clocked fair queueing (Golestani, 1994). A thread that overran
@@ -105,9 +107,6 @@ impl State {
         self.waiting.iter().rev().find(|(_, (_, other))| *other == owner && owner != Owner::Node).map(|((time, _), _)| *time)
     }
 }
-
-/// The kernel's ID of a thread.
-type ThreadId = libc::pid_t;
 
 impl Turns {
     fn new(threads: usize) -> Turns {
@@ -174,17 +173,6 @@ impl Turns {
     }
 }
 
-fn thread_id() -> ThreadId {
-    // SAFETY: the call takes nothing and cannot fail.
-    unsafe { libc::gettid() }
-}
-
-/// Whether a thread of this process runs or waits for a core (proc_pid_stat(5)). False if that cannot be read.
-fn is_runnable(thread: ThreadId) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
-}
-
 /// The time for which a thread may compute. Dropping it ends the thread's turn.
 struct Slice {
     end: Instant,
@@ -199,6 +187,7 @@ impl Slice {
 
     fn wait_for_turn(&mut self, computed: Duration) {
         TURNS.take(computed);
+        pinning::record_progress(Instant::now());
         (self.end, self.computed, self.has_turn) = (Instant::now() + TURN, CpuTimer::start(), true);
     }
 }
@@ -215,7 +204,7 @@ impl Drop for Slice {
 pub fn run<T>(work: impl FnOnce() -> T) -> T {
     let reset = || CURRENT.with_borrow_mut(|slice| slice.iter_mut().for_each(|slice| *slice = Slice::first()));
     reset();
-    let result = work();
+    let result = if let Owner::Client(client) = Owner::current() { pinning::watch(client, work) } else { work() };
     reset();
     result
 }
@@ -224,6 +213,7 @@ pub fn run<T>(work: impl FnOnce() -> T) -> T {
 pub fn checkpoint(now: Instant) {
     CURRENT.with_borrow_mut(|slice| {
         let Some(slice) = slice.as_mut().filter(|slice| now >= slice.end) else { return };
+        pinning::record_progress(now);
         let computed = slice.computed.elapsed();
         if computed < COMPUTED_MIN {
             slice.end = now + COMPUTED_MIN;
