@@ -250,6 +250,13 @@ step "a cluster with TLS and accounts is up"
 
 start_prometheus
 until [ -n "$(ask 'count_over_time(up{job="demo"}[1h]) > 5' "$(date +%s)")" ]; do sleep 1; done
+# A query that is not known to be quick runs on a thread of low priority, which then stays for ten seconds.
+ask 'max_over_time(up[10m:1s])' "$(date +%s)" >/dev/null
+on 1 'cut -d" " -f19 /proc/$(systemctl show --value --property MainPID tern)/task/*/stat 2>/dev/null | grep -qx 5' ||
+  fail 'no thread has a low priority; see SystemCallFilter in tern.service'
+operator curl -sS --cacert tern-cluster/ca.pem -u "grafana:$(sed -n 's/^grafana //p' "$lab/tern-cluster/passwords")" \
+  "https://${names[1]}:9201/api/v1/status/runtimeinfo" | grep -qF "\"hostname\":\"$(on 1 uname -n)\"" ||
+  fail 'the node does not know its host name; see ProcSubset in tern.service'
 step "a Prometheus writes, and its samples are answered"
 
 on 3 'kill -KILL $(systemctl show --value --property MainPID tern); systemctl disable --quiet --now tern'

@@ -9,6 +9,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri, header};
 
 use super::App;
+use crate::system::process_stats::hostname;
 
 /// The `HOST[:PORT]` that the client requested. HTTP/2 has it in the URI.
 pub fn asked<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
@@ -25,7 +26,7 @@ pub fn unknown(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<String> {
         || settings.web.external_url.as_ref().is_some_and(|url| name_in(url) == name)
         || name_in(&settings.advertise_http) == name
         || app.node.meta().members.values().any(|member| name_in(&member.http) == name)
-        || std::fs::read_to_string("/proc/sys/kernel/hostname").is_ok_and(|own| own.trim().eq_ignore_ascii_case(&name));
+        || hostname().eq_ignore_ascii_case(&name);
     (!is_known).then_some(name)
 }
 

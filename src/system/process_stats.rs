@@ -1,5 +1,6 @@
 //! What the kernel says about this process. A value that cannot be read is zero: `/metrics` must not fail for it.
 
+use std::ffi::CStr;
 use std::fs;
 
 /// One reading.
@@ -25,6 +26,14 @@ impl ProcessStats {
             threads: field(&status, "Threads:").parse().unwrap_or(0),
         }
     }
+}
+
+/// The name of this host. It is not read from `/proc/sys`, which the systemd unit hides.
+pub fn hostname() -> String {
+    let mut name = [0_u8; 256];
+    // SAFETY: the call writes at most the given length.
+    unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len()) };
+    CStr::from_bytes_until_nul(&name).unwrap_or_default().to_string_lossy().into_owned()
 }
 
 fn field<'a>(status: &'a str, name: &str) -> &'a str {

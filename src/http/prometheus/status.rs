@@ -13,6 +13,7 @@ use crate::clock;
 use crate::http::App;
 use crate::http::prometheus::envelope::small;
 use crate::http::transport::answer;
+use crate::system::process_stats::hostname;
 use crate::version;
 
 /// `20260131-23:59:59`, which clients parse. Builds are reproducible and hold no date, so this is the modification time of the executable.
@@ -47,12 +48,11 @@ fn build_fields() -> serde_json::Value {
 
 pub async fn runtime_info(State(app): State<Arc<App>>) -> Response {
     let folder = std::env::current_dir().map(|path| path.display().to_string()).unwrap_or_default();
-    let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let reload = app.last_reload();
     small(&json!({
         "startTime": rfc3339(app.started_ms),
         "CWD": folder,
-        "hostname": hostname.trim_end(),
+        "hostname": hostname(),
         "serverTime": rfc3339(clock::now_ms()),
         "reloadConfigSuccess": reload.error.is_none(),
         "lastConfigTime": rfc3339(reload.succeeded_ms.unwrap_or(app.started_ms)),
