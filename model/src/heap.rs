@@ -105,6 +105,7 @@ impl Drop for ReadMemory {
 /// The read request that a thread serves.
 struct Request {
     memory: Arc<ReadMemory>,
+    is_canceled: Box<dyn Fn() -> bool>,
     held_before: isize,
     /// See [`request_allocates_later`].
     later_bytes: usize,
@@ -112,15 +113,21 @@ struct Request {
 }
 
 /// Runs the handler of a read request, whose parsers count in `memory` by [`request_may_allocate`]. `None` if one was refused:
-/// whatever error the handler has made of that, the client should try again.
-pub fn serve_request<T>(memory: Arc<ReadMemory>, handler: impl FnOnce() -> T) -> Option<T> {
+/// whatever error the handler has made of that, the client should try again. `is_canceled` is true once nobody waits for the result.
+pub fn serve_request<T>(memory: Arc<ReadMemory>, is_canceled: impl Fn() -> bool + 'static, handler: impl FnOnce() -> T) -> Option<T> {
     struct EndsRequest;
     impl Drop for EndsRequest {
         fn drop(&mut self) {
             REQUEST.set(None);
         }
     }
-    REQUEST.set(Some(Request { memory, held_before: held_by_thread(), later_bytes: 0, is_refused: false }));
+    REQUEST.set(Some(Request {
+        memory,
+        is_canceled: Box::new(is_canceled),
+        held_before: held_by_thread(),
+        later_bytes: 0,
+        is_refused: false,
+    }));
     let _also_after_a_panic = EndsRequest;
     let result = handler();
     REQUEST.with_borrow(|request| request.as_ref().is_some_and(|request| !request.is_refused)).then_some(result)
@@ -129,6 +136,11 @@ pub fn serve_request<T>(memory: Arc<ReadMemory>, handler: impl FnOnce() -> T) ->
 /// Whether this thread is in [`serve_request`].
 pub fn is_serving_request() -> bool {
     REQUEST.with_borrow(Option::is_some)
+}
+
+/// Whether the request that this thread serves is canceled. False outside [`serve_request`].
+pub fn request_is_canceled() -> bool {
+    REQUEST.with_borrow(|request| request.as_ref().is_some_and(|request| (request.is_canceled)()))
 }
 
 /// Whether there is room for what this thread has allocated for its request, and `more` bytes. They stay reserved until the next call.

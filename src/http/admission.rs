@@ -112,7 +112,7 @@ impl Lane {
 pub struct Lanes {
     pub query: Admission,
     query_attempt: Admission,
-    /// For queries that may be slow to parse, which cannot be cancelled.
+    /// For queries that may be slow to parse, which can be cancelled only between patterns.
     parsing_attempt: Admission,
     bulk_read: Admission,
     federation: Admission,
@@ -343,8 +343,11 @@ impl Call {
             if matches!(lane, Lane::List | Lane::Status) {
                 throttle::queue_behind_owner();
             }
-            let handler = || runtime.block_on(gone.run_until_cancelled(answer));
-            if matches!(lane, Lane::Change | Lane::Alerts | Lane::Admin) { Some(handler()) } else { heap::serve_request(memory, handler) }
+            let (token, handler) = (gone.clone(), || runtime.block_on(gone.run_until_cancelled(answer)));
+            match lane {
+                Lane::Change | Lane::Alerts | Lane::Admin => Some(handler()),
+                _ => heap::serve_request(memory, move || token.is_cancelled(), handler),
+            }
         });
         match job.await {
             Ok(None) => Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL)),

@@ -108,8 +108,8 @@ impl PatternBudget {
             Some(&bytes) => bytes,
             None => {
                 let compile = |pattern: &str| AnchoredRegex::new(pattern).or_else(|_| AnchoredRegex::for_matching(pattern));
-                let pattern =
-                    unquote(literal).ok().and_then(|pattern| compile_in_turn(&pattern, || compile_for_request(&pattern, compile)).ok());
+                let in_turn = |pattern: &str| compile_in_turn(pattern, heap::request_is_canceled, || compile_for_request(pattern, compile));
+                let pattern = unquote(literal).ok().and_then(|pattern| in_turn(&pattern)?.ok());
                 // Rejecting a pattern can take as long as compiling the largest one.
                 let bytes = pattern.map_or(REFUSED_BYTES, |pattern| pattern.cost_bytes());
                 self.known.insert(literal.to_owned(), bytes);

@@ -32,6 +32,8 @@ const WITHOUT_TURN: Duration = Duration::from_millis(2);
 const COMPUTED_MIN: Duration = Duration::from_micros(500);
 /// How often the first in the queue looks for overdue turns.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How often a long step that waits checks whether it is canceled.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(20);
 /// More than one, so that no core idles when a thread blocks in its turn.
 const THREADS_PER_CORE: usize = 2;
 
@@ -232,11 +234,15 @@ pub fn queue_behind_owner() {
 
 /// Runs a `step` that passes no checkpoint; never call it under a lock that others need. A long one outlasts its turn, so an owner may run
 /// only as many of those as there are cores. Otherwise the kernel would share the cores between all of its threads and those of others.
-pub fn uninterruptible(is_long: bool, step: &mut dyn FnMut()) {
+///
+/// A step that `is_canceled` stops waiting and is left out, so that its request gives up its slot.
+pub fn uninterruptible(is_long: bool, is_canceled: &dyn Fn() -> bool, step: &mut dyn FnMut()) {
     let owner = Owner::current();
-    let _place = (is_long && owner != Owner::Node && CURRENT.with_borrow(Option::is_some)).then(|| LongStep::wait(owner));
-    checkpoint(Instant::now());
-    step();
+    let _place = (is_long && owner != Owner::Node && CURRENT.with_borrow(Option::is_some)).then(|| LongStep::wait(owner, is_canceled));
+    if !is_canceled() {
+        checkpoint(Instant::now());
+        step();
+    }
 }
 
 /// The calling thread's place in [`LONG_STEPS`].
@@ -246,12 +252,12 @@ struct LongStep(Owner);
 static LONG_STEPS: Mutex<Vec<(Owner, Thread)>> = Mutex::new(Vec::new());
 
 impl LongStep {
-    /// Returns when fewer steps of `owner` are ahead than there are cores.
-    fn wait(owner: Owner) -> LongStep {
+    /// Returns when fewer steps of `owner` are ahead than there are cores, or when it `is_canceled`.
+    fn wait(owner: Owner, is_canceled: &dyn Fn() -> bool) -> LongStep {
         let own = thread::current();
         LONG_STEPS.lock().push((owner, own.clone()));
-        while LONG_STEPS.lock().iter().filter(|step| step.0 == owner).take(*CORES).all(|step| step.1.id() != own.id()) {
-            thread::park();
+        while !is_canceled() && LONG_STEPS.lock().iter().filter(|step| step.0 == owner).take(*CORES).all(|step| step.1.id() != own.id()) {
+            thread::park_timeout(CANCEL_INTERVAL);
         }
         LongStep(owner)
     }
@@ -344,7 +350,7 @@ mod tests {
         let (begun, gate, count) = (&Mutex::new(0), &std::sync::RwLock::new(()), *CORES + 3);
         let run_as = |client, is_long, step: &mut dyn FnMut()| {
             priority::lower_this_thread();
-            Owner::Client(client).sync_scope(|| uninterruptible(is_long, step));
+            Owner::Client(client).sync_scope(|| uninterruptible(is_long, &|| false, step));
         };
         let long = || {
             run_as(1, true, &mut || {
@@ -359,7 +365,14 @@ mod tests {
             for (client, is_long) in [(1, false), (2, true)] {
                 scope.spawn(move || run_as(client, is_long, &mut || ())).join().unwrap();
             }
-            assert_eq!(*begun.lock(), *CORES);
+            // A step that is canceled while it waits leaves the queue, and does not run.
+            let canceled = scope.spawn(|| {
+                priority::lower_this_thread();
+                let checks = std::cell::Cell::new(0);
+                Owner::Client(1).sync_scope(|| uninterruptible(true, &|| checks.replace(checks.get() + 1) > 1, &mut || *begun.lock() += 1));
+            });
+            canceled.join().unwrap();
+            assert_eq!((*begun.lock(), LONG_STEPS.lock().len()), (*CORES, count));
         });
         assert_eq!(*begun.lock(), count);
     }

@@ -43,9 +43,8 @@ pub(super) struct InterruptibleSearch {
 }
 
 impl InterruptibleSearch {
-    pub fn new(anchored: &Hir, cache_bytes: usize) -> Option<InterruptibleSearch> {
-        let without_groups = thompson::Config::new().which_captures(WhichCaptures::None);
-        let nfa = thompson::Compiler::new().configure(without_groups).build_from_hir(anchored).ok()?;
+    /// `nfa` must be anchored at both ends.
+    pub fn new(nfa: NFA, cache_bytes: usize) -> Option<InterruptibleSearch> {
         let limits = DFA::config().cache_capacity(cache_bytes_min(&nfa) + cache_bytes);
         Some(InterruptibleSearch { dfa: DFA::builder().configure(limits).build_from_nfa(nfa).ok()?, caches: Caches::default() })
     }

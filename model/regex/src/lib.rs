@@ -64,7 +64,7 @@ pub struct AnchoredRegex {
     caches: Caches<meta::Cache>,
     /// Built for the first match that may be slow.
     interruptible: OnceLock<Option<Arc<InterruptibleSearch>>>,
-    /// Built for the first search for groups that may be slow.
+    /// Built for the first search that may be slow, or by [`Self::prepare_slow_search`].
     nfa: OnceLock<Option<NFA>>,
     /// Built for the first search for groups.
     quick: OnceLock<Option<QuickSearch>>,
@@ -197,12 +197,34 @@ impl AnchoredRegex {
 
     /// Like [`Self::is_match`]. A match that may be slow calls `check` every few milliseconds at least, and ends with its error.
     pub fn try_match<E>(&self, value: &str, check: impl Fn() -> Result<(), E>) -> Result<bool, E> {
-        let search = (value.len().saturating_mul(self.compiled_bytes) > UNCHECKED_WORK_MAX).then(|| self.interruptible()).flatten();
+        let search = self.is_slow_for(value).then(|| self.interruptible()).flatten();
         search.and_then(|search| search.is_match(value, check)).unwrap_or_else(|| Ok(self.is_match(value)))
     }
 
+    /// Whether [`Self::try_match`] uses a second automaton for `value`. It may have to build that first, so do not call it under a lock.
+    pub fn is_slow_for(&self, value: &str) -> bool {
+        value.len().saturating_mul(self.compiled_bytes) > UNCHECKED_WORK_MAX
+    }
+
+    /// If the pattern [`is_large`], parses and compiles it for slow searches now, so that no search has to. That needs the time and the
+    /// memory of the constructor once more.
+    pub fn prepare_slow_search(&self) {
+        if is_large(&self.pattern) {
+            self.nfa();
+        }
+    }
+
+    /// The memory that slow searches have added to [`Self::memory_bytes`] so far, without their caches.
+    pub fn slow_search_bytes(&self) -> usize {
+        self.nfa.get().and_then(Option::as_ref).map_or(0, NFA::memory_usage)
+    }
+
+    fn nfa(&self) -> Option<&NFA> {
+        self.nfa.get_or_init(|| self.build_nfa()).as_ref()
+    }
+
     fn interruptible(&self) -> Option<&InterruptibleSearch> {
-        let build = || InterruptibleSearch::new(&anchored(self.tree()?), dfa_bytes(self.pattern.len())).map(Arc::new);
+        let build = || InterruptibleSearch::new(self.nfa()?.clone(), dfa_bytes(self.pattern.len())).map(Arc::new);
         self.interruptible.get_or_init(build).as_deref()
     }
 
@@ -251,7 +273,7 @@ impl AnchoredRegex {
                 }
             }
             _ if work <= UNCHECKED_WORK_MAX => None,
-            _ => match self.nfa.get_or_init(|| self.build_nfa()) {
+            _ => match self.nfa() {
                 Some(nfa) => Some(self.try_match(value, &check)? && captures::search_interruptibly(nfa, value, groups.slots_mut(), check)?),
                 None => None,
             },
@@ -468,8 +490,8 @@ mod tests {
         let parts = ["", "a", "é?", ".", "a*?", "(a|aé)+", r"\b", r"\B", "(?m:$)", "^", "|"];
         let values = ["", "a", "é", "aé", "a\n", "\na", "aaaaaaaé", "aaaaaaaaaaaaaaaaa", "-aaaaaaaaaaaaaaaa"];
         for pattern in parts.into_iter().flat_map(|a| parts.into_iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))) {
-            let regex = AnchoredRegex::for_matching(&pattern).unwrap();
-            let search = InterruptibleSearch::new(&anchored(regex.tree().unwrap()), 0).unwrap();
+            let regex = AnchoredRegex::new(&pattern).unwrap();
+            let search = InterruptibleSearch::new(regex.build_nfa().unwrap(), 0).unwrap();
             for value in values {
                 assert_eq!(search.is_match(value, || Ok::<_, ()>(())), Some(Ok(regex.is_match(value))), "{pattern} on {value:?}");
             }

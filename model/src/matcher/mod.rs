@@ -1,5 +1,6 @@
 //! Label matchers. Regular expressions match the whole value, and the dot matches newlines, as in Prometheus 3.
 
+mod compiling;
 mod cost;
 mod deadline;
 mod pattern;
@@ -10,11 +11,12 @@ use std::fmt;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
-use go_regex::{AnchoredRegex, COMPILED_BYTES_MAX, RegexError, parse_bytes_max};
+use go_regex::{AnchoredRegex, RegexError, parse_bytes_max};
 
 use crate::heap::{self, ReadMemory};
 use crate::labels::write_label_name;
 use crate::quote::quote;
+pub use compiling::{compile_for_request, compile_in_turn, schedule_compiling_with};
 pub use cost::{PREFIX_BYTES_MAX, PatternCost};
 pub use deadline::RegexDeadline;
 use pattern::Pattern;
@@ -91,52 +93,13 @@ impl PartialEq for Matcher {
     }
 }
 
-/// Runs a step that cannot be interrupted, once. It may sleep first, to let others run. The flag says that the step may be long.
-type Scheduler = fn(bool, &mut dyn FnMut());
-
-static SCHEDULER: OnceLock<Scheduler> = OnceLock::new();
-
-/// Sets what [`compile_in_turn`] calls. Only the first call has an effect.
-pub fn schedule_compiling_with(scheduler: Scheduler) {
-    let _ = SCHEDULER.set(scheduler);
-}
-
-/// Calls `compile`, which compiles a client's `pattern`, when the program's scheduler allows it. Never call it under a lock, or nested.
-pub fn compile_in_turn<T>(pattern: &str, compile: impl Fn() -> T) -> T {
-    let mut compiled = None;
-    SCHEDULER.get().inspect(|schedule| schedule(go_regex::is_large(pattern), &mut || compiled = Some(compile())));
-    compiled.unwrap_or_else(compile)
-}
-
-/// Calls `compile` if the request that this thread serves has the memory for it; see [`heap::request_may_allocate`].
-pub fn compile_for_request(
-    pattern: &str,
-    compile: impl FnOnce(&str) -> Result<AnchoredRegex, RegexError>,
-) -> Result<AnchoredRegex, RegexError> {
-    /// For each copy that counted repetitions make. Only Unicode classes compile to more.
-    const BYTES_PER_BYTE: usize = 1 << 10;
-    let has_unicode_class = pattern.contains(r"\p") || pattern.contains(r"\P");
-    let bytes = if has_unicode_class { usize::MAX } else { copies_max(pattern).saturating_mul(pattern.len() * BYTES_PER_BYTE) };
-    // An automaton for each direction, their builder, and the syntax tree.
-    let regex = heap::request_may_allocate(bytes.min(3 * COMPILED_BYTES_MAX + parse_bytes_max(pattern))).then(|| compile(pattern));
-    regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
-}
-
-/// How often counted repetitions copy a part of `pattern`, if they are all nested.
-fn copies_max(pattern: &str) -> usize {
-    let count = |after_brace: &str| {
-        let bounds = after_brace.split('}').next().unwrap_or_default().split(',');
-        bounds.filter_map(|bound| bound.parse().ok()).fold(1, usize::max)
-    };
-    pattern.split('{').skip(1).map(count).fold(1, usize::saturating_mul)
-}
-
 impl Matcher {
-    /// Fails only on a bad regular expression, or if a request has no memory for it ([`compile_for_request`]).
+    /// Fails only on a bad regular expression, or if a request is canceled or has no memory for it ([`compile_for_request`]).
     pub fn new(op: MatchOp, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Result<Self, RegexError> {
         let (name, value) = (name.into(), value.into());
         match op.is_regex() && heap::is_serving_request() {
-            true => compile_in_turn(&value, || Self::for_request(op, Arc::clone(&name), Arc::clone(&value))),
+            true => compile_in_turn(&value, heap::request_is_canceled, || Self::for_request(op, Arc::clone(&name), Arc::clone(&value)))
+                .unwrap_or_else(|| Err(RegexError("the request was canceled".to_owned()))),
             false => Self::compiled(op, name, value, AnchoredRegex::for_matching),
         }
     }
@@ -146,9 +109,12 @@ impl Matcher {
         let Some(pattern) = &matcher.pattern else { return Ok(matcher) };
         // A long value gives it a second automaton.
         heap::request_allocates_later(pattern.regex.memory_bytes());
-        // The shape needs the syntax tree again. If it were computed later, that would stay reserved for as long as the client reads.
-        let shape = heap::request_may_allocate(parse_bytes_max(&matcher.value)).then(|| pattern.shape());
-        if shape.is_some() && heap::request_may_allocate(0) { Ok(matcher) } else { Err(RegexError(ReadMemory::REFUSAL.to_owned())) }
+        // That and the shape need the syntax tree again. If they were made later, it would stay reserved for as long as the client reads.
+        let has_room = heap::request_may_allocate(parse_bytes_max(&matcher.value));
+        if has_room && matcher.runs_pattern() {
+            pattern.regex.prepare_slow_search();
+        }
+        if has_room && heap::request_may_allocate(0) { Ok(matcher) } else { Err(RegexError(ReadMemory::REFUSAL.to_owned())) }
     }
 
     /// Like [`Self::new`], for a matcher in a log entry; see [`AnchoredRegex::of_log`].
@@ -180,7 +146,7 @@ impl Matcher {
     /// What to charge for keeping its regular expression. Even the smallest has the library's structures, and may get a [`Shape`].
     pub fn kept_bytes(&self) -> usize {
         const LIBRARY_BYTES: usize = 8 << 10;
-        self.regex().map_or(0, |regex| LIBRARY_BYTES + pattern::LITERAL_BYTES + regex.cost_bytes())
+        self.regex().map_or(0, |regex| LIBRARY_BYTES + pattern::LITERAL_BYTES + regex.cost_bytes() + regex.slow_search_bytes())
     }
 
     /// What its regular expression costs. The first call parses the pattern again.
@@ -326,7 +292,11 @@ mod tests {
             while_compiling = memory.bytes();
             AnchoredRegex::for_matching(pattern)
         };
-        heap::serve_request(Arc::clone(&memory), || (compile_for_request(pattern, compile).is_ok(), matcher(MatchOp::Regex, pattern)));
+        heap::serve_request(
+            Arc::clone(&memory),
+            || false,
+            || (compile_for_request(pattern, compile).is_ok(), matcher(MatchOp::Regex, pattern)),
+        );
         (while_compiling, memory.bytes())
     }
 
@@ -455,6 +425,34 @@ mod tests {
         let until =
             |time| Matcher::until(&[&matchers], RegexDeadline::new(Instant::now() + time, None, drop), |it| it[0][0].matches(&value));
         assert_eq!([until(SLOW_MATCH_TIME), until(Duration::from_secs(3600))], [None, Some(false)]);
+    }
+
+    #[test]
+    fn no_automaton_is_built_under_a_short_deadline() {
+        let matchers = [Matcher::new(MatchOp::Regex, "l", r"\d\w{1000}").unwrap()];
+        let regex = matchers[0].regex().unwrap();
+        let shortest = (1..).map(|length| "-".repeat(length)).find(|value| regex.is_slow_for(value)).unwrap();
+        assert!(regex.match_time_max(&shortest) < SLOW_MATCH_TIME / 5);
+        let deadline = RegexDeadline::new(Instant::now() + SLOW_MATCH_TIME, None, drop);
+        assert_eq!(Matcher::until(&[&matchers], deadline, |it| it[0][0].matches(&shortest)), None);
+        assert_eq!(regex.slow_search_bytes(), 0);
+    }
+
+    #[test]
+    fn a_request_parses_a_large_pattern_only_while_it_is_compiled() {
+        let is_prepared = |pattern: &str| {
+            let matcher = heap::serve_request(Arc::default(), || false, || matcher(MatchOp::Regex, pattern)).unwrap();
+            matcher.regex().unwrap().slow_search_bytes() > 0
+        };
+        let large = "(?:)".repeat(2000);
+        assert_eq!([&format!(".*a{large}"), ".*a", &format!("a|b{large}")].map(is_prepared), [true, false, false]);
+    }
+
+    #[test]
+    fn a_canceled_request_compiles_nothing() {
+        let is_compiled =
+            |is_canceled| heap::serve_request(Arc::default(), move || is_canceled, || Matcher::new(MatchOp::Regex, "l", "a+").is_ok());
+        assert_eq!([false, true].map(is_compiled), [Some(true), Some(false)]);
     }
 
     #[test]

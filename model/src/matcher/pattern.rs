@@ -9,6 +9,7 @@ use go_regex::AnchoredRegex;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::cost::PatternCost;
+use super::deadline::SLOW_MATCH_TIME;
 
 /// Literal values that one pattern may stand for before it is matched by automaton.
 const LITERALS_MAX: usize = 4096;
@@ -52,6 +53,7 @@ impl Pattern {
         let time = self.regex.match_time_max(value);
         match self.shape() {
             Shape::Prefixes(all) if time.as_millis() > 0 && !all.iter().any(|prefix| value.starts_with(&**prefix)) => None,
+            _ if self.regex.is_slow_for(value) => Some(time.max(SLOW_MATCH_TIME)),
             _ => Some(time),
         }
     }

@@ -221,6 +221,11 @@ impl Budget {
         self.check_time_in(EXECUTION)
     }
 
+    /// Whether [`Self::check_time`] would fail. Unlike that, it never sleeps.
+    pub fn is_overdue(&self) -> bool {
+        self.cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed)) || self.deadline.is_some_and(|at| Instant::now() >= at)
+    }
+
     fn check_time_in(&self, phase: &'static str) -> Result<(), QueryError> {
         if self.cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed)) {
             return Err(QueryError::Canceled(phase));

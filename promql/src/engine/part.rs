@@ -6,6 +6,7 @@
 //! one place.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use model::heap::{self, ReadMemory};
 
@@ -41,7 +42,9 @@ pub fn evaluate_part(
 
 fn evaluate(own: &EngineOptions, source: &dyn Source, subplan: &Subplan, limits: &QueryOptions, send: Send) -> Result<Notes, QueryError> {
     let invalid = |text: &str| QueryError::Invalid(text.to_owned());
-    let parsed = heap::serve_request(Arc::default(), || parse(&subplan.query.text, subplan.query.parser));
+    let cancel = limits.cancel.clone();
+    let is_canceled = move || cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed));
+    let parsed = heap::serve_request(Arc::default(), is_canceled, || parse(&subplan.query.text, subplan.query.parser));
     let parsed = parsed.ok_or_else(|| SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()))?;
     let expr = parsed.map_err(|errors| QueryError::Invalid(errors.to_string()))?;
     let times = EvaluationTimes {

@@ -51,7 +51,7 @@ pub async fn delete_series(
         return Err(Failure::bad_data("end timestamp must not be before start time"));
     }
     let memory = Arc::default();
-    let parsed = heap::serve_request(Arc::clone(&memory), || selectors_to_delete(&app, &params));
+    let parsed = heap::serve_request(Arc::clone(&memory), || false, || selectors_to_delete(&app, &params));
     let selectors = parsed.ok_or_else(|| Failure::new(Kind::Unavailable, ReadMemory::REFUSAL))??;
     deletion::delete(&app, &read.admitted, selectors, start_ms, end_ms).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use model::heap::{self, ReadMemory};
 use model::labels::{Label, Labels};
@@ -25,7 +26,9 @@ pub fn selectors_from_wire(sets: &[wire::MatcherSet], deadline: &QueryDeadline) 
         }
     };
     let compile_all = || sets.iter().map(|set| set.matchers.iter().map(&mut compile).collect()).collect();
-    heap::serve_request(Arc::default(), compile_all).unwrap_or_else(|| Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned())))
+    let is_canceled = Arc::clone(&deadline.is_canceled);
+    let compiled = heap::serve_request(Arc::default(), move || is_canceled.load(Ordering::Relaxed), compile_all);
+    compiled.unwrap_or_else(|| Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned())))
 }
 
 pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<wire::Matcher> {

@@ -46,7 +46,8 @@ impl InfoQuery {
         for matcher in &self.name_matchers {
             // `label_join` can make a name of megabytes.
             budget.check()?;
-            let accepts = matcher.regex().map_or_else(|| Ok(matcher.accepts(name)), |regex| regex.try_match(name, || budget.check()))?;
+            let regex = matcher.regex().filter(|_| matcher.runs_pattern());
+            let accepts = regex.map_or_else(|| Ok(matcher.accepts(name)), |regex| regex.try_match(name, || budget.check()))?;
             if accepts != matcher.op.is_equal() {
                 return Ok(false);
             }

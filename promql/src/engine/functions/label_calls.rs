@@ -24,10 +24,12 @@ pub struct LabelReplacement {
 
 impl LabelReplacement {
     /// `pattern` must match the whole value of `source`; `replacement` may name its groups.
-    pub fn new(target: &Text, replacement: &Text, source: &Text, pattern: &Text) -> Result<LabelReplacement, QueryError> {
+    pub fn new(target: &Text, replacement: &Text, source: &Text, pattern: &Text, budget: &Budget) -> Result<LabelReplacement, QueryError> {
         let (name, pattern) = (&target.value, &pattern.value);
-        let regex = compile_in_turn(pattern, || AnchoredRegex::new(pattern))
-            .map_err(|_| QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
+        let compile = || AnchoredRegex::new(pattern).inspect(AnchoredRegex::prepare_slow_search).ok();
+        let regex = compile_in_turn(pattern, || budget.is_overdue(), compile).flatten();
+        budget.check_time()?;
+        let regex = regex.ok_or_else(|| QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
         if !target.is_label_name() {
             return Err(QueryError::execution(format!("invalid destination label name in label_replace(): {name}")));
         }
