@@ -254,9 +254,10 @@ until [ -n "$(ask 'count_over_time(up{job="demo"}[1h]) > 5' "$(date +%s)")" ]; d
 ask 'max_over_time(up[10m:1s])' "$(date +%s)" >/dev/null
 on 1 'cut -d" " -f19 /proc/$(systemctl show --value --property MainPID tern)/task/*/stat 2>/dev/null | grep -qx 5' ||
   fail 'no thread has a low priority; see SystemCallFilter in tern.service'
-operator curl -sS --cacert tern-cluster/ca.pem -u "grafana:$(sed -n 's/^grafana //p' "$lab/tern-cluster/passwords")" \
-  "https://${names[1]}:9201/api/v1/status/runtimeinfo" | grep -qF "\"hostname\":\"$(on 1 uname -n)\"" ||
-  fail 'the node does not know its host name; see ProcSubset in tern.service'
+runtime=$(operator curl -sS --cacert tern-cluster/ca.pem -u "grafana:$(sed -n 's/^grafana //p' "$lab/tern-cluster/passwords")" \
+  "https://${names[1]}:9201/api/v1/status/runtimeinfo")
+[[ $runtime == *"\"hostname\":\"$(on 1 uname -n)\""* ]] ||
+  fail 'the node does not know its host name; see ProcSubset in tern.service: '"$runtime"
 step "a Prometheus writes, and its samples are answered"
 
 on 3 'kill -KILL $(systemctl show --value --property MainPID tern); systemctl disable --quiet --now tern'
