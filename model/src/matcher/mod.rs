@@ -6,9 +6,8 @@ mod deadline;
 mod pattern;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use go_regex::{AnchoredRegex, RegexError, parse_bytes_max};
@@ -25,8 +24,6 @@ pub use pattern::Shape;
 /// A selector with more patterns or more matchers than these limits is slow, even if all patterns stand for literal values.
 const FEW_PATTERNS: usize = 32;
 const FEW_MATCHERS: usize = 256;
-/// A match without checkpoints of its own takes up to a millisecond.
-const MATCHES_PER_CHECKPOINT: usize = 16;
 
 /// How a label's value is compared. Alertmanager sorts matchers with equal names and values in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -187,7 +184,7 @@ impl Matcher {
         self.pattern.as_ref().is_some_and(|pattern| matches!(pattern.shape(), Shape::Prefixes(_) | Shape::Opaque))
     }
 
-    /// Whether there are so many that [`Self::without_patterns`] should join them first.
+    /// Whether there are so many that an index should try each value once with all of them, rather than run one after the other.
     pub fn are_many(matchers: &[Self]) -> bool {
         matchers.len() > FEW_MATCHERS || matchers.iter().filter(|matcher| matcher.pattern.is_some()).count() > FEW_PATTERNS
     }
@@ -218,43 +215,6 @@ impl Matcher {
     /// Whether a value was skipped because of the deadline.
     pub fn has_missed_deadline(&self) -> bool {
         self.deadline.as_ref().is_some_and(|deadline| deadline.is_missed())
-    }
-
-    /// Matchers that select the same series as `matchers` and run no pattern. `values_of` returns all values of a label name.
-    ///
-    /// All patterns of one name become a single list of the values that pass them, however many patterns there are. The list shares
-    /// their texts, which may take gigabytes.
-    pub fn without_patterns(matchers: &[Self], values_of: impl Fn(&str) -> Vec<Arc<str>>) -> Vec<Self> {
-        let mut plain = Vec::new();
-        let mut by_name: BTreeMap<&str, Vec<&Self>> = BTreeMap::new();
-        let are_many = Self::are_many(matchers);
-        for matcher in matchers {
-            match are_many || matcher.runs_pattern() {
-                true => by_name.entry(&matcher.name).or_default().push(matcher),
-                false => plain.push(matcher.clone()),
-            }
-        }
-        for (name, group) in by_name {
-            let values = if group[0].is_overdue() { Vec::new() } else { values_of(name) };
-            let tried = values.into_iter().chain([Arc::default()]).take_while(|_| !group[0].is_overdue());
-            let mut matches = 0_usize;
-            let mut passes = |matcher: &Self, value: &str| {
-                if matches.is_multiple_of(MATCHES_PER_CHECKPOINT) {
-                    matcher.checkpoint();
-                }
-                matches += 1;
-                matcher.matches(value)
-            };
-            let passing = tried.filter(|value| group.iter().all(|matcher| passes(matcher, value)));
-            let mut literals: Vec<Arc<str>> = passing.collect();
-            literals.sort_unstable();
-            // Only the shape is looked at, never the regular expression.
-            static UNUSED: LazyLock<Option<Arc<AnchoredRegex>>> = LazyLock::new(|| AnchoredRegex::for_matching("").ok().map(Arc::new));
-            let regex = UNUSED.clone();
-            let pattern = regex.map(|regex| Arc::new(Pattern { regex, shape: Shape::Literals(literals).into(), cost: OnceLock::new() }));
-            plain.push(Self { op: MatchOp::Regex, pattern, ..group[0].clone() });
-        }
-        plain
     }
 
     /// Where the accepted values can be found.
@@ -409,12 +369,12 @@ mod tests {
     #[test]
     fn a_selection_that_misses_its_deadline_is_discarded() {
         let matchers = [Matcher::new(MatchOp::Regex, "l", ".*x").unwrap()];
-        let select = |selectors: &[Vec<Matcher>]| Matcher::without_patterns(&selectors[0], |_| vec!["x".into()]).len();
+        let select = |selectors: &[Vec<Matcher>]| selectors[0][0].matches("x");
         let later = Instant::now() + Duration::from_secs(3600);
         let until = |deadline, is_canceled: bool| {
             Matcher::until(&[&matchers], RegexDeadline::new(deadline, Some(Arc::new(is_canceled.into())), drop), select)
         };
-        assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(1), None, None]);
+        assert_eq!([until(later, false), until(Instant::now(), false), until(later, true)], [Some(true), None, None]);
     }
 
     #[test]
@@ -467,46 +427,5 @@ mod tests {
         assert!(re("(?i)ab").matches("Ab"));
         assert!(Matcher::new(MatchOp::NotRegex, "l", "a").unwrap().matches(""));
         assert!(Matcher::new(MatchOp::Regex, "l", "(").is_err());
-    }
-
-    #[test]
-    fn many_literal_patterns_become_one() {
-        let many: Vec<_> = (0..40).map(|number| Matcher::new(MatchOp::NotRegex, "a", format!("x|{number}")).unwrap()).collect();
-        let joined = Matcher::without_patterns(&many, |_| ["x", "39", "40"].map(Arc::from).to_vec());
-        assert_eq!((joined.len(), joined[0].shape().into_owned()), (1, Shape::Literals(texts(&["", "40"]))));
-    }
-
-    #[test]
-    fn joined_matchers_share_the_values_of_the_index() {
-        let value: Arc<str> = "long value".into();
-        let joined = Matcher::without_patterns(&[matcher(MatchOp::Regex, ".*value")], |_| vec![Arc::clone(&value)]);
-        assert!(matches!(&*joined[0].shape(), Shape::Literals(literals) if Arc::ptr_eq(&literals[0], &value)));
-    }
-
-    #[test]
-    fn many_plain_matchers_become_one_and_keep_their_deadline() {
-        let many: Vec<_> = (0..300).map(|number| Matcher::new(MatchOp::NotEqual, "a", number.to_string()).unwrap()).collect();
-        let joined = Matcher::without_patterns(&many, |_| ["299", "300"].map(Arc::from).to_vec());
-        assert!(joined.len() == 1 && joined[0].matches("300") && joined[0].matches("") && !joined[0].matches("299"));
-        assert_eq!(
-            Matcher::until(&[&many], RegexDeadline::new(Instant::now(), None, drop), |selectors| selectors[0][0].is_overdue()),
-            None
-        );
-    }
-
-    #[test]
-    fn many_patterns_pass_checkpoints_within_one_value() {
-        thread_local!(static CHECKPOINTS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
-        let many = vec![Matcher::new(MatchOp::NotRegex, "a", ".*x").unwrap(); 10 * MATCHES_PER_CHECKPOINT];
-        let deadline = RegexDeadline::new(Instant::now() + Duration::from_secs(3600), None, |_| CHECKPOINTS.set(CHECKPOINTS.get() + 1));
-        Matcher::without_patterns(&Matcher::with_deadline(&many, &deadline), |_| Vec::new());
-        assert!(CHECKPOINTS.get() >= 10);
-    }
-
-    #[test]
-    fn many_label_names_do_not_compile_a_pattern_each() {
-        let matchers = Vec::from_iter((0..=FEW_MATCHERS).map(|number| Matcher::equal(format!("a{number}"), "1")));
-        let lists = Matcher::without_patterns(&matchers, |_| Vec::new());
-        assert!(lists.iter().all(|list| list.regex().map(std::ptr::from_ref) == lists[0].regex().map(std::ptr::from_ref)));
     }
 }

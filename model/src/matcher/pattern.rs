@@ -39,7 +39,7 @@ pub enum Shape {
     Everything,
     /// Every value but the empty one (`.+`).
     NonEmpty,
-    /// Exactly these values, sorted and unique. They may be shared with an index.
+    /// Exactly these values, sorted and unique.
     Literals(Vec<Arc<str>>),
     /// Only values that begin with one of these, sorted; each must still be tried.
     Prefixes(Vec<String>),

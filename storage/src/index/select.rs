@@ -7,7 +7,7 @@
 //! Patterns come last, in their order, and only a value of a remaining series can make a query miss its deadline at once. Otherwise its
 //! error would tell a tenant about the values of other tenants.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Deref, RangeInclusive};
 use std::sync::Arc;
 
@@ -24,6 +24,8 @@ const PAIRS_PER_LOOK: usize = 4;
 const VALUES_PER_SERIES_MAX: usize = 64;
 /// Label values, or series, that are looked at between two checks of a deadline: a few milliseconds at most.
 const VALUES_AT_ONCE: usize = 128;
+/// A match without checkpoints of its own takes up to a millisecond.
+const MATCHES_PER_CHECKPOINT: usize = 16;
 /// If a selector has dozens of patterns, only this many run in order; a proxy's come first. The rest are grouped by label name.
 const PATTERNS_IN_ORDER: usize = 4;
 
@@ -72,12 +74,6 @@ impl Index {
         let mut passing = self.narrowed(series, matcher, |labeled, _| if is_list { found } else { labeled.clone() });
         passing.subtract(&self.removed);
         passing
-    }
-
-    /// Every value that a label ever had, in no order.
-    pub fn all_values(&self, name: &str) -> Vec<Arc<str>> {
-        let pairs = self.pairs.name_id(name).map_or(&[][..], |name| &self.pairs.name(name).pairs);
-        pairs.iter().map(|pair| Arc::clone(&self.pairs.pair(*pair).value)).collect()
     }
 
     /// The postings of these labels; `None` when no series ever had one of them.
@@ -211,40 +207,89 @@ impl Index {
 /// As [`Index::matching`], but calls `lock` anew for each short step. Series that are added meanwhile may be left out.
 pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
     let (patterns, plain): (Vec<_>, Vec<_>) = matchers.iter().cloned().partition(Matcher::runs_pattern);
-    let resolved = Matcher::without_patterns(&plain, |name| lock().all_values(name));
-    let (equal, others): (Vec<_>, Vec<_>) = resolved.into_iter().partition(is_equality);
-    let selected = lock().matching(&equal);
-    let mut selected = narrowed_in_steps(selected, &others, &lock);
+    let mut selected = if Matcher::are_many(&plain) {
+        let all = lock().matching(&[]);
+        narrowed_by_values(all, &plain, &lock)
+    } else {
+        let (equal, others): (Vec<_>, Vec<_>) = plain.into_iter().partition(is_equality);
+        let selected = lock().matching(&equal);
+        narrowed_in_steps(selected, &others, &lock)
+    };
     let (first, rest) = patterns.split_at(if Matcher::are_many(&patterns) { PATTERNS_IN_ORDER } else { patterns.len() });
     for some in first.chunks(1).chain([rest]) {
-        selected.remove_runs();
-        let resolved = Matcher::without_patterns(some, |name| values_in_steps(&selected, name, &some[0], &lock));
-        selected = narrowed_in_steps(selected, &resolved, &lock);
+        selected = narrowed_by_values(selected, some, &lock);
     }
     selected
 }
 
-/// The values of a label that any of `series` has, until the deadline of `matcher`.
-fn values_in_steps<I: Deref<Target = Index>>(series: &SeriesSet, name: &str, matcher: &Matcher, lock: impl Fn() -> I) -> Vec<Arc<str>> {
+/// Filters series by trying their values without the lock. Each label's values are visited once, however many matchers it has, and only
+/// a few are held at a time.
+fn narrowed_by_values<I: Deref<Target = Index>>(mut selected: SeriesSet, matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
+    let mut by_name: BTreeMap<&str, Vec<&Matcher>> = BTreeMap::new();
+    matchers.iter().for_each(|matcher| by_name.entry(&matcher.name).or_default().push(matcher));
+    for (name, group) in by_name {
+        if selected.is_empty() || group[0].is_overdue() {
+            return SeriesSet::default();
+        }
+        let mut matches = 0_usize;
+        let mut passes = |value: &str| {
+            group.iter().all(|matcher| {
+                matches += 1;
+                if matches.is_multiple_of(MATCHES_PER_CHECKPOINT) {
+                    matcher.checkpoint();
+                }
+                matcher.matches(value)
+            })
+        };
+        selected.remove_runs();
+        let mut passing = SeriesSet::default();
+        visit_values(&selected, name, group[0], &lock, |values| {
+            values.retain(|value| !group[0].is_overdue() && passes(value));
+            if !values.is_empty() {
+                lock().add_with_values(&selected, name, values, &mut passing);
+            }
+        });
+        let passes_without_label = passes("");
+        let index = lock();
+        if passes_without_label {
+            index.pairs.name_id(name).inspect(|name| selected.subtract(&index.pairs.name(*name).series));
+            passing.unite_with(&selected);
+        }
+        passing.subtract(&index.removed);
+        selected = passing;
+    }
+    selected
+}
+
+/// Calls `visit` without the lock for the values of a label that any of `series` has, a few at a time, until the deadline of `matcher`.
+fn visit_values<I: Deref<Target = Index>>(
+    series: &SeriesSet,
+    name: &str,
+    matcher: &Matcher,
+    lock: impl Fn() -> I,
+    mut visit: impl FnMut(&mut Vec<Arc<str>>),
+) {
     let are_few = |index: I| index.pairs.name_id(name).is_some_and(|name| index.has_far_more_values(name, series));
     if are_few(lock()) {
-        let mut values = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for some in series.to_vec().chunks(VALUES_AT_ONCE).take_while(|_| !matcher.is_overdue()) {
             matcher.checkpoint();
             let index = lock();
             let pairs = some.iter().filter_map(|id| index.pair_of(*id, index.pairs.name_id(name)?));
-            let found = Vec::from_iter(pairs.map(|pair| Arc::clone(&index.pairs.pair(pair).value)));
+            let mut values = Vec::from_iter(pairs.map(|pair| Arc::clone(&index.pairs.pair(pair).value)));
             drop(index);
-            values.extend(found);
+            values.retain(|value| seen.insert(Arc::clone(value)));
+            visit(&mut values);
         }
-        return Vec::from_iter(values);
+        return;
     }
     let (mut cursor, mut values) = (ValueCursor::new(name), Vec::new());
     while !cursor.has_ended && !matcher.is_overdue() {
         matcher.checkpoint();
+        values.clear();
         cursor.advance(&lock(), VALUES_AT_ONCE, |value, posting| values.extend(posting.intersects(series).then(|| Arc::clone(value))));
+        visit(&mut values);
     }
-    values
 }
 
 /// A position among the values of a label that stays valid while the index is unlocked. A [`NameId`] or a [`PairId`] does not: the index

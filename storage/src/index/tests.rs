@@ -99,9 +99,6 @@ proptest! {
             prop_assert_eq!(ids, naive.collect::<Vec<_>>());
             prop_assert!(selected.is_sorted_by_key(|&id| (index.metric(id), id)));
         }
-        let resolved = Matcher::without_patterns(&matchers, |name| index.all_values(name));
-        prop_assert!(!resolved.iter().any(Matcher::runs_pattern));
-        prop_assert_eq!(Index::select(&index, index.matching(&resolved), start, end), Index::select(&index, index.matching(&matchers), start, end));
         prop_assert_eq!(matching_in_steps(&matchers, || &index).to_vec(), index.matching(&matchers).to_vec());
         let many: Vec<Matcher> = matchers.iter().cycle().take(300).cloned().collect();
         prop_assert_eq!(matching_in_steps(&many, || &index).to_vec(), index.matching(&matchers).to_vec());
@@ -220,14 +217,33 @@ proptest! {
     }
 }
 
-/// A copy of the values for each of 300 patterns once took 100 MiB for a label with 20 000 values.
+/// Lists of all values took tens of megabytes for each request, which no budget counted.
 #[test]
-fn many_patterns_of_one_label_copy_its_values_once() {
-    let matchers: Vec<_> = (0..300).map(|n| Matcher::new(MatchOp::NotRegex, "a", format!(".*-{n}")).unwrap()).collect();
-    let values: Vec<Arc<str>> = (0..1000).map(|n| format!("host-{n}").into()).collect();
-    let resolved = Matcher::without_patterns(&matchers, |_| values.clone());
-    assert_eq!(resolved.len(), 1);
-    assert!(resolved[0].matches("host-300") && resolved[0].matches("") && !resolved[0].matches("host-299"));
+fn a_selection_in_steps_holds_only_a_few_values_at_a_time() {
+    let index = pods();
+    let values = Index::label_values(|| &index, "pod", None, i64::MIN, i64::MAX, usize::MAX);
+    let references = || values.iter().map(Arc::strong_count).sum::<usize>();
+    for (op, count) in [(MatchOp::NotRegex, 1), (MatchOp::NotRegex, 40), (MatchOp::NotEqual, 300)] {
+        let matchers = Vec::from_iter((0..count).map(|number| Matcher::new(op, "pod", format!(".*x{number}")).unwrap()));
+        let (before, most) = (references(), Cell::new(0));
+        let lock = || {
+            most.set(most.get().max(references() - before));
+            &index
+        };
+        assert_eq!((matching_in_steps(&matchers, lock).len(), values.len()), (3000, 3000));
+        assert!(most.get() < 300, "{} values with {count} matchers", most.get());
+    }
+}
+
+#[test]
+fn many_patterns_pass_checkpoints_within_one_value() {
+    thread_local!(static CHECKPOINTS: Cell<usize> = const { Cell::new(0) });
+    let index = index_of(&[LabelSet::from([("a".to_owned(), "1".to_owned())])]);
+    let many = vec![Matcher::new(MatchOp::NotRegex, "a", ".*x").unwrap(); 1600];
+    let deadline =
+        RegexDeadline::new(Instant::now() + std::time::Duration::from_secs(3600), None, |_| CHECKPOINTS.set(CHECKPOINTS.get() + 1));
+    assert_eq!(matching_in_steps(&Matcher::with_deadline(&many, &deadline), || &index).len(), 1);
+    assert!(CHECKPOINTS.get() >= 100);
 }
 
 /// 3 000 series, each with its own value of `pod`.

@@ -3,7 +3,7 @@
 //!
 //! Matchers come from clients. A regular expression can take minutes over the values of a label, and each of many matchers can visit the
 //! postings of all series. So they have a deadline under the lock. If they miss it, or a single match could exceed it, the patterns run
-//! without the lock on a copy of the values, and the postings of the values that matched are read a few at a time.
+//! without the lock on a few values at a time, and then the postings of those that matched are read.
 
 use std::time::{Duration, Instant};
 
