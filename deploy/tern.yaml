@@ -297,7 +297,8 @@ query:
   # Queries that take longer are logged with their text and stages. 0s: none.
   slow_log: 5s
   # The size of the results cache for range queries, and how long one must take to be cached. When a dashboard repeats a query, only new steps
-  # and those changed by late samples or deletions are evaluated. nocache=1 bypasses the cache. 0: disabled.
+  # and those changed by late samples or deletions are evaluated. nocache=1 bypasses the cache. It takes at most a sixteenth of
+  # memory_limit. 0: disabled.
   remembered_bytes: 64MiB
   remembered_after: 5ms
   # Finished queries kept for /api/v1/status/top_queries. Equal texts are stored once, and truncated at 1 KiB. 0: none.

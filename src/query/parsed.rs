@@ -4,14 +4,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use model::heap;
 use model::matcher::Matcher;
 use promql::ast::Expr;
 
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
-/// The cache is cleared when it exceeds this size.
+/// The cache is cleared when it exceeds this size, or this fraction of `memory_limit`.
 const BYTES_MAX: usize = 32 << 20;
-/// A generous estimate of a tree's memory per byte of query text.
+const MEMORY_DIVISOR: usize = 32;
+/// A usual tree's memory per byte of query text. One that is measured to take more counts with that.
 const BYTES_A_LETTER: usize = 64;
 
 /// The cache; one per node, so all queries are parsed with the same options.
@@ -36,15 +39,16 @@ impl ParsedQueries {
         if let Some(tree) = self.known.lock().trees.get(text) {
             return Ok(Arc::clone(tree));
         }
-        let tree = Arc::new(parse()?);
+        let (tree, measured) = heap::measured(parse);
+        let tree = Arc::new(tree?);
         // A cached query may run on an async worker, so nothing is left to compute at first use.
         tree.selectors().iter().for_each(|selector| Matcher::analyze(&selector.matchers));
-        let bytes = bytes_of(text, &tree);
-        if bytes <= BYTES_MAX {
+        let (bytes, bytes_max) = (bytes_of(text, &tree, measured), memory_limiter::capped(BYTES_MAX, MEMORY_DIVISOR));
+        if bytes <= bytes_max {
             // Freed after unlocking, because HTTP threads wait for the lock.
             let _evicted;
             let mut known = self.known.lock();
-            if known.bytes + bytes > BYTES_MAX {
+            if known.bytes + bytes > bytes_max {
                 _evicted = std::mem::take(&mut *known);
             }
             if known.trees.insert(text.to_owned(), Arc::clone(&tree)).is_none() {
@@ -55,10 +59,13 @@ impl ParsedQueries {
     }
 }
 
-fn bytes_of(text: &str, tree: &Expr) -> usize {
+/// `measured` is what parsing has left allocated. The patterns add what their searches will keep.
+fn bytes_of(text: &str, tree: &Expr, measured: usize) -> usize {
     let selectors = tree.selectors();
     let matchers = selectors.iter().flat_map(|selector| &selector.matchers);
-    text.len() * BYTES_A_LETTER + matchers.map(|matcher| matcher.kept_bytes()).sum::<usize>()
+    let patterns = matchers.clone().filter_map(|matcher| matcher.regex()).map(|regex| regex.memory_bytes() + regex.slow_search_bytes());
+    let beside_patterns = measured.saturating_sub(patterns.sum()).max(text.len() * BYTES_A_LETTER);
+    beside_patterns + matchers.map(|matcher| matcher.kept_bytes()).sum::<usize>()
 }
 
 #[cfg(test)]
@@ -86,7 +93,7 @@ mod tests {
         for number in 0..3000 {
             read(&queries, &format!(r#"up{{job=~"(a|b|{number}){{300}}x.*"}}"#));
             let known = queries.known.lock();
-            let sum: usize = known.trees.iter().map(|(text, tree)| bytes_of(text, tree)).sum();
+            let sum: usize = known.trees.iter().map(|(text, tree)| bytes_of(text, tree, 0)).sum();
             assert!(known.bytes <= BYTES_MAX && known.bytes == sum && !known.trees.is_empty());
             if known.trees.len() <= number {
                 return;

@@ -35,7 +35,7 @@ use crate::query::tracking::name_use::NameUse;
 pub use crate::query::tracking::times::Times;
 use crate::self_metrics::SelfMetrics;
 use crate::system::blocking::spawn_blocking;
-use crate::system::throttle;
+use crate::system::{memory_limiter, throttle};
 
 /// A slow query's text is logged up to this length.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
@@ -140,7 +140,7 @@ impl Runner {
             names: NameUse::default(),
             parsed: ParsedQueries::default(),
             inline: InlineExecution::default(),
-            cache: Arc::new(ResultsCache::new(settings.results_cache_bytes, settings.results_cache_after)),
+            cache: Arc::new(ResultsCache::new(memory_limiter::capped(settings.results_cache_bytes, 16), settings.results_cache_after)),
             node,
             peers,
             settings,

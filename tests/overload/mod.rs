@@ -9,6 +9,7 @@ mod reads;
 mod neighbours;
 mod memory_limit;
 mod large_patterns;
+mod caches;
 mod rule_memory;
 mod unread_answers;
 mod writes;

@@ -7,12 +7,15 @@ use model::labels::METRIC_NAME;
 use model::matcher::MatchOp;
 use promql::ast::{Expr, VectorSelector};
 
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// Names beyond this many are not counted: queries may name metrics that do not exist.
 const NAMES_MAX: usize = 100_000;
 /// Nor are longer names, so that the table stays below 32 MiB.
 const NAME_BYTES_MAX: usize = 256;
+/// On a small node it stays below a 64th of `memory_limit`.
+const LIMIT_BYTES_PER_NAME: usize = 64 * (NAME_BYTES_MAX + 64);
 
 /// How often a metric was queried, and when last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +37,7 @@ impl NameUse {
         for name in query.selectors().into_iter().filter_map(name_of) {
             if let Some(known) = names.get_mut(name) {
                 *known = Use { requests: known.requests + 1, last_ms: now_ms };
-            } else if names.len() < NAMES_MAX && name.len() <= NAME_BYTES_MAX {
+            } else if names.len() < memory_limiter::capped(NAMES_MAX, LIMIT_BYTES_PER_NAME) && name.len() <= NAME_BYTES_MAX {
                 names.insert(name.into(), Use { requests: 1, last_ms: now_ms });
             }
         }
