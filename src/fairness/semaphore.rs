@@ -13,6 +13,7 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::system::mutex::Mutex;
@@ -198,7 +199,7 @@ impl<K: Hash + Eq> FairSemaphore<K> {
     }
 }
 
-impl<K: Hash + Eq + Clone> Permit<K> {
+impl<K: Hash + Eq + Clone + Send + 'static> Permit<K> {
     /// Releases the permit, and lowers the client's priority if the work `took` long.
     pub fn charge(self, took: Duration) {
         self.lower_priority(took);
@@ -210,6 +211,14 @@ impl<K: Hash + Eq + Clone> Permit<K> {
             let until = Instant::now() + took * GIVE_WAY_FACTOR;
             let mut state = self.semaphore.state.lock();
             state.giving_way.entry(self.client.clone()).and_modify(|earlier| *earlier = until.max(*earlier)).or_insert(until);
+            // From then on its waiters may take a reserved permit, and no release need follow.
+            let semaphore = Arc::clone(&self.semaphore);
+            let _ = Handle::try_current().map(|runtime| {
+                runtime.spawn(async move {
+                    tokio::time::sleep_until(until.into()).await;
+                    semaphore.grant_all(semaphore.state.lock());
+                })
+            });
         }
     }
 }
@@ -328,6 +337,14 @@ mod tests {
         assert!((&mut long).now_or_never().is_none());
         drop(short.now_or_never().expect("served first"));
         assert!((&mut longest).now_or_never().is_none() && long.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_waiter_gets_a_reserved_permit_when_it_no_longer_gives_way() {
+        let semaphore = FairSemaphore::new(1, 100);
+        let _held = take(&semaphore, 1);
+        take(&semaphore, 2).charge(TURN + Duration::from_millis(1));
+        assert!(tokio::time::timeout(Duration::from_secs(60), queue(&semaphore, 2)).await.is_ok());
     }
 
     proptest! {
