@@ -22,7 +22,7 @@ use super::keys::{CONFIG, HISTORY};
 use super::leadership::Leadership;
 use super::listings::{LISTINGS_MAX, Listings, is_listing, room_bytes};
 use super::metrics::{ClusterGauges, ManagerMetrics};
-use super::reading::{Heavy, read_on_blocking_thread};
+use super::reading::{Heavy, parse_filters, read_on_blocking_thread};
 use super::scheduler::Queue;
 use super::sender::Sender;
 use super::state::{ManagerContext, stored};
@@ -255,8 +255,10 @@ impl AlertManager {
 
     async fn read_here(&self, leadership: &Leadership, call: wire::ApiCall) -> Result<Reply, Status> {
         let wire::ApiCall { path, query, sender, room_bytes: of_caller, .. } = call;
-        let heavy = (!query.is_empty()).then(|| Heavy::Read(sender.clone()));
-        let parameters = read_on_blocking_thread(heavy, move || Parameters::parse(&query)).await.map_err(Status::internal)?;
+        let parameters = match query.is_empty() {
+            true => Parameters::parse(""),
+            false => parse_filters(sender.clone(), move || Parameters::parse(&query)).await.map_err(Status::resource_exhausted)?,
+        };
         let slot = if is_listing(&path) { self.listers.acquire(sender).await.ok() } else { None };
         let ((snapshot, now_ms), server) = (leadership.snapshot().await.map_err(|_| not_here())?, self.describe());
         let read = move || {

@@ -4,7 +4,9 @@
 use std::sync::{Arc, LazyLock};
 
 use alerting::manager::matcher::{PatternBudget, parse_matcher};
+use model::heap::{self, ReadMemory};
 use model::matcher::Matcher;
+use tokio_util::sync::CancellationToken;
 
 use crate::fairness::{Client, FairSemaphore};
 use crate::system::blocking::spawn_blocking;
@@ -38,16 +40,25 @@ pub async fn read_on_blocking_thread<T: Send + 'static>(
     job.await.map_err(|error| error.to_string())
 }
 
-/// Parses the API's `filter` parameters, one matcher each.
-pub async fn read_matchers(texts: Vec<String>, client: &Client) -> Result<Vec<Matcher>, String> {
+/// Runs `parse`, which may compile the patterns of a `client` that reads. They reserve their memory like those of a query, and are not
+/// compiled once the future is dropped. Fails if the node has no memory for them.
+pub async fn parse_filters<T: Send + 'static>(client: String, parse: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    let gone = CancellationToken::new();
+    let _gone_when_dropped = gone.clone().drop_guard();
+    let serve = move || heap::serve_request(Arc::default(), move || gone.is_cancelled(), parse);
+    read_on_blocking_thread(Some(Heavy::Read(client)), serve).await?.ok_or_else(|| ReadMemory::REFUSAL.to_owned())
+}
+
+/// Parses the API's `filter` parameters, one matcher each. The outer error is that of [`parse_filters`], the inner one the client's.
+pub async fn read_matchers(texts: Vec<String>, client: &Client) -> Result<Result<Vec<Matcher>, String>, String> {
     if texts.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Ok(Vec::new()));
     }
     let read = move || {
         let mut patterns = PatternBudget::default();
         texts.iter().map(|text| patterns.compile(text, || parse_matcher(text))).collect()
     };
-    read_on_blocking_thread(Some(Heavy::Read(client.to_string())), read).await?
+    parse_filters(client.to_string(), read).await
 }
 
 #[cfg(test)]
@@ -66,6 +77,6 @@ mod tests {
             backlog.push((release, read));
         }
         let other = read_matchers(vec!["a=b".to_owned()], &Client::Node);
-        assert_eq!(tokio::time::timeout(Duration::from_secs(60), other).await.unwrap().unwrap().len(), 1);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), other).await.unwrap().unwrap().unwrap().len(), 1);
     }
 }

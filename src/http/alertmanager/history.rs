@@ -29,10 +29,11 @@ pub async fn history(
     params: Params,
 ) -> Result<Response, Failure> {
     let filters = params.all("filter").filter(|text| !text.is_empty()).map(str::to_owned).collect();
+    let matchers = read_matchers(filters, &client).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
     let query = HistoryQuery {
         start_ms: params.time("start")?.unwrap_or(0),
         end_ms: params.time("end")?.unwrap_or(i64::MAX),
-        matchers: read_matchers(filters, &client).await.map_err(|error| Failure::parameter("filter", error))?,
+        matchers: matchers.map_err(|error| Failure::parameter("filter", error))?,
         limit: params.limit("limit")?.unwrap_or(LIMIT).min(LIMIT),
     };
     let episodes = app.alertmanager.history(query, &client).await.map_err(|cause| Failure::new(Kind::Unavailable, cause))?;
