@@ -28,6 +28,8 @@ const VALUES_AT_ONCE: usize = 128;
 const MATCHES_PER_CHECKPOINT: usize = 16;
 /// If a selector has dozens of patterns, only this many run in order; a proxy's come first. The rest are grouped by label name.
 const PATTERNS_IN_ORDER: usize = 4;
+/// Likewise, this many of hundreds of other matchers run first.
+const PLAIN_FIRST: usize = 16;
 
 impl Index {
     /// Those of the series that were active in a day of `start_ms..=end_ms`.
@@ -207,14 +209,10 @@ impl Index {
 /// As [`Index::matching`], but calls `lock` anew for each short step. Series that are added meanwhile may be left out.
 pub fn matching_in_steps<I: Deref<Target = Index>>(matchers: &[Matcher], lock: impl Fn() -> I) -> SeriesSet {
     let (patterns, plain): (Vec<_>, Vec<_>) = matchers.iter().cloned().partition(Matcher::runs_pattern);
-    let mut selected = if Matcher::are_many(&plain) {
-        let all = lock().matching(&[]);
-        narrowed_by_values(all, &plain, &lock)
-    } else {
-        let (equal, others): (Vec<_>, Vec<_>) = plain.into_iter().partition(is_equality);
-        let selected = lock().matching(&equal);
-        narrowed_in_steps(selected, &others, &lock)
-    };
+    let (first, rest) = plain.split_at(if Matcher::are_many(&plain) { PLAIN_FIRST } else { plain.len() });
+    let (equal, others): (Vec<_>, Vec<_>) = first.iter().cloned().partition(is_equality);
+    let selected = lock().matching(&equal);
+    let mut selected = narrowed_by_values(narrowed_in_steps(selected, &others, &lock), rest, &lock);
     let (first, rest) = patterns.split_at(if Matcher::are_many(&patterns) { PATTERNS_IN_ORDER } else { patterns.len() });
     for some in first.chunks(1).chain([rest]) {
         selected = narrowed_by_values(selected, some, &lock);

@@ -100,8 +100,10 @@ proptest! {
             prop_assert!(selected.is_sorted_by_key(|&id| (index.metric(id), id)));
         }
         prop_assert_eq!(matching_in_steps(&matchers, || &index).to_vec(), index.matching(&matchers).to_vec());
-        let many: Vec<Matcher> = matchers.iter().cycle().take(300).cloned().collect();
-        prop_assert_eq!(matching_in_steps(&many, || &index).to_vec(), index.matching(&matchers).to_vec());
+        for neutral in [0, 15, 16] {
+            let many = Vec::from_iter(vec![Matcher::equal("absent", ""); neutral].iter().chain(matchers.iter().cycle().take(300)).cloned());
+            prop_assert_eq!(matching_in_steps(&many, || &index).to_vec(), index.matching(&matchers).to_vec());
+        }
         let mut names: Vec<String> = expected.iter().flat_map(|labels| labels.keys().cloned()).collect();
         names.sort_unstable();
         names.dedup();
@@ -454,6 +456,19 @@ fn a_pattern_over_few_series_does_not_visit_the_values_of_all() {
             &index
         };
         assert_eq!([index.matching(&matchers).to_vec(), matching_in_steps(&matchers, lock).to_vec()], [expected; 2]);
+        assert!(locks.get() < 10, "{} steps", locks.get());
+    }
+}
+
+/// The time of the steps told a tenant whether another has a value.
+#[test]
+fn many_matchers_take_no_steps_for_the_series_that_the_first_has_excluded() {
+    let index =
+        index_of(&[("a", "own"), ("b", "secret")].map(|(team, id)| [("team".into(), team.into()), ("id".into(), id.into())].into()));
+    for filter in [Matcher::equal("team", "a"), Matcher::new(MatchOp::Regex, "team", "a|c").unwrap()] {
+        let padding = (0..300).map(|number| Matcher::equal(format!("label{number}"), ""));
+        let (matchers, locks) = (Vec::from_iter([filter, Matcher::equal("id", "secret")].into_iter().chain(padding)), Cell::new(0));
+        assert!(matching_in_steps(&matchers, || (locks.update(|locks| locks + 1), &index).1).is_empty());
         assert!(locks.get() < 10, "{} steps", locks.get());
     }
 }
