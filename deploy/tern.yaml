@@ -378,8 +378,9 @@ alertmanager:
   allow_link_local: false
   # Timeout of one request or email, unless its receiver sets its own. A notification that times out is retried.
   timeout: 1m
-  # Maximum concurrent notifications of each kind of integration (Slack, PagerDuty, …); further ones are queued. An extra quarter is
-  # reserved for receivers with none in flight, unless they have lately taken seconds to fail. Each may take about 2 MiB.
+  # Maximum concurrent notifications of each kind of integration (Slack, PagerDuty, …); further ones are queued. A receiver gets at most
+  # three quarters of those that others leave. An extra quarter is reserved for receivers with none in flight, unless they have lately taken
+  # seconds to fail. Each may take about 2 MiB.
   concurrency: 64
   # Retention of /api/v1/alerts/history.
   history: 30d

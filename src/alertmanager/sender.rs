@@ -196,23 +196,32 @@ impl Sender {
     /// thousands of its alert groups would hold up those of others.
     async fn take_place(&self, notification: &Notification, is_large: bool) -> Option<OwnedSemaphorePermit> {
         let key = (notification.settings.kind(), host_or_name(&notification.receiver).to_owned(), notification.sender, is_large);
+        let Slots { all, large } = self.slots_of(key.0);
+        let at_once = if is_large { large } else { all }.permits_of_one();
         let of_sender = {
             let mut places = self.places.lock();
             if places.len() == places.capacity() {
                 places.retain(|_, of_sender| of_sender.strong_count() > 0);
             }
             let known = places.entry(key).or_default();
-            let of_sender = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(self.concurrency)));
+            let of_sender = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(at_once)));
             *known = Arc::downgrade(&of_sender);
             of_sender
         };
         of_sender.acquire_owned().await.ok()
     }
 
+    fn slots_of(&self, kind: &'static str) -> Slots {
+        let of = FairSemaphore::leaving_room;
+        self.slots
+            .lock()
+            .entry(kind)
+            .or_insert_with(|| Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) })
+            .clone()
+    }
+
     async fn take_slots(&self, kind: &'static str, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
-        let of = |permits| FairSemaphore::new(permits, usize::MAX);
-        let new = || Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) };
-        let Slots { all, large } = self.slots.lock().entry(kind).or_insert_with(new).clone();
+        let Slots { all, large } = self.slots_of(kind);
         // Rules may name a thousand addresses of one host, which hang together.
         let receiver = host_or_name(receiver);
         let large_slot = if is_large { large.acquire(receiver.to_owned()).await.ok() } else { None };
@@ -298,6 +307,19 @@ mod tests {
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn receivers_that_hang_leave_several_slots_to_another_even_after_its_slow_failure() {
+        let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
+        for (is_large, hanging, expected) in [(false, 1, 12), (true, 1, 6), (false, 3, 5)] {
+            let sender =
+                Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+            let take = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", receiver, is_large)).flatten();
+            let _hanging = Vec::from_iter((0..300).filter_map(|at| take(&(at % hanging).to_string())));
+            release(take("other").expect("free"), &Outcome::Retry { cause: String::new(), after_ms: None }, 2 * HANGS_AFTER);
+            assert_eq!(Vec::from_iter((0..300).filter_map(|_| take("other"))).len(), expected);
         }
     }
 

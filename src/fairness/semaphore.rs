@@ -22,6 +22,8 @@ use crate::system::mutex::Mutex;
 const PERMITS_PER_RESERVED: usize = 4;
 /// A client may fill this multiple of the queue's free places, and may always queue one request.
 const QUEUE_MULTIPLE: usize = 3;
+/// With [`Policy::LeavesRoom`] a client gets another permit only while it holds less than this multiple of the free ones.
+const FREE_MULTIPLE: usize = 3;
 /// Work that takes longer than this lowers its client's priority.
 const TURN: Duration = Duration::from_millis(100);
 /// The priority stays lower for this multiple of the work's duration.
@@ -31,15 +33,16 @@ const GIVE_WAY_FACTOR: u32 = 20;
 pub struct FairSemaphore<K> {
     permits: usize,
     queue_max: usize,
-    order: Order,
+    policy: Policy,
     state: Mutex<State<K>>,
 }
 
-/// Which of a client's own requests is served first.
-#[derive(Clone, Copy)]
-enum Order {
+/// See the constructors.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Policy {
     OldestFirst,
     NewestFirst,
+    LeavesRoom,
 }
 
 struct State<K> {
@@ -86,17 +89,28 @@ pub struct Permit<K: Hash + Eq> {
 impl<K: Hash + Eq + Clone> FairSemaphore<K> {
     /// `permits` for all clients together, without the reserved ones; `queue_max` requests may wait.
     pub fn new(permits: usize, queue_max: usize) -> Arc<Self> {
-        Self::with_order(permits, queue_max, Order::OldestFirst)
+        Self::with_policy(permits, queue_max, Policy::OldestFirst)
     }
 
     /// Like [`Self::new`], but a client's newest request goes first, so that it does not wait for that client's backlog.
     pub fn newest_first(permits: usize, queue_max: usize) -> Arc<Self> {
-        Self::with_order(permits, queue_max, Order::NewestFirst)
+        Self::with_policy(permits, queue_max, Policy::NewestFirst)
     }
 
-    fn with_order(permits: usize, queue_max: usize, order: Order) -> Arc<Self> {
+    /// For work that can hang for minutes. A client gets at most three quarters of the permits that others leave, so that the next one
+    /// has more than a reserved permit. Any number of requests may wait.
+    pub fn leaving_room(permits: usize) -> Arc<Self> {
+        Self::with_policy(permits, usize::MAX, Policy::LeavesRoom)
+    }
+
+    /// How many permits a client can hold if no other has any.
+    pub fn permits_of_one(&self) -> usize {
+        if self.policy == Policy::LeavesRoom { (self.permits * FREE_MULTIPLE).div_ceil(FREE_MULTIPLE + 1) } else { self.permits }
+    }
+
+    fn with_policy(permits: usize, queue_max: usize, policy: Policy) -> Arc<Self> {
         let state = State { held: 0, waiting: 0, sequence: 0, clients: HashMap::new(), giving_way: HashMap::new() };
-        Arc::new(FairSemaphore { permits, queue_max, order, state: Mutex::new(state) })
+        Arc::new(FairSemaphore { permits, queue_max, policy, state: Mutex::new(state) })
     }
 
     /// Waits for a permit. Dropping the future leaves the queue.
@@ -125,7 +139,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         let state = &mut *self.state.lock();
         state.forget_past();
         let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));
-        let is_free = self.has_permit(state.held, own_held == 0 && !state.giving_way.contains_key(client));
+        let is_free = self.has_permit(state.held, own_held, state.giving_way.contains_key(client));
         let own_max = self.queue_max.saturating_sub(state.waiting).saturating_mul(QUEUE_MULTIPLE).max(self.queue_max.min(1));
         if !is_free && own_waiting >= own_max {
             return Err(QueueFull);
@@ -146,9 +160,10 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
 }
 
 impl<K: Hash + Eq> FairSemaphore<K> {
-    fn has_permit(&self, held: usize, is_light: bool) -> bool {
-        let reserved = if is_light { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
-        held < self.permits + reserved
+    fn has_permit(&self, held: usize, own_held: usize, gives_way: bool) -> bool {
+        let reserved = if own_held == 0 && !gives_way { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
+        let free = (self.permits + reserved).saturating_sub(held);
+        if self.policy == Policy::LeavesRoom { own_held < free.saturating_mul(FREE_MULTIPLE) } else { free > 0 }
     }
 
     fn release(&self, client: &K, arrival: u64) {
@@ -177,17 +192,17 @@ impl<K: Hash + Eq> FairSemaphore<K> {
 
     /// Gives a permit to one waiter, if any can have one. The caller wakes it.
     fn grant(&self, state: &mut State<K>) -> Option<oneshot::Sender<()>> {
-        if state.waiting == 0 || !self.has_permit(state.held, true) {
+        if state.waiting == 0 || !self.has_permit(state.held, 0, false) {
             return None;
         }
         state.forget_past();
         let waiting = state.clients.iter_mut().filter(|(_, queue)| !queue.waiters.is_empty());
         let waiting = waiting.map(|(client, queue)| (queue, state.giving_way.get(client)));
-        let ready = waiting.filter(|(queue, until)| self.has_permit(state.held, queue.held == 0 && until.is_none()));
+        let ready = waiting.filter(|(queue, until)| self.has_permit(state.held, queue.held, until.is_some()));
         let (queue, _) = ready.min_by_key(|(queue, until)| (queue.held, *until, queue.turn))?;
-        let next = match self.order {
-            Order::OldestFirst => queue.waiters.pop_first(),
-            Order::NewestFirst => queue.waiters.pop_last(),
+        let next = match self.policy {
+            Policy::OldestFirst | Policy::LeavesRoom => queue.waiters.pop_first(),
+            Policy::NewestFirst => queue.waiters.pop_last(),
         };
         let (_, waiter) = next?;
         state.sequence += 1;
