@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use prost::Message;
 use proto::query as wire;
 use proto::query::query_client::QueryClient;
-use raft::{Node, PeerChannel};
+use raft::{Node, NodeId, PeerChannel};
 use storage::labels::{SeriesHash, SeriesId, ShardId};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -21,8 +22,8 @@ use tonic::{Code, Response, Status};
 use tower::Service;
 use tower::util::MapResponse;
 
-use crate::large_calls::receive_answer;
-use crate::system::blocking::run_in_slot;
+use crate::large_calls::{large_answer, receive_answer};
+use crate::system::blocking::spawn_for_peer;
 use crate::system::mutex::Mutex;
 
 /// A frame holds about 256 KiB of series, but never splits one.
@@ -40,13 +41,28 @@ pub fn code_of(status: &Status) -> Code {
     if std::error::Error::source(status).is_some() { Code::Unavailable } else { status.code() }
 }
 
-/// Computes the response to another node's call on a blocking thread, in one of `slots`. Calls arrive on the threads that carry heartbeats,
-/// and the caller's own slot is free again as soon as it times out.
-pub async fn answer_peer<T: Send + 'static>(
+/// Computes a [`large_answer`] for the readers of another node at low priority, in one of `slots`. Calls arrive on the threads that carry
+/// heartbeats, and the caller's own slot is free again as soon as it times out.
+pub async fn answer_readers<T: Message + 'static>(
     slots: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Response<T>, Status> {
-    run_in_slot(slots, work).await.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+    /// The calls do not say whose they are.
+    const ANY_CLIENT: u64 = 0;
+    let slot = slots.acquire().await.ok();
+    let answer = move || {
+        let (_slot, message) = (slot, work());
+        large_answer(message.encoded_len(), || message)
+    };
+    spawn_for_peer(ANY_CLIENT, answer).await.map_err(|error| Status::internal(error.to_string()))?
+}
+
+/// A connection whose large answers reserve their memory; see [`receive_answer`].
+pub type CountedChannel = MapResponse<PeerChannel, fn(PeerResponse) -> hyper::Response<Body>>;
+type PeerResponse = <PeerChannel as Service<hyper::Request<Body>>>::Response;
+
+pub fn counted_channel(node: &Node, id: NodeId) -> Result<CountedChannel, Status> {
+    Ok(MapResponse::new(node.channel(id)?, receive_answer))
 }
 
 /// Runs another node's call on `workers`, until it ends or its caller disconnects. Limits count a request only while its caller
@@ -65,8 +81,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(100);
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
 /// A connection to a node that answers questions about its shards.
-pub type PeerClient = QueryClient<MapResponse<PeerChannel, fn(PeerResponse) -> hyper::Response<Body>>>;
-type PeerResponse = <PeerChannel as Service<hyper::Request<Body>>>::Response;
+pub type PeerClient = QueryClient<CountedChannel>;
 
 /// Cheap to copy.
 #[derive(Clone)]
@@ -134,7 +149,7 @@ impl Peers {
             holders.sort_by_key(|id| silent.get(id).is_some_and(|since| since.elapsed() < SILENT_FOR));
         }
         let client = |id| {
-            let channel = MapResponse::new(self.node.channel(id).ok()?, receive_answer as fn(_) -> _);
+            let channel = counted_channel(&self.node, id).ok()?;
             Some((id, QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)))
         };
         holders.into_iter().filter_map(client).collect()
@@ -176,6 +191,17 @@ mod tests {
         assert_ne!(status.code(), Code::Unavailable, "tonic has changed, and code_of is not needed any more");
         assert_eq!(code_of(&status), Code::Unavailable, "{status:?}");
         assert_eq!(code_of(&Status::internal("from the peer")), Code::Internal);
+    }
+
+    #[tokio::test]
+    async fn an_answer_for_readers_is_made_at_low_priority_and_counts_if_it_is_large() {
+        static SLOTS: Semaphore = Semaphore::const_new(1);
+        for (bytes, counts) in [(100, false), (1 << 20, true)] {
+            let work =
+                move || wire::LabelsAnswer { texts: vec!["x".repeat(bytes)], counts: vec![crate::system::priority::is_lowered().into()] };
+            let answer = answer_readers(&SLOTS, work).await.unwrap();
+            assert_eq!((answer.get_ref().counts[0], !answer.extensions().is_empty()), (1, counts));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use proto::alerting as wire;
 use proto::alerting::alerting_server::{Alerting, AlertingServer};
 use tokio::runtime::Handle;
@@ -9,7 +10,7 @@ use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 
 use super::handle::{AlertManager, MESSAGE_BYTES_MAX};
-use crate::large_calls::LargeCalls;
+use crate::large_calls::{LargeCalls, large_answer};
 use crate::peers::run_on;
 
 /// Registered before the manager exists, because a node starts with all its routes. Until then it answers `UNAVAILABLE`.
@@ -52,6 +53,8 @@ impl Alerting for AlertingService {
     }
 
     async fn call_api(&self, request: Request<wire::ApiCall>) -> Result<Response<wire::ApiAnswer>, Status> {
-        self.work(|manager| async move { manager.call_for_peer(request.into_inner()).await }).await
+        let answer = self.work(|manager| async move { manager.call_for_peer(request.into_inner()).await }).await?.into_inner();
+        // After `Unavailable` the caller would have the list made again at once.
+        large_answer(answer.body.as_ref().map_or(0, Bytes::len), || answer).map_err(|full| Status::resource_exhausted(full.message()))
     }
 }

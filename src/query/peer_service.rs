@@ -26,7 +26,7 @@ use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::series_limit::SeriesLimits;
 use crate::large_calls::{LargeCalls, large_answer};
-use crate::peers::{MESSAGE_BYTES_MAX, answer_peer, check_label_bytes};
+use crate::peers::{MESSAGE_BYTES_MAX, check_label_bytes};
 use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::{ExemplarList, metadata_bytes, metadata_to_wire, series_to_wire};
 use crate::query::label_queries::{LabelQuery, labels_of_replica};
@@ -39,7 +39,7 @@ use crate::query::shards::local::{LocalCursor, select_until};
 use crate::query::shards::ordered::OrderedCursor;
 use crate::query::shards::remote::status;
 use crate::self_metrics::SelfMetrics;
-use crate::system::blocking::spawn_for_peer;
+use crate::system::blocking::{run_in_slot, spawn_for_peer};
 
 /// A frame is sent when it holds this much.
 const FRAME_BYTES: usize = 256 * 1024;
@@ -257,7 +257,7 @@ impl Query for PeerService {
             limits.look_up(&node, &replica, node.shard_map().shard_count(), &hashes, &mut ids);
             wire::LookupAnswer { ids: ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<u8>>().into() }
         };
-        answer_peer(&LOOKUPS, look_up).await
+        run_in_slot(&LOOKUPS, look_up).await.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn dry_run(&self, request: Request<wire::DryRunRequest>) -> Result<Response<wire::DryRunAnswer>, Status> {

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::scrape as wire;
+use proto::scrape::scrape_client::ScrapeClient;
 use raft::NodeId;
 use tokio::task::JoinError;
 use tonic::{Response, Status};
 
 use super::scrape_loop::target_loop::Outcome;
 use super::scraper::{METADATA_BYTES_MAX, Scraper, metadata_bytes};
-use super::sharing::leader::{ScrapePeer, peer};
 use super::sharing::own_targets::TargetId;
+use super::sharing::target_list::MESSAGE_BYTES_MAX;
 use crate::coordination::members::Members;
+use crate::peers::{CountedChannel, counted_channel};
 use crate::system::blocking::spawn_blocking;
 
 /// A node that takes longer is reported as not responding.
@@ -80,34 +82,42 @@ impl Scraper {
         cluster_health
     }
 
-    /// Returns the metric metadata of the requested targets, or of all if none is named, and whether a node has reached
-    /// [`METADATA_BYTES_MAX`].
-    pub async fn metadata(self: &Arc<Self>, request: wire::MetadataRequest) -> Result<(Vec<wire::TargetMetadata>, bool), JoinError> {
+    /// Returns the metric metadata of the requested targets, or of all if none is named, and a warning for each reason why some is
+    /// missing.
+    pub async fn metadata(self: &Arc<Self>, request: wire::MetadataRequest) -> Result<(Vec<wire::TargetMetadata>, Vec<String>), JoinError> {
         let (scraper, own_request) = (Arc::clone(self), request.clone());
         let local = spawn_blocking(move || scraper.own_metadata(&own_request)).await?;
         let answers = self.ask_others(|mut client| {
             let request = request.clone();
             async move { client.metadata(request).await }
         });
-        let mut of_nodes: Vec<_> = answers.await.into_iter().filter_map(|(_, answer)| Some(answer?.targets)).collect();
-        of_nodes.insert(0, local);
+        let (mut of_nodes, mut warnings) = (vec![local], Vec::new());
+        for (node, answer) in answers.await {
+            match answer {
+                Some(answer) => of_nodes.push(answer.targets),
+                None => warnings.push(format!("the targets of node {node} are missing, because it is down or too busy; try again")),
+            }
+        }
         let bytes = |targets: &Vec<wire::TargetMetadata>| targets.iter().map(|target| metadata_bytes(&target.metrics)).sum::<usize>();
-        let is_truncated = of_nodes.iter().any(|targets| bytes(targets) >= METADATA_BYTES_MAX);
+        if of_nodes.iter().any(|targets| bytes(targets) >= METADATA_BYTES_MAX) {
+            warnings.push("results truncated due to their size; ask for less with match_target or metric".to_owned());
+        }
         let mut found: Vec<_> = of_nodes.into_iter().flatten().collect();
         let key = |metadata: &wire::TargetMetadata| metadata.target.clone().map(|target| (target.job, target.hash));
         found.sort_by_cached_key(key);
         found.dedup_by_key(|metadata| key(metadata));
-        Ok((found, is_truncated))
+        Ok((found, warnings))
     }
 
-    async fn ask_others<A, F>(&self, question: impl Fn(ScrapePeer) -> F) -> Vec<(NodeId, Option<A>)>
+    async fn ask_others<A, F>(&self, question: impl Fn(ScrapeClient<CountedChannel>) -> F) -> Vec<(NodeId, Option<A>)>
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let (this_node, members) = (self.node().id(), self.members());
         let others = members.scrapers.iter().copied().filter(|node| *node != this_node);
         let asked = others.map(|node| {
-            let answer = peer(self.node(), node).map(&question);
+            let client = counted_channel(self.node(), node).map(ScrapeClient::new);
+            let answer = client.map(|client| question(client.max_decoding_message_size(MESSAGE_BYTES_MAX)));
             async move {
                 let answer = match answer {
                     Ok(answer) => tokio::time::timeout(ASK_TIMEOUT, answer).await.ok().and_then(Result::ok),

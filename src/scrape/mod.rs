@@ -21,5 +21,5 @@ pub use configuration::check::check_files;
 pub use discovery::packed::PackedGroups;
 pub use discovery::{Discoverer, Provider, providers};
 pub use peer_service::ScrapeService;
-pub use scraper::Scraper;
+pub use scraper::{Scraper, metadata_bytes};
 pub use sharing::pools::Pool;

@@ -12,7 +12,7 @@ use super::scraper::Scraper;
 use super::sharing::leader::receive_list;
 use super::sharing::target_list::{MESSAGE_BYTES_MAX, encode};
 use crate::large_calls::LargeCalls;
-use crate::peers::{answer_peer, run_on};
+use crate::peers::{answer_readers, run_on};
 use crate::system::blocking::spawn_blocking;
 
 /// Separate slots, so that requests for metadata do not make this node's targets look unavailable.
@@ -79,12 +79,12 @@ impl Scrape for ScrapeService {
             });
             wire::HealthReply { targets: health.collect() }
         };
-        answer_peer(&HEALTH_CALLS, list).await
+        answer_readers(&HEALTH_CALLS, list).await
     }
 
     async fn metadata(&self, request: Request<wire::MetadataRequest>) -> Result<Response<wire::MetadataReply>, Status> {
         let scraper = Arc::clone(self.scraper()?);
         let request = request.into_inner();
-        answer_peer(&METADATA_CALLS, move || wire::MetadataReply { targets: scraper.own_metadata(&request) }).await
+        answer_readers(&METADATA_CALLS, move || wire::MetadataReply { targets: scraper.own_metadata(&request) }).await
     }
 }

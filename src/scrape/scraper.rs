@@ -310,6 +310,6 @@ impl Scraper {
 }
 
 /// The memory that these entries take.
-pub(super) fn metadata_bytes(metrics: &[wire::MetricMetadata]) -> usize {
+pub fn metadata_bytes(metrics: &[wire::MetricMetadata]) -> usize {
     size_of_val(metrics) + metrics.iter().map(Message::encoded_len).sum::<usize>()
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use axum::extract::State;
 use axum::response::Response;
+use model::heap::ReadMemory;
 use model::labels::LabelSet;
 use model::time_text::rfc3339;
 use proto::scrape as wire;
@@ -17,11 +18,11 @@ use serde_json::{Map, Value, json};
 
 use crate::http::App;
 use crate::http::admission::Read;
-use crate::http::failure::Failure;
+use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::{self, ResponseAnnotations, small};
 use crate::query::patterns::PatternBudget;
-use crate::scrape::{ClusterHealth, Pool, TargetHealth};
+use crate::scrape::{ClusterHealth, Pool, TargetHealth, metadata_bytes};
 
 /// Estimated number of JSON values per target.
 const TARGET_VALUES: usize = 40;
@@ -102,9 +103,11 @@ pub async fn metadata(State(app): State<Arc<App>>, read: Read, params: Params) -
     };
     let shows_metric = metric.is_empty();
     let request = wire::MetadataRequest { targets, metric, limit: limit.unwrap_or(0) };
-    let (found, is_truncated) = app.scraper.metadata(request).await.map_err(Failure::internal)?;
-    let warning = is_truncated.then(|| "results truncated due to their size; ask for less with match_target or metric".to_owned());
-    let annotations = ResponseAnnotations { warnings: warning.into_iter().collect(), ..ResponseAnnotations::default() };
+    let (found, warnings) = app.scraper.metadata(request).await.map_err(Failure::internal)?;
+    if !read.admitted.memory.grow_to(found.iter().map(|of_target| metadata_bytes(&of_target.metrics)).sum()) {
+        return Err(Failure::new(Kind::Unavailable, ReadMemory::REFUSAL));
+    }
+    let annotations = ResponseAnnotations { warnings, ..ResponseAnnotations::default() };
     let values = found.iter().map(|of_target| of_target.metrics.len() * TARGET_VALUES).sum();
     envelope::success(read, annotations, values, move |out| {
         let known = found.iter().filter_map(|of_target| {

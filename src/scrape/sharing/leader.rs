@@ -27,10 +27,10 @@ const LIST_INTERVAL: Duration = Duration::from_secs(2);
 /// How many rounds of probes a new leader without a list waits for silent nodes, which may have one.
 const SILENT_ROUNDS_MAX: usize = 6;
 
-pub type ScrapePeer = ScrapeClient<PeerChannel>;
+type ScrapePeer = ScrapeClient<PeerChannel>;
 
 /// A connection to another node.
-pub fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
+fn peer(node: &Node, id: NodeId) -> Result<ScrapePeer, Status> {
     let client = ScrapeClient::new(node.channel(id)?);
     Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
