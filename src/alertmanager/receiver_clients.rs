@@ -58,8 +58,7 @@ impl ReceiverClients {
             let client = self.client(files.http_config(http)?);
             let (credentials, mut outgoing) = (client.credentials().await?, for_client(request)?);
             outgoing.quota = request.is_url_templated.then(|| Arc::clone(&self.templated));
-            let secrets =
-                secrets(&request.url, credentials.values().chain(outgoing.headers.values())).filter(|_| !request.is_url_templated);
+            let secrets = secrets(request, credentials.values().chain(outgoing.headers.values())).filter(|_| !request.is_url_templated);
             if !may_send() {
                 return Ok(None);
             }
@@ -101,12 +100,12 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
 }
 
 /// The parts of a request to redact from an error response, which is shown in the history. `None` if they are too many.
-fn secrets<'a>(url: &str, headers: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<String>> {
-    let target = url.splitn(4, '/').nth(3).unwrap_or_default();
+fn secrets<'a>(request: &exchange::Request, headers: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<String>> {
+    let target = request.url.splitn(4, '/').nth(3).unwrap_or_default();
     let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
     let values = headers.filter(|value| value.is_sensitive()).filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
-    let all = target.split('?').chain(tokens).chain(values);
-    let secrets: Vec<String> = all.filter(|secret| secret.len() >= SECRET_BYTES_MIN).map(str::to_owned).collect();
+    let all = target.split('?').chain(tokens).chain(request.secrets.iter().map(String::as_str)).map(str::to_owned);
+    let secrets: Vec<String> = all.chain(values.map(str::to_owned)).filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
     (secrets.len() <= SECRETS_MAX).then_some(secrets)
 }
 
@@ -117,13 +116,20 @@ async fn read(mut response: Response, secrets: Option<Vec<String>>) -> Result<Ht
     let bytes_max = if (is_redirected(&response) || secrets.is_none()) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
     let mut body = read_beginning(&mut response, bytes_max).await?;
     if !status.is_success() {
-        let text = String::from_utf8_lossy(&body).into_owned();
         // The client adds headers too: for the user of the URL, and for a proxy.
-        let mut secrets = [secrets.unwrap_or_default(), answer::secrets(&response)].concat();
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-        body = secrets.iter().fold(text, |text, secret| text.replace(secret, "xxxxx")).into_bytes();
+        body = redacted(&String::from_utf8_lossy(&body), &[secrets.unwrap_or_default(), answer::secrets(&response)].concat());
     }
     Ok(HttpResponse { status: status.as_u16(), headers, body })
+}
+
+/// All secrets are searched in the original `text`: once one is replaced, another that overlaps it would not be found.
+fn redacted(text: &str, secrets: &[String]) -> Vec<u8> {
+    let mut bytes = Vec::from_iter(text.bytes().map(Some));
+    for (start, found) in secrets.iter().flat_map(|secret| text.match_indices(secret.as_str())) {
+        bytes[start..start + found.len()].fill(None);
+    }
+    bytes.dedup_by(|byte, before| byte.is_none() && before.is_none());
+    bytes.iter().flat_map(|byte| byte.as_ref().map_or(&b"xxxxx"[..], std::slice::from_ref)).copied().collect()
 }
 
 #[cfg(test)]
@@ -217,6 +223,16 @@ mod tests {
         let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
+    }
+
+    /// Labels can choose a key, and so one that overlaps another secret.
+    #[tokio::test]
+    async fn an_error_page_does_not_repeat_the_secrets_of_the_body() {
+        let (address, _served) = serve_once("HTTP/1.1 400 No\r\nContent-Length: 33\r\n\r\nno such key: s3cret-1 or s3cret-2").await;
+        let secrets = ["no such key: s", "s3cret-1", "s3cret-2", "or"].map(String::from).to_vec();
+        let request = Request { secrets, ..Request::new("POST", format!("http://{address}/")) };
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        assert_eq!(answer.shown(), "xxxxx or xxxxx");
     }
 
     #[tokio::test]

@@ -456,3 +456,16 @@ fn a_service_cannot_fill_the_store_through_its_responses() {
         assert!(matches!(outcome, Step::End(_)) && format!("{outcome:?}").len() < 3000);
     }
 }
+
+#[test]
+fn a_request_names_the_secrets_in_its_body_as_they_are_sent() {
+    for (list, settings) in [
+        ("pagerduty_configs", "{routing_key: 'key-{{ .Status }}'}"),
+        ("pagerduty_configs", "{service_key: key-firing}"),
+        ("pushover_configs", "{user_key: 'key-{{ .Status }}', token: other}"),
+        ("pushover_configs", "{user_key: other, token_file: file}"),
+    ] {
+        let next = step(&notification(list, settings, false), &[], &|_| Ok("key-firing\n".to_owned()));
+        assert!(matches!(next, Step::Request(request) if request.secrets.contains(&"key-firing".to_owned())), "{settings}");
+    }
+}

@@ -36,7 +36,7 @@ impl Step {
         match self {
             Step::Request(request) => {
                 let headers: usize = request.headers.iter().map(|(name, value)| text_bytes(name) + text_bytes(value)).sum();
-                request.url.len() + headers + request.body.len()
+                request.url.len() + headers + request.body.len() + request.secrets.iter().map(text_bytes).sum::<usize>()
             }
             Step::Mail(mail) => mail.from.len() + mail.to.iter().map(text_bytes).sum::<usize>() + mail.message.len(),
             Step::DefaultText(_) | Step::End(_) => 0,
@@ -53,6 +53,8 @@ pub struct Request {
     pub is_url_templated: bool,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
+    /// The secrets of the configuration that it was made with. An error that quotes the response must not show them.
+    pub secrets: Vec<String>,
     /// The configured timeout of this request, if any.
     pub timeout_ms: Option<i64>,
     /// How long a response with a token may be reused for the same request, because services rate-limit those.
@@ -68,7 +70,16 @@ impl std::fmt::Debug for Request {
 impl Request {
     pub fn new(method: &'static str, url: impl Into<String>) -> Self {
         let headers = vec![("User-Agent".to_owned(), USER_AGENT.to_owned())];
-        Request { method, url: url.into(), is_url_templated: false, headers, body: Vec::new(), timeout_ms: None, reusable_ms: 0 }
+        Request {
+            method,
+            url: url.into(),
+            is_url_templated: false,
+            headers,
+            body: Vec::new(),
+            secrets: Vec::new(),
+            timeout_ms: None,
+            reusable_ms: 0,
+        }
     }
 
     /// A request with a JSON body.

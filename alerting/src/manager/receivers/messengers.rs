@@ -77,8 +77,8 @@ pub fn pushover(pushover: &Pushover, texts: &Texts, answers: &[ReceiverResponse]
     let message = cut_characters(&message, 1024).trim().to_owned();
     let seconds = |millis: i64| (millis / 1000).to_string();
     let mut parameters = vec![
-        ("token", texts.text(&texts.secret(&pushover.token.0, &pushover.token_file)?)?),
-        ("user", texts.text(&texts.secret(&pushover.user_key.0, &pushover.user_key_file)?)?),
+        ("token", texts.rendered_secret(&pushover.token.0, &pushover.token_file)?),
+        ("user", texts.rendered_secret(&pushover.user_key.0, &pushover.user_key_file)?),
         ("title", cut_characters(&texts.text(&pushover.title)?, 250)),
         // Pushover rejects an empty message.
         ("message", if message.is_empty() { "(no details)".to_owned() } else { message }),

@@ -104,6 +104,7 @@ fn next(texts: &Texts, answers: &[ReceiverResponse]) -> Result<Step, Outcome> {
     // Headers that the integration sets itself, such as a signature, take precedence.
     headers.retain(|(name, _)| request.header(name).is_none());
     request.headers.extend(headers);
+    request.secrets = texts.secrets.take();
     Ok(Step::Request(request.with_header(IDEMPOTENCY_HEADER, texts.notification.key())))
 }
 

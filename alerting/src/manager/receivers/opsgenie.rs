@@ -28,7 +28,7 @@ pub fn step(opsgenie: &OpsGenie, texts: &Texts, answers: &[ReceiverResponse]) ->
         }
         _ => return Ok(done()),
     };
-    let key = texts.text(&texts.secret(&opsgenie.api_key.0, &opsgenie.api_key_file)?)?;
+    let key = texts.rendered_secret(&opsgenie.api_key.0, &opsgenie.api_key_file)?;
     Ok(Step::Request(request.with_header("Authorization", format!("GenieKey {key}"))))
 }
 

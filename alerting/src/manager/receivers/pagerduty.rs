@@ -43,7 +43,7 @@ fn action(texts: &Texts) -> &'static str {
 
 /// The key is a template, so that alerts can choose their service.
 fn key(texts: &Texts, inline: &str, file: &str, name: &str) -> Result<String, Outcome> {
-    let key = texts.text(&texts.secret(inline, file)?)?;
+    let key = texts.rendered_secret(inline, file)?;
     if key.is_empty() { Err(refused(format!("{name} key cannot be empty"))) } else { Ok(key) }
 }
 

@@ -1,6 +1,6 @@
 //! Renders the configured templates over a notification's group.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -31,12 +31,14 @@ pub struct Texts<'a> {
     /// For all templates of the message, and its route labels.
     budget: Rc<SharedBudget>,
     read_file: ReadFile<'a>,
+    /// All that [`Self::secret`] and [`Self::rendered_secret`] have returned.
+    pub secrets: Rc<RefCell<Vec<String>>>,
 }
 
 impl<'a> Texts<'a> {
     pub fn new(notification: &'a Notification, read_file: ReadFile<'a>, budget: Rc<SharedBudget>) -> Self {
         let route_labels = notification.rendered_route_labels(&budget);
-        Texts { notification, route_labels, data: OnceCell::new(), budget, read_file }
+        Texts { notification, route_labels, data: OnceCell::new(), budget, read_file, secrets: Rc::default() }
     }
 
     /// The same with only the alerts of `notification`.
@@ -47,6 +49,7 @@ impl<'a> Texts<'a> {
             data: OnceCell::new(),
             budget: Rc::clone(&self.budget),
             read_file: self.read_file,
+            secrets: Rc::clone(&self.secrets),
         }
     }
 
@@ -109,11 +112,15 @@ impl<'a> Texts<'a> {
 
     /// A secret, given inline or read from its file.
     pub fn secret(&self, inline: &str, file: &str) -> Result<String, Outcome> {
-        if file.is_empty() {
-            return Ok(inline.to_owned());
-        }
         let failed = |cause| Outcome::Retry { cause: format!("read {file}: {cause}"), after_ms: None };
-        (self.read_file)(file).map(|text| text.trim().to_owned()).map_err(failed)
+        let secret = if file.is_empty() { inline.to_owned() } else { (self.read_file)(file).map_err(failed)?.trim().to_owned() };
+        self.secrets.borrow_mut().push(secret.clone());
+        Ok(secret)
+    }
+
+    /// A [`Self::secret`] that is a template.
+    pub fn rendered_secret(&self, inline: &str, file: &str) -> Result<String, Outcome> {
+        self.text(&self.secret(inline, file)?).inspect(|secret| self.secrets.borrow_mut().push(secret.clone()))
     }
 
     /// The headers configured in `http_config`. The HTTP client adds the token of `oauth2`.

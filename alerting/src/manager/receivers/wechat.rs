@@ -32,7 +32,7 @@ pub fn step(wechat: &WeChat, texts: &Texts, answers: &[ReceiverResponse]) -> Res
 }
 
 fn token_request(wechat: &WeChat, texts: &Texts, reusable_ms: i64) -> Result<Step, Outcome> {
-    let secret = texts.text(&texts.secret(&wechat.api_secret.0, &wechat.api_secret_file)?)?;
+    let secret = texts.rendered_secret(&wechat.api_secret.0, &wechat.api_secret_file)?;
     let corporation = texts.text(&wechat.corp_id)?;
     let url = wechat.api_url.as_ref().ok_or_else(|| refused("api_url missing"))?.join("gettoken");
     let url = url.with_query([("corpid", corporation.as_str()), ("corpsecret", secret.as_str())]);
