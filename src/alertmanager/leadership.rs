@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::commit::Commit;
+use super::failure_log::FailureLog;
 use super::keys::EPOCH;
 use super::scheduler::{Queue, Scheduler};
 use super::secret_files::SecretFiles;
@@ -64,6 +65,7 @@ pub struct Leadership {
     ended: CancellationToken,
     /// Notifications in flight.
     sending: TaskTracker,
+    failures: FailureLog,
 }
 
 struct Job {
@@ -86,7 +88,7 @@ impl Leadership {
             start_state_thread(move || ManagerState::load(thread_context, &kv, clock::now_ms())).await.map_err(anyhow::Error::msg)?;
         let (changed, committed, ended) = (Arc::default(), watch::Sender::new(0), CancellationToken::new());
         let (counts, sending) = (Mutex::default(), TaskTracker::new());
-        Ok(Arc::new(Leadership { node, epoch, jobs, counts, context, changed, committed, ended, sending }))
+        Ok(Arc::new(Leadership { node, epoch, jobs, counts, context, changed, committed, ended, sending, failures: FailureLog::default() }))
     }
 
     /// Returns when the leadership is lost, a write has failed, or `stop` is cancelled.
@@ -285,13 +287,7 @@ impl Leadership {
     }
 
     fn report(&self, notification: &Notification, duration: Duration, outcome: &Outcome) {
-        let (receiver, integration) = (&notification.receiver, &notification.id.integration);
-        if let Some(cause) = &notification.text_fault {
-            tracing::warn!(receiver, integration, cause, "the configured text of a notification could not be sent; used the default text");
-        }
-        if let Outcome::Retry { cause, .. } | Outcome::Refused { cause } = outcome {
-            tracing::warn!(receiver, integration, cause, "a notification did not arrive");
-        }
+        self.failures.report(notification, outcome);
         self.context.metrics.attempted(notification.settings.kind(), duration, outcome);
     }
 }

@@ -19,6 +19,7 @@ mod history;
 mod commit;
 mod state;
 mod scheduler;
+mod failure_log;
 mod leadership;
 mod listings;
 mod handle;
