@@ -331,8 +331,8 @@ scraping:
   # that does not fit keeps its previous targets. A Kubernetes namespace may have four times as much; beyond that its largest objects are
   # skipped. The node has these multiples of the setting, however many sections there are:
   # - 3 for Kubernetes objects, about 3 KB a pod. One namespace gets a third; further objects are skipped.
-  # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in at most 192 MiB. One namespace
-  #   or other section gets half; beyond that the largest loses its largest groups.
+  # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in 1/16 of memory_limit and
+  #   at most 192 MiB. One namespace or other section gets half; beyond that the largest loses its largest groups.
   # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or namespace gets three quarters.
   #   All get at most a quarter of memory_limit. Further targets are counted in tern_scrape_skipped_targets.
   # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile

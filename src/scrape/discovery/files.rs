@@ -108,7 +108,7 @@ mod tests {
     use crate::system::mutex::Mutex;
 
     fn section(known: Option<Arc<PackedGroups>>) -> (DiscoveryResults, KnownFiles) {
-        let store = Arc::new(Mutex::new(GroupStore::new(8 << 20, Arc::default())));
+        let store = Arc::new(Mutex::new(GroupStore::new(8 << 20, usize::MAX, Arc::default())));
         let id = store.lock().add_section("file", None, None);
         let results =
             DiscoveryResults { id, store, budget: DiscoveryBudget::new(1 << 20), failures: Failures::new("file", Arc::default()) };

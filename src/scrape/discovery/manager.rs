@@ -15,8 +15,8 @@ use super::store::GroupStore;
 use super::turns::in_turn;
 use crate::scrape::metrics::ScrapeMetrics;
 use crate::system::mutex::Mutex;
-use crate::system::priority;
 use crate::system::supervision::supervised;
+use crate::system::{memory_limiter, priority};
 
 /// Multiples of `scraping.discovery_bytes_max`: for the labels of all jobs' targets, and for all Kubernetes objects.
 const LABELS_FACTOR: usize = 8;
@@ -46,7 +46,7 @@ impl DiscoveryManager {
             [LABELS_FACTOR, OBJECTS_FACTOR, KUBERNETES_FACTOR].map(|factor| bytes_max.saturating_mul(factor));
         DiscoveryManager {
             budget: DiscoveryBudget::new(bytes_max),
-            store: Arc::new(Mutex::new(GroupStore::new(labels, Arc::clone(&metrics)))),
+            store: Arc::new(Mutex::new(GroupStore::new(labels, memory_limiter::limit(), Arc::clone(&metrics)))),
             informers: Informers::new(objects, DiscoveryBudget::new(kubernetes), Arc::clone(&metrics)),
             metrics,
         }

@@ -13,6 +13,8 @@ use crate::scrape::metrics::ScrapeMetrics;
 
 /// The limit for the compressed groups of all jobs. It keeps them within one message between nodes.
 const COMPRESSED_BYTES_MAX: usize = 192 << 20;
+/// They also get no more than this fraction of `memory_limit`: while a list is replaced and sent, the leader has about five copies.
+const MEMORY_SHARE: usize = 16;
 /// The memory of a block apart from its frame and its names.
 const BLOCK_OVERHEAD: usize = 256;
 /// A refresh is published when it ends, or once it has replaced this fraction of the store: published groups keep their memory.
@@ -62,6 +64,8 @@ impl Section {
 #[derive(Default)]
 pub struct GroupStore {
     bytes_max: usize,
+    /// What a compressed byte counts for, at least.
+    compressed_weight: usize,
     bytes: usize,
     sections: HashMap<SectionId, Section>,
     last_id: SectionId,
@@ -72,9 +76,11 @@ pub struct GroupStore {
 }
 
 impl GroupStore {
-    /// `bytes_max` limits the labels that all jobs have to relabel; one owner gets half of it. Their memory is a small part of that.
-    pub fn new(bytes_max: usize, metrics: Arc<ScrapeMetrics>) -> GroupStore {
-        GroupStore { bytes_max, metrics, ..GroupStore::default() }
+    /// `bytes_max` limits the labels that all jobs have to relabel; one owner gets half of it. Labels that compress badly count more,
+    /// so that they take a small part of `memory_limit` bytes.
+    pub fn new(bytes_max: usize, memory_limit: usize, metrics: Arc<ScrapeMetrics>) -> GroupStore {
+        let compressed_weight = bytes_max.div_ceil(COMPRESSED_BYTES_MAX.min(memory_limit / MEMORY_SHARE));
+        GroupStore { bytes_max, compressed_weight, metrics, ..GroupStore::default() }
     }
 
     /// `cluster` names the cluster of a Kubernetes section. The `known` groups count as published.
@@ -173,7 +179,7 @@ impl GroupStore {
                 tracing::warn!(
                     kind = section.kind,
                     first = block.name,
-                    "the targets of all jobs are too large, and some are skipped; use selectors or raise scraping.discovery_bytes_max"
+                    "the targets of all jobs are too large, so some are skipped; use selectors, or raise scraping.discovery_bytes_max and memory_limit"
                 );
             }
         }
@@ -184,8 +190,7 @@ impl GroupStore {
         let Some(section) = self.sections.get_mut(&id) else { return };
         let copies =
             block.frame.len().saturating_mul(section.jobs).max(block.frame.len() + block.name.len() + block_id.0.len() + BLOCK_OVERHEAD);
-        let bytes =
-            block.label_bytes.saturating_mul(section.jobs).max(copies.saturating_mul(self.bytes_max.div_ceil(COMPRESSED_BYTES_MAX)));
+        let bytes = block.label_bytes.saturating_mul(section.jobs).max(copies.saturating_mul(self.compressed_weight));
         let owner = section.owner(id, &block_id.0);
         section.blocks.insert(block_id.clone(), (bytes, block));
         self.change_usage(owner, |usage| {
@@ -234,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_namespace_has_one_limit_in_all_sections_and_the_largest_owner_makes_room() {
-        let mut store = GroupStore::new(1_000_000, Arc::default());
+        let mut store = GroupStore::new(1_000_000, usize::MAX, Arc::default());
         let ids = [Some("k"), Some("k"), Some("other"), None].map(|cluster| store.add_section("", cluster.map(Arc::from), None));
         let mut after = |section: usize, source, sizes: &[usize]| {
             set(&mut store, ids[section], source, sizes);
@@ -254,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_section_counts_for_each_job() {
-        let mut store = GroupStore::new(1_000_000, Arc::default());
+        let mut store = GroupStore::new(1_000_000, usize::MAX, Arc::default());
         let id = store.add_section("", Some("k".into()), None);
         set(&mut store, id, "a", &[40, 30, 1]);
         set(&mut store, id, "b", &[20]);
@@ -266,16 +271,19 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_do_not_compress_fit_into_a_message() {
-        let (mut store, frame) = (GroupStore::new(64 << 30, Arc::default()), bytes::Bytes::from(vec![0; 1 << 20]));
-        let id = store.add_section("", Some("k".into()), None);
-        (0..300).for_each(|source| store.set(id, &source.to_string(), vec![Block { frame: frame.clone(), ..Block::default() }]));
-        assert_eq!(store.sections[&id].blocks.len(), 191);
+    fn labels_that_do_not_compress_fit_into_a_message_and_into_memory() {
+        let frame = bytes::Bytes::from(vec![0; 1 << 20]);
+        for (bytes_max, memory_limit, expected_mib) in [(64 << 30, usize::MAX, 191), (128 << 20, 512 << 20, 31)] {
+            let mut store = GroupStore::new(bytes_max, memory_limit, Arc::default());
+            let id = store.add_section("", Some("k".into()), None);
+            (0..300).for_each(|source| store.set(id, &source.to_string(), vec![Block { frame: frame.clone(), ..Block::default() }]));
+            assert_eq!(store.sections[&id].blocks.len(), expected_mib);
+        }
     }
 
     #[test]
     fn a_refresh_is_published_as_a_whole_unless_it_replaces_much() {
-        let mut store = GroupStore::new(1_000_000, Arc::default());
+        let mut store = GroupStore::new(1_000_000, usize::MAX, Arc::default());
         let id = store.add_section("", None, None);
         set(&mut store, id, "a", &[1, 100]);
         store.publish(id);
@@ -291,7 +299,7 @@ mod tests {
 
     #[test]
     fn large_sources_come_last() {
-        let mut store = GroupStore::new(1_000_000, Arc::default());
+        let mut store = GroupStore::new(1_000_000, usize::MAX, Arc::default());
         let id = store.add_section("", None, None);
         [("a", &[30, 30, 30][..]), ("b", &[50]), ("c", &[2]), ("d", &[1])]
             .into_iter()
