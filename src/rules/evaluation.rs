@@ -42,6 +42,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const TOO_MANY_SLOW: &str = "timed out in the queue: the templates of too many rules are slow; simplify them";
 
+fn query_timeout(group: &Group) -> Duration {
+    QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.interval_ms.unsigned_abs()))
+}
+
 /// The resources that all evaluations of a node share.
 pub struct Evaluator {
     pub node: Arc<Node>,
@@ -181,7 +185,7 @@ impl Evaluator {
     ) -> bool {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
-        let timeout = QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.group.interval_ms.unsigned_abs()));
+        let timeout = query_timeout(&group.group);
         let time_ms = eval_ms - group.group.query_offset_ms;
         let result = Box::pin(self.query(RuleQuery::of(rule), (time_ms, since), timeout, &mut usage.queries)).await;
         let is_available = !matches!(result, Err(EvalError::Unavailable(_)));
@@ -312,6 +316,7 @@ impl Evaluator {
             let external_labels = evaluator.external_labels();
             let iteration = Iteration {
                 query: Some(&query),
+                has_no_time_for_queries: Some(&|| running.has_no_time_for_queries(query_timeout(&group.group))),
                 checkpoint: Some(&|more| running.checkpoint(more)),
                 reserve: Some(&|bytes| running.reserve(bytes)),
                 ..evaluator.iteration(&group, &external_labels, eval_ms, is_settling)

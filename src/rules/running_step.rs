@@ -3,7 +3,7 @@
 //! What a step holds counts against `rules.memory_bytes`. It ends soon after it was cancelled.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use alerting::rules::{Rule, RuleKind, RuleState};
 use model::heap;
@@ -42,6 +42,7 @@ pub struct RunningStep<'a> {
     heap_before: Cell<isize>,
     /// The results of its queries, which other threads have allocated. Variables can hold them until the template ends.
     queries_bytes: Cell<usize>,
+    has_queried: Cell<bool>,
     /// Why a template did not fit. That fails the step: as the text of a label, it would make a different alert.
     refusal: OnceCell<String>,
 }
@@ -56,6 +57,7 @@ impl<'a> RunningStep<'a> {
             template: budget.lease().into(),
             heap_before: heap::held_by_thread().into(),
             queries_bytes: Cell::new(0),
+            has_queried: Cell::new(false),
             refusal: OnceCell::new(),
         }
     }
@@ -71,6 +73,7 @@ impl<'a> RunningStep<'a> {
     /// Runs a template's query, and charges its result until the template ends.
     pub fn query(&self, query: impl Future<Output = Result<Value, String>>) -> Result<Value, String> {
         self.checkpoint(0)?;
+        self.has_queried.set(true);
         let answer = Handle::current().block_on(self.canceled.run_until_cancelled(query)).ok_or(CANCELED)??;
         self.queries_bytes.set(self.queries_bytes.get() + copied_bytes(&answer));
         if self.queries_bytes.get() > TEMPLATE_QUERIES_BYTES_MAX {
@@ -80,6 +83,11 @@ impl<'a> RunningStep<'a> {
             ));
         }
         self.measure(0).map(|()| answer)
+    }
+
+    /// See [`alerting::rules::Iteration::has_no_time_for_queries`]. They have `allowed`, but leave half of the step's timeout.
+    pub fn has_no_time_for_queries(&self, allowed: Duration) -> bool {
+        self.has_queried.get() && self.began.elapsed() > allowed.min(self.budget.timeout / 2)
     }
 
     /// See [`alerting::rules::Iteration::checkpoint`]. A slow step may sleep here, or end.
@@ -162,7 +170,6 @@ pub fn copied_bytes(value: &Value) -> usize {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use model::histogram::{FloatHistogram, Span};
     use model::labels::Labels;

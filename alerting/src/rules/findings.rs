@@ -1,6 +1,7 @@
 //! Turns the result of an alerting rule's query into the labels and annotations of its alerts, within the limits on their size.
 //!
 //! One target must not stop a rule for all others. So the alerts that a rule has are always updated, and only new ones are refused.
+//! If the queries of annotations take too long, alerts fire without them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Add, Sub};
@@ -33,6 +34,7 @@ const ALERT_COPIES: usize = 4;
 const PAIR_MEMORY_BYTES: usize = 256;
 /// Targets with up to so many series in the result get their new alerts first.
 const FEW_SERIES: usize = 100;
+const QUERIES_SKIPPED: &str = "the queries in the annotations of this rule took too long, and further ones were skipped; simplify them";
 
 /// The query's result for one label set.
 pub(super) struct Finding {
@@ -44,7 +46,7 @@ pub(super) struct Finding {
 #[derive(Default)]
 pub(super) struct Findings {
     pub by_labels: BTreeMap<Labels, Finding>,
-    /// Why something was left out for its size.
+    /// Why something was left out for its size or its time.
     pub refusal: Option<String>,
     /// Whether several series have the same alert. The first one counts.
     pub has_duplicates: bool,
@@ -119,6 +121,9 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
             match (labels, old) {
                 (Some(labels), _) if new.contains_key(&labels) || expansion.found.by_labels.contains_key(&labels) => {
                     expansion.found.has_duplicates = true;
+                }
+                (Some(labels), Some(old)) if expansion.skips_queries() => {
+                    expansion.found.by_labels.insert(labels, Finding { value, annotations: old.annotations.clone() });
                 }
                 (Some(labels), Some(old)) => {
                     let annotations = expansion.annotations(&labels, &data, expansion.base.of_alert(old))?;
@@ -220,7 +225,7 @@ impl<'a> Expansion<'a> {
             sample.labels.iter().filter(|label| ![METRIC_NAME, NOTIFY_LABEL].contains(&&*label.name)).cloned().collect();
         let (rule, mut size) = (self.rule, Size::default());
         for (name, template) in rule.labels.iter().filter(|(name, _)| **name != *ALERT_NAME) {
-            let text = self.expand(template, data)?;
+            let text = self.expand(template, data, self.context)?;
             size = size + Size::of((!text.is_empty()).then_some((&**name, text.as_str())));
             if size.bytes > self.known_label_bytes_max && !self.fits(size) {
                 return Ok(None);
@@ -235,7 +240,9 @@ impl<'a> Expansion<'a> {
     fn annotations(&mut self, labels: &Labels, data: &Value, paid: Size) -> Result<Option<(LabelSet, Size)>, String> {
         let (rule, mut size, mut annotations) = (self.rule, self.base + Size::of(labels.pairs()), Vec::new());
         for (name, template) in &rule.annotations {
-            let text = self.expand(template, data)?;
+            let skipped = |_: &str| Err(QUERIES_SKIPPED.to_owned());
+            let context = if self.skips_queries() { Context { query: Some(&skipped), ..self.context } } else { self.context };
+            let text = self.expand(template, data, context)?;
             size = size + Size::of([(&**name, text.as_str())]);
             if !self.fits(size - paid) {
                 return Ok(None);
@@ -249,9 +256,18 @@ impl<'a> Expansion<'a> {
         Ok(Some((annotations.into_iter().collect(), size - paid)))
     }
 
+    /// See [`Iteration::has_no_time_for_queries`]. The rule then reports it.
+    fn skips_queries(&mut self) -> bool {
+        let skips = self.iteration.has_no_time_for_queries.is_some_and(|has_no_time| has_no_time());
+        if skips {
+            self.found.refusal.get_or_insert_with(|| QUERIES_SKIPPED.to_owned());
+        }
+        skips
+    }
+
     /// If the template fails, its error becomes the text, so that the alert is not lost.
-    fn expand(&self, template: &Template, data: &Value) -> Result<String, String> {
-        let text = templates().render(template, data, &self.context).unwrap_or_else(|error| format!("<error expanding template: {error}>"));
+    fn expand(&self, template: &Template, data: &Value, context: Context<'_>) -> Result<String, String> {
+        let text = templates().render(template, data, &context).unwrap_or_else(|error| format!("<error expanding template: {error}>"));
         self.iteration.take_memory(0).map(|()| text)
     }
 

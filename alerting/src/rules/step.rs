@@ -30,6 +30,9 @@ pub struct Iteration<'a> {
     pub is_settling: bool,
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
+    /// Whether the queries of templates have used up their time. Known alerts then keep their annotations, and in those of new ones `query`
+    /// fails. Labels are not affected, because they identify an alert.
+    pub has_no_time_for_queries: Option<&'a dyn Fn() -> bool>,
     /// For templates. An error becomes the template's text, unless `reserve`, which is called next, fails too.
     pub checkpoint: Option<&'a Checkpoint<'a>>,
     /// Called to reserve memory for the rule's new state while it is built. An error fails a recording rule; an alerting rule leaves
@@ -54,6 +57,7 @@ impl<'a> Iteration<'a> {
             resend_delay_ms: 60_000,
             is_settling: false,
             query: None,
+            has_no_time_for_queries: None,
             checkpoint: None,
             reserve: None,
         }

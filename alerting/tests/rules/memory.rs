@@ -132,3 +132,25 @@ fn a_long_name_is_not_copied_for_hundreds_of_errors() {
     let group = format!("{{name: g, rules: [{{alert: {}, expr: m, labels: {{{}}}}}]}}", "a".repeat(100_000), labels.join(", "));
     assert!(read_group(&group, &ReadOptions::default()).is_err_and(|problems| problems.len() <= 10));
 }
+
+#[test]
+fn alerts_fire_when_the_queries_of_their_annotations_run_out_of_time() {
+    let rule = r#"{alert: A, expr: m, annotations: {a: '{{ query "q" | len }}', b: '{{ $labels.instance }}'}}"#;
+    let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0), Default::default());
+    let evaluate = |state, instances: &[&str], queries_max: usize| {
+        let asked = Cell::new(0);
+        let (query, has_no_time) = (|_: &str| (asked.update(|asked| asked + 1), Ok(Vec::new())).1, || asked.get() >= queries_max);
+        let base = Iteration::of(&group, 0, &external_labels, "");
+        let iteration = Iteration { query: Some(&query), has_no_time_for_queries: Some(&has_no_time), ..base };
+        let sample =
+            |instance: &&str| Sample { labels: Labels::from_pairs([("instance", *instance)]), time_ms: 0, value: SampleValue::Float(1.0) };
+        group.rules[0].step(state, Ok(Value::Vector(instances.iter().map(sample).collect())), &iteration).state
+    };
+    let first = evaluate(RuleState::default(), &["known"], 9);
+    assert_eq!(first.error, None);
+    let second = evaluate(first, &["early", "known", "late"], 1);
+    let texts = |name| Vec::from_iter(second.alerts.iter().map(|alert| alert.annotations.get(name)));
+    assert_eq!(texts("b"), ["early", "known", "late"]);
+    assert!(texts("a")[..2] == ["0", "0"] && texts("a")[2].contains("were skipped"), "{:?}", texts("a"));
+    assert!(second.error.is_some_and(|error| error.contains("were skipped")));
+}
