@@ -20,6 +20,8 @@ use crate::web_client::{Limits, WebClient};
 
 /// How much of a response is read. Receivers respond with a short message or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The same for a failure. Its text is copied several times to redact it, and only the beginning is shown.
+const FAILURE_BYTES_MAX: usize = 32 << 10;
 const CLIENTS_MAX: usize = 256;
 /// A shorter path, query or header value is not redacted in errors, because it would match ordinary words.
 const SECRET_BYTES_MIN: usize = 6;
@@ -113,7 +115,11 @@ async fn read(mut response: Response, secrets: Option<Vec<String>>) -> Result<Ht
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
     // The body of a failure is quoted in its error, so it is not read after a redirect, or if its secrets are unknown.
-    let bytes_max = if (is_redirected(&response) || secrets.is_none()) && !status.is_success() { 0 } else { ANSWER_BYTES_MAX };
+    let bytes_max = match status.is_success() {
+        true => ANSWER_BYTES_MAX,
+        false if is_redirected(&response) || secrets.is_none() => 0,
+        false => FAILURE_BYTES_MAX,
+    };
     let mut body = read_beginning(&mut response, bytes_max).await?;
     if !status.is_success() {
         // The client adds headers too: for the user of the URL, and for a proxy.
@@ -223,6 +229,15 @@ mod tests {
         let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
         assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
+    }
+
+    #[tokio::test]
+    async fn only_the_beginning_of_an_error_page_is_kept() {
+        let page = format!("HTTP/1.1 500 No\r\nContent-Length: 50000\r\n\r\n{}", "x".repeat(50_000));
+        let (address, _served) = serve_once(page.leak()).await;
+        let request = Request::new("POST", format!("http://{address}/"));
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        assert_eq!(answer.body.len(), FAILURE_BYTES_MAX);
     }
 
     /// Labels can choose a key, and so one that overlaps another secret.
