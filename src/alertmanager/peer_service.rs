@@ -54,7 +54,7 @@ impl Alerting for AlertingService {
 
     async fn call_api(&self, request: Request<wire::ApiCall>) -> Result<Response<wire::ApiAnswer>, Status> {
         let answer = self.work(|manager| async move { manager.call_for_peer(request.into_inner()).await }).await?.into_inner();
-        // After `Unavailable` the caller would have the list made again at once.
+        // Not `Unavailable`: the caller retries that, and each retry would build the list again.
         large_answer(answer.body.as_ref().map_or(0, Bytes::len), || answer).map_err(|full| Status::resource_exhausted(full.message()))
     }
 }

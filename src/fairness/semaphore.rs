@@ -37,7 +37,7 @@ pub struct FairSemaphore<K> {
     state: Mutex<State<K>>,
 }
 
-/// See the constructors.
+/// The order of a client's own requests. `LeavesRoom` serves the oldest first, and also limits how many permits a client holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     OldestFirst,
