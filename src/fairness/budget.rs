@@ -6,6 +6,7 @@
 //!
 //! Senders can form a group ([`Share::member`]), which gets about five sixths of the budget, however many they are.
 //! A lighter group may use most of the last eighth, and takes what the heaviest group only holds while it waits ([`Lease::while_idle`]).
+//! Groups can be parts of a larger one ([`Share::part`]). Then they are compared by [`Usage::weight`], and together leave a sixteenth.
 //!
 //! Near `memory_limit`, heavy senders and groups are refused earlier.
 
@@ -17,6 +18,7 @@ use futures::FutureExt;
 use model::heap;
 use tokio::sync::oneshot;
 
+use super::usage::Usage;
 use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
@@ -29,6 +31,8 @@ const MULTIPLE: usize = 3;
 const GROUP_MULTIPLE_FOR_LARGE: usize = 4;
 const GROUP_MULTIPLE_FOR_SMALL: usize = 5;
 const GROUP_MULTIPLE_FOR_REPORTS: usize = 6;
+/// The same for all parts together. Without it, ever smaller parts could fill the budget.
+const MULTIPLE_FOR_PARTS: usize = 15;
 
 /// One for each kind of sender on a node.
 #[derive(Debug, Default)]
@@ -68,7 +72,7 @@ impl Drop for Idle<'_> {
 pub struct Share {
     budget: Arc<FairBudget>,
     group: Option<Arc<Share>>,
-    used: AtomicUsize,
+    used: Usage,
 }
 
 /// Bytes that a sender holds; they are released when it is dropped.
@@ -112,17 +116,17 @@ impl FairBudget {
         Arc::new(FairBudget { bytes_max: memory_limiter::capped(bytes_max, 4), setting, is_lasting: true, ..FairBudget::default() })
     }
 
-    /// Releases the largest idle lease of the heaviest group that holds more than `bytes`. False if there is none.
+    /// Releases the largest idle lease of the heaviest group that weighs more than `bytes`. False if there is none.
     fn take_idle(&self, bytes: usize) -> bool {
         let mut idle = self.idle.lock();
-        let group_bytes = |leases: &IdleLeases| leases.values().next().map_or(0, |(lease, _)| lease.share.group_bytes());
-        let heaviest = idle.values_mut().max_by_key(|leases| group_bytes(leases));
-        heaviest.filter(|leases| group_bytes(leases) > bytes).and_then(BTreeMap::pop_last).is_some()
+        let weight = |leases: &IdleLeases| leases.values().next().map_or(0, |(lease, _)| lease.share.of_group().weight(0));
+        let heaviest = idle.values_mut().max_by_key(|leases| weight(leases));
+        heaviest.filter(|leases| weight(leases) > bytes).and_then(BTreeMap::pop_last).is_some()
     }
 
     /// Creates the share of one more sender.
     pub fn share(self: &Arc<Self>) -> Arc<Share> {
-        Arc::new(Share { budget: Arc::clone(self), group: None, used: AtomicUsize::new(0) })
+        Arc::new(Share { budget: Arc::clone(self), group: None, used: Usage::default() })
     }
 
     /// Bytes that all senders hold.
@@ -134,20 +138,25 @@ impl FairBudget {
 impl Share {
     /// Creates the share of a sender whose bytes also count for this one, its group. Groups do not nest.
     pub fn member(self: &Arc<Self>) -> Arc<Share> {
-        Arc::new(Share { budget: Arc::clone(&self.budget), group: Some(Arc::clone(self)), used: AtomicUsize::new(0) })
+        Arc::new(Share { budget: Arc::clone(&self.budget), group: Some(Arc::clone(self)), used: Usage::default() })
     }
 
-    fn counters(&self) -> impl Iterator<Item = &AtomicUsize> {
+    /// Creates the share of one of any number of senders or groups that this one stands for, such as a namespace of a cluster.
+    pub fn part(&self) -> Arc<Share> {
+        Arc::new(Share { budget: Arc::clone(&self.budget), group: None, used: self.used.part() })
+    }
+
+    fn counters(&self) -> impl Iterator<Item = &Usage> {
         std::iter::once(&self.used).chain(self.group.as_ref().map(|group| &group.used))
     }
 
     /// A sender without a group is its own.
-    fn group_id(&self) -> usize {
-        std::ptr::from_ref(self.group.as_deref().unwrap_or(self)).addr()
+    fn of_group(&self) -> &Usage {
+        &self.group.as_deref().unwrap_or(self).used
     }
 
-    fn group_bytes(&self) -> usize {
-        self.group.as_deref().unwrap_or(self).used.load(Ordering::Relaxed)
+    fn group_id(&self) -> usize {
+        std::ptr::from_ref(self.of_group()).addr()
     }
 
     /// An empty lease.
@@ -161,7 +170,7 @@ impl Lease {
     pub fn grow(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         loop {
             let grown = self.grow_if_free(bytes);
-            if grown.is_ok() || !self.share.budget.take_idle(self.share.group_bytes().saturating_add(bytes)) {
+            if grown.is_ok() || !self.share.budget.take_idle(self.share.of_group().weight(bytes)) {
                 return grown;
             }
         }
@@ -183,7 +192,7 @@ impl Lease {
         let lease = std::mem::replace(self, self.share.lease());
         self.share.budget.idle.lock().entry(self.share.group_id()).or_default().insert(key, (lease, sender));
         let idle = Idle { owner: self, key };
-        let fits = || heap::may_hold(idle.owner.share.group_bytes(), 0);
+        let fits = || heap::may_hold(idle.owner.share.of_group().weight(0), 0);
         let ready = tokio::select! {
             ready = memory_limiter::while_it_fits(waiting, fits) => ready.ok_or(BudgetExceeded::of_memory_limit(refusal.wanted)),
             _ = taken => Err(refusal),
@@ -196,10 +205,10 @@ impl Lease {
         let FairBudget { bytes_max, setting, ref used, is_lasting, .. } = *self.share.budget;
         let wanted = self.sender_bytes().saturating_add(bytes);
         let (is_report, is_large) = (self.bytes.saturating_add(bytes) <= REPORT_BYTES, wanted > bytes_max / 256);
-        if !is_lasting && !is_report && !heap::may_hold(self.share.group_bytes(), bytes) {
+        if !is_lasting && !is_report && !heap::may_hold(self.share.of_group().weight(0), bytes) {
             return Err(BudgetExceeded::of_memory_limit(wanted));
         }
-        let of_group = self.share.group.as_ref().map_or(0, |group| group.used.load(Ordering::Relaxed).saturating_add(bytes));
+        let of_group = self.share.group.as_ref().map_or(0, |group| group.used.weight(bytes));
         // Another group may hold nearly all but the last eighth.
         let is_lighter_group = self.share.group.is_some() && of_group < used.load(Ordering::Relaxed) / 2;
         let reserve = bytes_max / if is_lighter_group { 32 } else { 8 };
@@ -211,11 +220,11 @@ impl Lease {
                 false => of_group / GROUP_MULTIPLE_FOR_SMALL,
             }),
         };
+        let of_whole = self.share.of_group().bytes_of_whole().map_or(0, |whole| whole.saturating_add(bytes));
+        let left_free = left_free.max(of_whole / MULTIPLE_FOR_PARTS);
         let grown = |used: usize| used.checked_add(bytes).filter(|used| used.saturating_add(left_free) <= bytes_max);
         used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).map_err(|_| refusal)?;
-        for used in self.share.counters() {
-            used.fetch_add(bytes, Ordering::Relaxed);
-        }
+        self.share.counters().for_each(|used| used.add(bytes));
         self.bytes += bytes;
         Ok(())
     }
@@ -237,14 +246,12 @@ impl Lease {
 
     /// What all leases of its sender hold.
     pub fn sender_bytes(&self) -> usize {
-        self.share.used.load(Ordering::Relaxed)
+        self.share.used.bytes()
     }
 
     fn give_back(&mut self, bytes: usize) {
         self.share.budget.used.fetch_sub(bytes, Ordering::Relaxed);
-        for used in self.share.counters() {
-            used.fetch_sub(bytes, Ordering::Relaxed);
-        }
+        self.share.counters().for_each(|used| used.subtract(bytes));
         self.bytes -= bytes;
     }
 }
@@ -301,6 +308,29 @@ mod tests {
         }
         held.clear();
         assert!(group.member().lease().grow(192 * MIB).is_ok());
+    }
+
+    #[test]
+    fn any_number_of_parts_leave_room_for_lighter_ones_and_for_other_groups() {
+        for (sizes, room_mib) in [(vec![MIB / 4], 30), (Vec::from_iter((12..28).rev().map(|bits| 1 << bits)), 7)] {
+            let budget = FairBudget::new(256 * MIB, "setting");
+            let whole = budget.share();
+            let take = |bytes| Some(whole.part().member().lease()).and_then(|mut lease| lease.grow(bytes).ok().map(|()| lease));
+            let _held = Vec::from_iter(sizes.iter().flat_map(|bytes| std::iter::from_fn(|| take(*bytes))));
+            assert!(budget.share().member().lease().grow(room_mib * MIB).is_ok(), "{} are used", budget.used());
+            assert!(sizes.len() > 1 || take(MIB / 16).is_some());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_group_takes_the_idle_leases_of_many_small_parts() {
+        let budget = FairBudget::new(256 * MIB, "setting");
+        let whole = budget.share();
+        let mut stalled = Vec::from_iter((0..200).map(|_| whole.part().member().lease()));
+        stalled.iter_mut().for_each(|lease| lease.grow(MIB).expect("room"));
+        let mut waiting = Vec::from_iter(stalled.iter_mut().map(|lease| Box::pin(lease.while_idle(std::future::pending::<()>()))));
+        assert!(waiting.iter_mut().all(|wait| wait.now_or_never().is_none()));
+        assert!(budget.share().member().lease().grow(80 * MIB).is_ok());
     }
 
     #[tokio::test]

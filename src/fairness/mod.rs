@@ -9,6 +9,7 @@
 mod client;
 mod shares;
 mod semaphore;
+mod usage;
 mod budget;
 mod virtual_time;
 mod outgoing;
@@ -16,6 +17,6 @@ mod outgoing;
 pub use budget::{BudgetExceeded, FairBudget, Lease, Share};
 pub use client::Client;
 pub use outgoing::{OutgoingQuota, without_turns};
-pub use semaphore::{FairSemaphore, Permit, QueueFull};
+pub use semaphore::{FairSemaphore, Permit, QueueFull, with_reserved};
 pub use shares::Shares;
 pub use virtual_time::{Flow, VirtualTimeQueue};

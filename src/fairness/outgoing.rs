@@ -1,6 +1,7 @@
 //! Shares out what outgoing requests cost: threads for look-ups of names, and the time of async threads.
 //!
 //! Whoever adds targets chooses their number, names, certificates and responses. So each job or namespace has one quota, like each client.
+//! The namespaces of a cluster also share one quota.
 
 use std::cell::Cell;
 use std::io;
@@ -8,9 +9,11 @@ use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use tokio::sync::Semaphore;
+use futures::future::OptionFuture;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::semaphore::FairSemaphore;
+use super::semaphore::{FairSemaphore, with_reserved};
+use super::usage::Usage;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
 
@@ -36,8 +39,12 @@ thread_local! {
 pub struct OutgoingQuota {
     /// Random.
     pub id: u64,
+    /// The memory that its HTTP/2 requests may take beside their bodies.
+    pub http2_memory: Usage,
+    /// That of its cluster, if it belongs to a namespace.
+    whole: Option<Arc<OutgoingQuota>>,
     all_look_ups: Arc<FairSemaphore<u64>>,
-    /// By domain, so that one that is down does not stop the others.
+    /// By domain, so that one that is down does not stop the others. For a cluster, by namespace.
     look_ups: Arc<FairSemaphore<String>>,
     /// For polling a task.
     turns: Semaphore,
@@ -49,6 +56,8 @@ impl Default for OutgoingQuota {
     fn default() -> OutgoingQuota {
         OutgoingQuota {
             id: rand::random(),
+            http2_memory: Usage::default(),
+            whole: None,
             all_look_ups: Arc::clone(&LOOK_UPS),
             look_ups: FairSemaphore::new(LOOK_UPS_PER_QUOTA, usize::MAX),
             turns: Semaphore::new(*THREADS),
@@ -62,17 +71,30 @@ impl OutgoingQuota {
         Arc::new(OutgoingQuota { all_look_ups: Arc::clone(&LOOK_UPS_OF_SCRAPES), ..OutgoingQuota::default() })
     }
 
+    /// For all namespaces of a cluster together. It has a few more look-ups than one of them can take.
+    pub fn for_cluster() -> Arc<OutgoingQuota> {
+        let look_ups = FairSemaphore::new(with_reserved(LOOK_UPS_PER_QUOTA), usize::MAX);
+        Arc::new(OutgoingQuota { all_look_ups: Arc::clone(&LOOK_UPS_OF_SCRAPES), look_ups, ..OutgoingQuota::default() })
+    }
+
+    /// For a namespace of this cluster.
+    pub fn part(self: &Arc<Self>) -> Arc<OutgoingQuota> {
+        let (all_look_ups, http2_memory) = (Arc::clone(&self.all_look_ups), self.http2_memory.part());
+        Arc::new(OutgoingQuota { http2_memory, whole: Some(Arc::clone(self)), all_look_ups, ..OutgoingQuota::default() })
+    }
+
     /// Runs `ask` on a blocking thread, once this quota and `domain` have their turn. A caller that is cancelled leaves the queue.
     pub async fn look_up<T: Send + 'static>(&self, domain: String, ask: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let of_domain = self.look_ups.acquire(domain).await.ok();
         let asking = async {
-            let of_quota = self.all_look_ups.acquire(self.id).await.ok();
+            let of_whole = OptionFuture::from(self.whole.as_ref().map(|whole| whole.look_ups.acquire(self.id.to_string()))).await;
+            let of_node = self.all_look_ups.acquire(self.whole.as_deref().unwrap_or(self).id).await.ok();
             let ask = move || {
                 let (began, found) = (Instant::now(), ask());
                 // So that many that are down do not take all turns together.
-                if let Some((of_domain, of_quota)) = of_domain.zip(of_quota).filter(|_| found.is_err() && began.elapsed() > SILENT_AFTER) {
-                    of_domain.charge(began.elapsed());
-                    of_quota.charge(began.elapsed());
+                if found.is_err() && began.elapsed() > SILENT_AFTER {
+                    of_domain.into_iter().chain(of_whole.and_then(Result::ok)).for_each(|permit| permit.charge(began.elapsed()));
+                    of_node.into_iter().for_each(|permit| permit.charge(began.elapsed()));
                 }
                 found
             };
@@ -87,24 +109,39 @@ impl OutgoingQuota {
     pub async fn run<F: Future + Unpin>(&self, mut task: F) -> F::Output {
         let mut needs_turn = true;
         loop {
-            let turn = if needs_turn { self.turns.acquire().await.ok() } else { None };
-            // Before the poll, or it would swallow the task's wakeup.
-            while needs_turn && *self.used.lock() > QUANTUM {
-                tokio::task::yield_now().await;
-                let mut used = self.used.lock();
-                *used = used.saturating_sub(QUANTUM);
+            let mut turns = [None, None];
+            if needs_turn {
+                for (quota, turn) in self.with_whole().zip(&mut turns) {
+                    *turn = quota.next_turn().await;
+                }
             }
             NEEDS_NO_TURN.set(false);
             let began = Instant::now();
             let polled = futures::poll!(&mut task);
-            *self.used.lock() += began.elapsed().min(POLL_MAX);
+            let took = began.elapsed().min(POLL_MAX);
+            self.with_whole().for_each(|quota| *quota.used.lock() += took);
             needs_turn = !NEEDS_NO_TURN.take();
-            drop(turn);
+            drop(turns);
             match polled {
                 Poll::Ready(output) => return output,
                 Poll::Pending => futures::pending!(),
             }
         }
+    }
+
+    fn with_whole(&self) -> impl Iterator<Item = &OutgoingQuota> {
+        std::iter::once(self).chain(self.whole.as_deref())
+    }
+
+    /// Rounds are sat out before a poll: after it, that would swallow the task's wakeup.
+    async fn next_turn(&self) -> Option<SemaphorePermit<'_>> {
+        let turn = self.turns.acquire().await.ok();
+        while *self.used.lock() > QUANTUM {
+            tokio::task::yield_now().await;
+            let mut used = self.used.lock();
+            *used = used.saturating_sub(QUANTUM);
+        }
+        turn
     }
 }
 
@@ -152,10 +189,32 @@ mod tests {
         drop(silent);
     }
 
-    /// Each task uses `lock` first, which is then released while they all wait for it.
+    #[tokio::test]
+    async fn the_look_ups_of_many_namespaces_stop_no_other_job() {
+        let (silence, cluster) = (Arc::new(tokio::sync::RwLock::new(())), OutgoingQuota::for_cluster());
+        let silent = silence.write().await;
+        for _ in 0..200 {
+            let silence = Arc::clone(&silence);
+            assert!(cluster.part().look_up("down".to_owned(), move || Ok(drop(silence.blocking_read()))).now_or_never().is_none());
+        }
+        assert!(
+            tokio::time::timeout(Duration::from_secs(60), OutgoingQuota::for_scrapes().look_up("up".to_owned(), || Ok(()))).await.is_ok()
+        );
+        drop(silent);
+    }
+
     #[tokio::test]
     async fn many_costly_tasks_delay_one_of_another_quota_by_a_few_of_their_polls() {
-        let (costly, done, lock) = (Arc::new(OutgoingQuota::default()), Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+        let (job, cluster) = (OutgoingQuota::for_scrapes(), OutgoingQuota::for_cluster());
+        assert_is_not_delayed(|| Arc::clone(&job), Arc::default()).await;
+        assert_is_not_delayed(|| cluster.part(), Arc::default()).await;
+        let namespace = cluster.part();
+        assert_is_not_delayed(|| Arc::clone(&namespace), cluster.part()).await;
+    }
+
+    /// Each task uses `lock` first, which is then released while they all wait for it.
+    async fn assert_is_not_delayed(costly: impl Fn() -> Arc<OutgoingQuota>, other: Arc<OutgoingQuota>) {
+        let (done, lock) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
         let spawn = |quota: Arc<OutgoingQuota>, cost| {
             let (done, lock) = (Arc::clone(&done), Arc::clone(&lock));
             let task = async move {
@@ -165,8 +224,8 @@ mod tests {
             };
             tokio::spawn(async move { quota.run(Box::pin(task)).await })
         };
-        let tasks = Vec::from_iter((0..200).map(|_| spawn(Arc::clone(&costly), 2 * QUANTUM)));
-        let other = spawn(Arc::default(), Duration::ZERO);
+        let tasks = Vec::from_iter((0..200).map(|_| spawn(costly(), 2 * QUANTUM)));
+        let other = spawn(other, Duration::ZERO);
         tokio::time::sleep(Duration::from_millis(100)).await;
         lock.add_permits(1);
         let before = other.await.unwrap();

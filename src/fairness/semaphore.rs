@@ -23,11 +23,16 @@ const PERMITS_PER_RESERVED: usize = 4;
 /// A client may fill this multiple of the queue's free places, and may always queue one request.
 const QUEUE_MULTIPLE: usize = 3;
 /// With [`Policy::LeavesRoom`] a client gets another permit only while it holds less than this multiple of the free ones.
-const FREE_MULTIPLE: usize = 3;
+const HELD_MULTIPLE: usize = 3;
 /// Work that takes longer than this lowers its client's priority.
 const TURN: Duration = Duration::from_millis(100);
 /// The priority stays lower for this multiple of the work's duration.
 const GIVE_WAY_FACTOR: u32 = 20;
+
+/// How many can hold one of this many `permits` at once. A semaphore behind that one needs as many, so that it is not what they wait for.
+pub const fn with_reserved(permits: usize) -> usize {
+    permits + permits.div_ceil(PERMITS_PER_RESERVED)
+}
 
 /// Bounds how much work runs at once. `K` identifies a client.
 pub struct FairSemaphore<K> {
@@ -105,7 +110,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
 
     /// How many permits a client can hold if no other has any.
     pub fn permits_of_one(&self) -> usize {
-        if self.policy == Policy::LeavesRoom { (self.permits * FREE_MULTIPLE).div_ceil(FREE_MULTIPLE + 1) } else { self.permits }
+        if self.policy == Policy::LeavesRoom { (self.permits * HELD_MULTIPLE).div_ceil(HELD_MULTIPLE + 1) } else { self.permits }
     }
 
     fn with_policy(permits: usize, queue_max: usize, policy: Policy) -> Arc<Self> {
@@ -163,7 +168,7 @@ impl<K: Hash + Eq> FairSemaphore<K> {
     fn has_permit(&self, held: usize, own_held: usize, gives_way: bool) -> bool {
         let reserved = if own_held == 0 && !gives_way { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
         let free = (self.permits + reserved).saturating_sub(held);
-        if self.policy == Policy::LeavesRoom { own_held < free.saturating_mul(FREE_MULTIPLE) } else { free > 0 }
+        if self.policy == Policy::LeavesRoom { own_held < free.saturating_mul(HELD_MULTIPLE) } else { free > 0 }
     }
 
     fn release(&self, client: &K, arrival: u64) {

@@ -185,7 +185,7 @@ impl Connection {
             stream = Box::new(encrypted);
         }
         let (first_bytes, tasks) = (FirstBytes::default(), Arc::new(Tasks::new(route.quota)));
-        let read_ahead = ReadAhead::new(if is_http2 { OverheadMax::HTTP2 } else { OverheadMax::HTTP1 });
+        let read_ahead = ReadAhead::new(if is_http2 { OverheadMax::HTTP2 } else { OverheadMax::HTTP1 }, Arc::clone(route.quota));
         let (stream, executor) = (read_ahead.limit(stream), &tasks.executor);
         let sender = if is_http2 { speak_http2(stream, executor).await } else { speak_http1(first_bytes.watch(stream), executor).await };
         Ok(Connection { sender: sender.map_err(|error| described(&error))?, tasks, read_ahead, first_bytes, server })

@@ -6,18 +6,18 @@
 //!
 //! A connection also reads only a little ahead of its caller. HTTP/2's flow control does not bound memory: it lets megabytes wait, and a
 //! frame of one byte keeps its whole receive buffer alive. What remains is little for one connection, but no budget sees it. So when
-//! memory is scarce, an idle HTTP/2 connection reads nothing more, and responses fail while too many are under way.
+//! memory is scarce, an idle HTTP/2 connection reads nothing more, and responses fail while their quota has too many under way.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 
 use model::heap;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::tunnel::Stream;
+use crate::fairness::OutgoingQuota;
 use crate::system::mutex::Mutex;
 
 /// How much is read after the caller last had to wait.
@@ -31,9 +31,6 @@ const INTERIM_BYTES: usize = 4 << 10;
 pub const HTTP2_KEPT_BYTES: usize = 5 << 20;
 /// The end of the error of a request that this node gave up. Its server is not at fault.
 pub const OUT_OF_MEMORY: &str = "this node is near its memory_limit, and has too many HTTP/2 requests under way";
-
-/// The sum of [`OverheadMax::kept`] of all requests under way.
-static ALL_KEPT: AtomicUsize = AtomicUsize::new(0);
 
 /// The overhead that one response may have, in bytes.
 #[derive(Clone, Copy)]
@@ -60,6 +57,8 @@ pub struct ReadAhead(Arc<Mutex<State>>);
 
 struct State {
     overhead_max: OverheadMax,
+    /// Counts [`OverheadMax::kept`] while a request is under way.
+    quota: Arc<OutgoingQuota>,
     /// The bytes that may still be read. `None` between requests, when whatever arrives is discarded.
     left: Option<usize>,
     /// The bytes that the connection has read, and the caller has taken, since the last request began.
@@ -85,8 +84,8 @@ struct LimitedReader<R> {
 }
 
 impl ReadAhead {
-    pub fn new(overhead_max: OverheadMax) -> ReadAhead {
-        ReadAhead(Arc::new(Mutex::new(State { overhead_max, left: None, read: 0, taken: 0, connection: None, caller: None })))
+    pub fn new(overhead_max: OverheadMax, quota: Arc<OutgoingQuota>) -> ReadAhead {
+        ReadAhead(Arc::new(Mutex::new(State { overhead_max, quota, left: None, read: 0, taken: 0, connection: None, caller: None })))
     }
 
     /// The same stream, with reads that wait for the caller, and fail after too much overhead.
@@ -107,7 +106,7 @@ impl ReadAhead {
         hyper::ext::on_informational(request, move |_| shared.lock().read += INTERIM_BYTES);
         let mut state = self.0.lock();
         (state.left, state.read, state.taken) = (Some(AHEAD_BYTES_MAX), 0, 0);
-        ALL_KEPT.fetch_add(state.overhead_max.kept, Ordering::Relaxed);
+        state.quota.http2_memory.add(state.overhead_max.kept);
         Exchange(self.clone())
     }
 
@@ -137,7 +136,8 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.0.allow(None, None);
-        ALL_KEPT.fetch_sub(self.0.0.lock().overhead_max.kept, Ordering::Relaxed);
+        let state = self.0.0.lock();
+        state.quota.http2_memory.subtract(state.overhead_max.kept);
     }
 }
 
@@ -149,7 +149,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for LimitedReader<R> {
                 "the server sends too much that is not a body, such as interim responses or padding",
             )));
         }
-        let has_room = || state.left.is_some() && heap::may_hold(ALL_KEPT.load(Ordering::Relaxed), 0);
+        let has_room = || state.left.is_some() && heap::may_hold(state.quota.http2_memory.weight(0), 0);
         if state.overhead_max.kept > 0 && heap::is_scarce() && !has_room() {
             return Poll::Ready(Err(io::Error::other(OUT_OF_MEMORY)));
         }
@@ -180,7 +180,7 @@ mod tests {
 
     /// A connection that always has bytes, with a request on it.
     fn endless() -> (ReadAhead, impl Stream, Exchange) {
-        let limit = ReadAhead::new(OverheadMax::HTTP2);
+        let limit = ReadAhead::new(OverheadMax::HTTP2, Arc::default());
         (limit.clone(), limit.limit(tokio::io::join(tokio::io::repeat(2), tokio::io::sink())), limit.begin(&mut hyper::Request::new(())))
     }
 

@@ -42,6 +42,8 @@ const NAMESPACE_SHARE: usize = 3;
 pub struct Informers {
     memory: Arc<FairBudget>,
     namespace_bytes_max: usize,
+    /// By API server.
+    clusters: Mutex<HashMap<String, Arc<Share>>>,
     /// By API server and namespace.
     shares: Mutex<HashMap<(String, String), Weak<Share>>>,
     /// With their URLs and credentials.
@@ -57,6 +59,7 @@ impl Informers {
         Arc::new(Informers {
             memory,
             namespace_bytes_max: bytes_max / NAMESPACE_SHARE,
+            clusters: Mutex::default(),
             shares: Mutex::default(),
             running: Mutex::default(),
             budget,
@@ -95,7 +98,8 @@ impl Informers {
             shares.reserve(live);
         }
         let known = shares.entry((server.to_owned(), namespace.to_owned())).or_default();
-        let share = known.upgrade().unwrap_or_else(|| self.memory.share());
+        let new = || self.clusters.lock().entry(server.to_owned()).or_insert_with(|| self.memory.share()).part();
+        let share = known.upgrade().unwrap_or_else(new);
         *known = Arc::downgrade(&share);
         share.lease()
     }
@@ -310,6 +314,14 @@ async fn hold(reader: &mut AnswerReader, bytes: usize) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_namespaces_of_one_cluster_leave_room_for_another() {
+        let all = Informers::new(16 << 20, DiscoveryBudget::new(1 << 30), Arc::default());
+        let take = |server, namespace: usize| Some(all.lease(server, &namespace.to_string())).take_if(|lease| lease.grow(4096).is_ok());
+        let _held = Vec::from_iter((0..).map_while(|namespace| take("one", namespace)));
+        assert_eq!(Vec::from_iter((0..200).filter_map(|namespace| take("other", namespace))).len(), 200);
+    }
 
     #[test]
     fn a_namespace_has_one_limit_in_all_informers_and_leaves_room_for_others() {

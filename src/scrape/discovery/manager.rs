@@ -55,9 +55,7 @@ impl DiscoveryManager {
     /// The `known` targets are kept until their sources respond.
     pub fn begin(&self, provider: Provider, known: Option<Arc<PackedGroups>>) -> Discoverer {
         let (budget, cluster) = match &provider {
-            Provider::Kubernetes(config) => {
-                (self.informers.budget, Some(format!("{}{}", config.api_server.0, config.kubeconfig_file.0.display()).into()))
-            }
+            Provider::Kubernetes(config) => (self.informers.budget, Some(config.cluster().into())),
             _ => (self.budget, None),
         };
         let id = self.store.lock().add_section(provider.kind(), cluster, known);

@@ -1,7 +1,7 @@
 //! The target groups of all discovery sections of a node, under one limit.
 //!
-//! When the store is full, the *owner* that takes most loses its largest block. An owner is a Kubernetes namespace, in all sections
-//! together, or a section of any other kind.
+//! An *owner* is a Kubernetes namespace, in all sections together, or a section of any other kind. The *parent* of a namespace is its
+//! cluster, and a section is its own. When the store is full, the largest owner of the largest parent loses its largest block.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,10 +25,19 @@ const SIZE_STEP_BYTES: usize = 32 << 10;
 pub type SectionId = u64;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Owner {
-    /// The cluster and the namespace.
-    Namespace(Arc<str>, Arc<str>),
+enum Parent {
+    Cluster(Arc<str>),
     Section(SectionId),
+}
+
+/// With its namespace, in a cluster.
+type Owner = (Parent, Option<Arc<str>>);
+
+#[derive(Default)]
+struct ParentUsage {
+    bytes: usize,
+    /// By size.
+    owners: BTreeSet<(usize, Owner)>,
 }
 
 /// The source of a block, and its number there.
@@ -56,7 +65,7 @@ struct Section {
 
 impl Section {
     fn owner(&self, id: SectionId, source: &Arc<str>) -> Owner {
-        self.cluster.clone().map_or(Owner::Section(id), |cluster| Owner::Namespace(cluster, Arc::clone(source)))
+        self.cluster.clone().map_or((Parent::Section(id), None), |cluster| (Parent::Cluster(cluster), Some(Arc::clone(source))))
     }
 }
 
@@ -70,7 +79,7 @@ pub struct GroupStore {
     sections: HashMap<SectionId, Section>,
     last_id: SectionId,
     owners: HashMap<Owner, Usage>,
-    owners_by_bytes: BTreeSet<(usize, Owner)>,
+    parents: HashMap<Parent, ParentUsage>,
     metrics: Arc<ScrapeMetrics>,
     warnings: RateLimitedLog,
 }
@@ -165,8 +174,7 @@ impl GroupStore {
     /// Publishes the sections that lose blocks, apart from the one that is `refreshing`.
     fn make_room(&mut self, refreshing: Option<SectionId>) {
         let mut losers = BTreeSet::new();
-        while let Some((most, owner)) = self.owners_by_bytes.last()
-            && (self.bytes > self.bytes_max || *most > self.bytes_max / 2)
+        while let Some(owner) = self.owner_with_too_much()
             && let Some((bytes, id, block_id)) = self.owners[owner].blocks.last().cloned()
             && let (Some(block), Some(section)) = (self.remove(id, &block_id), self.sections.get_mut(&id))
         {
@@ -184,6 +192,12 @@ impl GroupStore {
             }
         }
         losers.into_iter().filter(|id| Some(*id) != refreshing).for_each(|id| self.publish(id));
+    }
+
+    fn owner_with_too_much(&self) -> Option<&Owner> {
+        let largest = self.parents.values().filter_map(|parent| Some((parent.bytes, parent.owners.last()?)));
+        let over_half = largest.clone().find(|(_, (bytes, _))| *bytes > self.bytes_max / 2);
+        over_half.or_else(|| largest.filter(|_| self.bytes > self.bytes_max).max()).map(|(_, (_, owner))| owner)
     }
 
     fn insert(&mut self, id: SectionId, block_id: BlockId, block: Arc<Block>) {
@@ -212,13 +226,15 @@ impl GroupStore {
     /// Keeps the totals in step.
     fn change_usage(&mut self, owner: Owner, change: impl FnOnce(&mut Usage)) {
         let mut usage = self.owners.remove(&owner).unwrap_or_default();
-        self.owners_by_bytes.remove(&(usage.bytes, owner.clone()));
-        self.bytes -= usage.bytes;
+        let (parent, before) = (self.parents.entry(owner.0.clone()).or_default(), usage.bytes);
+        parent.owners.remove(&(before, owner.clone()));
         change(&mut usage);
-        self.bytes += usage.bytes;
+        (self.bytes, parent.bytes) = (self.bytes - before + usage.bytes, parent.bytes - before + usage.bytes);
         if !usage.blocks.is_empty() {
-            self.owners_by_bytes.insert((usage.bytes, owner.clone()));
+            parent.owners.insert((usage.bytes, owner.clone()));
             self.owners.insert(owner, usage);
+        } else if parent.owners.is_empty() {
+            self.parents.remove(&owner.0);
         }
     }
 }
@@ -254,7 +270,18 @@ mod tests {
         assert_eq!(ids.map(|id| store.take_has_lost(id)), [true, true, false, true]);
         ids.into_iter().for_each(|id| store.remove_section(id));
         set(&mut store, ids[0], "late", &[1]);
-        assert_eq!((store.bytes, store.owners.len(), store.owners_by_bytes.len()), (0, 0, 0));
+        assert_eq!((store.bytes, store.owners.len(), store.parents.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn many_small_namespaces_do_not_evict_a_larger_section() {
+        let mut store = GroupStore::new(1_000_000, usize::MAX, Arc::default());
+        let [cluster, other] = [Some("k".into()), None].map(|cluster| store.add_section("", cluster, None));
+        set(&mut store, other, "x", &[100, 100]);
+        set(&mut store, cluster, "light", &[1]);
+        (0..1000).for_each(|namespace| set(&mut store, cluster, &format!("n{namespace}"), &[2]));
+        [cluster, other].into_iter().for_each(|id| store.publish(id));
+        assert_eq!((names(&store, other).as_str(), &names(&store, cluster)[..6], store.bytes), ("x100 x100", "light1", 999_000));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use formats::columns::SampleColumns;
+use futures::future::OptionFuture;
 use storage::batch::ConflictPolicy;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -237,13 +238,13 @@ impl Outbox {
     /// Starts to write the current batch.
     fn flush(self: &Arc<Self>) {
         let scrapes = std::mem::take(&mut *self.batch.lock()).scrapes;
-        let mut by_job: HashMap<Option<u64>, Vec<Queued>> = HashMap::new();
+        let mut by_job: HashMap<Option<u64>, (Option<Arc<Quota>>, Vec<Queued>)> = HashMap::new();
         for scrape in scrapes {
-            let quota = &scrape.0.quota;
-            by_job.entry((quota.backlog() >= LARGE_WEIGHT).then_some(quota.id)).or_default().push(scrape);
+            let job = scrape.0.quota.with_backlog(LARGE_WEIGHT);
+            by_job.entry(job.as_ref().map(|job| job.id)).or_insert((job, Vec::new())).1.push(scrape);
         }
-        for (id, scrapes) in by_job {
-            let (outbox, job) = (Arc::clone(self), id.map(|_| Arc::clone(&scrapes[0].0.quota)));
+        for (job, scrapes) in by_job.into_values() {
+            let outbox = Arc::clone(self);
             self.tasks.spawn(async move { outbox.deliver_together(scrapes, job.as_deref()).await });
         }
     }
@@ -368,6 +369,7 @@ impl Outbox {
                 (_, Some(job)) if bytes >= LARGE_WEIGHT => (None, Some(job.large_writes.acquire().await)),
                 _ => (None, None),
             };
+            let _of_cluster = OptionFuture::from(job.map(|job| job.write_in_cluster(!matches!(kind, Kind::Samples)))).await;
             let _of_node = match kind {
                 Kind::Samples => None,
                 _ => Some(self.slow_writes.acquire((client, matches!(kind, Kind::Markers))).await),

@@ -8,27 +8,27 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use crate::fairness::{FairSemaphore, without_turns};
+use crate::fairness::{FairSemaphore, with_reserved, without_turns};
 use crate::system::blocking::spawn_blocking;
 use crate::system::cpu_time::CpuTimer;
 
 /// More than a small machine has cores, so that a few large pages do not hold up the others.
-const PARSERS_MIN: usize = 4;
+const PARSERS_MIN: usize = 3;
 /// The CPU time of a page on each level.
 const LEVELS: [Option<Duration>; 3] = [Some(Duration::from_millis(10)), Some(Duration::from_millis(200)), None];
 /// A target returns to the previous level after this many pages that were quick enough for it.
 const PAGES_PER_LEVEL: usize = 16;
 
-/// The parsers of a node, shared out by [`Parsers`].
+/// The parsers of a node, or those of a Kubernetes cluster and then its node. Each is shared out by the address of the one before it.
 #[derive(Clone)]
-pub struct NodeParsers([Arc<FairSemaphore<usize>>; LEVELS.len()]);
+pub struct SharedParsers(Vec<[Arc<FairSemaphore<usize>>; LEVELS.len()]>);
 
 /// The parsers of one job or namespace.
 pub struct Parsers {
     /// Shared out by target; one whose page took long gives way to the others. Pages that have just exceeded the previous level count as
     /// one target, `None`: if many become slow at once, the level's own targets do not wait for all of them.
     own: [Arc<FairSemaphore<Option<u64>>>; LEVELS.len()],
-    node: NodeParsers,
+    shared: SharedParsers,
 }
 
 /// Where a target's next page starts, in units of 1/[`PAGES_PER_LEVEL`].
@@ -42,16 +42,21 @@ pub fn page_bytes_max(time_max: Duration) -> usize {
 
 static PERMITS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(0, usize::from).max(PARSERS_MIN));
 
-impl Default for NodeParsers {
-    /// As many as one job can use, with its reserved ones.
-    fn default() -> NodeParsers {
-        NodeParsers(LEVELS.map(|_| FairSemaphore::new(*PERMITS + PERMITS.div_ceil(4), usize::MAX)))
+impl Default for SharedParsers {
+    /// Those of a node: as many as one cluster can use.
+    fn default() -> SharedParsers {
+        SharedParsers(vec![LEVELS.map(|_| FairSemaphore::new(with_reserved(with_reserved(*PERMITS)), usize::MAX))])
     }
 }
 
-impl NodeParsers {
+impl SharedParsers {
+    /// Those of a cluster on this node: as many as one namespace can use.
+    pub fn for_cluster(&self) -> SharedParsers {
+        SharedParsers([&[LEVELS.map(|_| FairSemaphore::new(with_reserved(*PERMITS), usize::MAX))], &self.0[..]].concat())
+    }
+
     pub fn share(&self) -> Parsers {
-        Parsers { own: LEVELS.map(|_| FairSemaphore::new(*PERMITS, usize::MAX)), node: self.clone() }
+        Parsers { own: LEVELS.map(|_| FairSemaphore::new(*PERMITS, usize::MAX)), shared: self.clone() }
     }
 }
 
@@ -69,11 +74,15 @@ impl Parsers {
             let (own, full) = (&self.own[level], |_| "too many scrapes wait to be parsed");
             let permit = own.acquire((!has_exceeded).then_some(target)).await.map_err(full)?;
             let parsing = async {
-                let of_node = self.node.0[level].acquire(Arc::as_ptr(own).addr()).await.map_err(full)?;
+                let (mut shared, mut client) = (Vec::new(), Arc::as_ptr(own).addr());
+                for levels in &self.shared.0 {
+                    shared.push(levels[level].acquire(client).await.map_err(full)?);
+                    client = Arc::as_ptr(&levels[level]).addr();
+                }
                 let parsing = spawn_blocking(move || {
                     let timer = CpuTimer::start();
                     let (parsed, took) = (parse(time_max), timer.elapsed());
-                    drop(of_node);
+                    drop(shared);
                     permit.charge(if has_exceeded { Duration::ZERO } else { took });
                     (parsed, took, parse)
                 });
@@ -102,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_target_waits_for_other_slow_ones_and_a_quick_one_does_not() {
-        let (parsers, quick, slow) = (NodeParsers::default().share(), Level::default(), Level::default());
+        let (parsers, quick, slow) = (SharedParsers::default().share(), Level::default(), Level::default());
         let its_limit = |time_max| Ok(Some(time_max));
         assert_eq!(parsers.run(1, &slow, |time_max| Ok(time_max.is_none().then_some(7))).await, Ok(7));
         let taken = Vec::from_iter((10..).map_while(|target| parsers.own[2].acquire(Some(target)).now_or_never()));
@@ -118,7 +127,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_target_does_not_wait_for_all_that_have_just_become_slow() {
-        let (parsers, begun) = (NodeParsers::default().share(), Arc::new(AtomicUsize::new(0)));
+        let (parsers, begun) = (SharedParsers::default().share(), Arc::new(AtomicUsize::new(0)));
         let page = || {
             let begun = Arc::clone(&begun);
             move |time_max| Ok((time_max != LEVELS[0]).then(|| begun.fetch_add(1, Ordering::Relaxed)))
@@ -132,15 +141,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_does_not_wait_for_the_pages_of_another() {
-        let (node, level, held) = (NodeParsers::default(), Level::default(), Arc::new(tokio::sync::RwLock::new(1)));
-        let (busy, other, _holding) = (node.share(), node.share(), held.write().await);
-        let endless = |target| {
-            let held = Arc::clone(&held);
-            busy.run(target, &level, move |_| Ok(Some(*held.blocking_read())))
-        };
-        let mut waiting = Vec::from_iter((0..2 * *PERMITS as u64).map(|target| Box::pin(endless(target))));
-        assert!(waiting.iter_mut().all(|page| page.now_or_never().is_none()));
-        assert_eq!(tokio::time::timeout(Duration::from_secs(60), other.run(0, &level, |_| Ok(Some(7)))).await, Ok(Ok(7)));
+    async fn a_job_or_namespace_does_not_wait_for_the_pages_of_another_or_of_many_namespaces() {
+        let nodes = [(); 3].map(|()| SharedParsers::default());
+        let clusters = nodes.each_ref().map(SharedParsers::for_cluster);
+        for (busy, other) in [
+            (vec![nodes[0].share()], nodes[0].share()),
+            (vec![clusters[1].share()], clusters[1].share()),
+            (Vec::from_iter((0..100).map(|_| clusters[2].share())), nodes[2].share()),
+        ] {
+            let (level, held) = (Level::default(), Arc::new(tokio::sync::RwLock::new(1)));
+            let _holding = held.write().await;
+            let endless = |target: usize| {
+                let held = Arc::clone(&held);
+                busy[target % busy.len()].run(target as u64, &level, move |_| Ok(Some(*held.blocking_read())))
+            };
+            let mut waiting = Vec::from_iter((0..100 * *PERMITS).map(|target| Box::pin(tokio::task::unconstrained(endless(target)))));
+            assert!(waiting.iter_mut().all(|page| page.now_or_never().is_none()));
+            assert_eq!(tokio::time::timeout(Duration::from_secs(60), other.run(0, &level, |_| Ok(Some(7)))).await, Ok(Ok(7)));
+        }
     }
 }

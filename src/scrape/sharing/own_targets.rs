@@ -10,16 +10,19 @@ use tokio::sync::watch;
 
 use super::pools::{Pool, Pools};
 use crate::coordination::members::Members;
-use crate::scrape::scrape_loop::quota::Quotas;
+use crate::scrape::scrape_loop::quota::{QUOTA_BYTES, Quotas};
 use crate::scrape::scrape_loop::target_loop::{Assignment, Command, LoopContext, TargetLoop};
+use crate::system::memory_limiter;
 
 /// Identifies a target in the cluster by its job and its hash.
 pub type TargetId = (String, u64);
 
 /// Memory for the loops of targets that have disappeared. Each waits two intervals, and service discovery can choose the interval.
 const GONE_BYTES_MAX: usize = 64 << 20;
-/// The accounted size of a loop without its labels and URL.
-const LOOP_BYTES: usize = 2 << 10;
+/// They also get no more than this fraction of `memory_limit`.
+const GONE_MEMORY_SHARE: usize = 32;
+/// The accounted size of a loop without its labels and URL. It may be the last one of its quota.
+const LOOP_BYTES: usize = (2 << 10) + QUOTA_BYTES;
 
 /// The scrape loops of this node.
 pub struct OwnTargets {
@@ -122,10 +125,10 @@ impl OwnTargets {
 /// Returns the loops that do not fit into [`GONE_BYTES_MAX`], given their intervals and sizes. The shortest intervals are kept.
 fn beyond_limit<T: Ord>(mut gone: Vec<(Duration, usize, T)>) -> impl Iterator<Item = T> {
     gone.sort_unstable();
-    let mut total = 0;
+    let (mut total, bytes_max) = (0, memory_limiter::capped(GONE_BYTES_MAX, GONE_MEMORY_SHARE));
     gone.into_iter().filter_map(move |(_, bytes, id)| {
         total += bytes;
-        (total > GONE_BYTES_MAX).then_some(id)
+        (total > bytes_max).then_some(id)
     })
 }
 

@@ -17,7 +17,7 @@ use super::target_list::FoundGroups;
 use crate::fairness::Lease;
 use crate::scrape::discovery::packed::PackedGroups;
 use crate::scrape::metrics::ScrapeMetrics;
-use crate::scrape::scrape_loop::quota::{Quota, Quotas};
+use crate::scrape::scrape_loop::quota::{QUOTA_BYTES, Quota, Quotas};
 use crate::scrape::scrape_loop::request::Job;
 use crate::system::blocking::spawn_blocking;
 use crate::system::mutex::Mutex;
@@ -63,10 +63,10 @@ struct Held {
 
 impl PoolMemory {
     fn admit(&mut self, quota: Arc<Quota>, target: &Target) -> bool {
-        let held =
-            self.0.entry(Arc::as_ptr(&quota).addr()).or_insert_with(|| Held { lease: quota.targets.lease(), _quota: quota, bytes: 0 });
+        let held = self.0.entry(Arc::as_ptr(&quota).addr());
+        let held = held.or_insert_with(|| Held { lease: quota.targets.member().lease(), _quota: quota, bytes: 0 });
         // Twice, because the next pool is computed beside this one.
-        let bytes = held.bytes + TARGET_BYTES + 2 * target.bytes();
+        let bytes = held.bytes.max(QUOTA_BYTES) + TARGET_BYTES + 2 * target.bytes();
         held.lease.resize(bytes.max(held.lease.bytes())).map(|()| held.bytes = bytes).is_ok()
     }
 
@@ -377,6 +377,23 @@ mod tests {
         assert_eq!(updates.update(&short, &lists[1], Duration::from_secs(600)).await, 1, "the other job has left room");
         updates.next_done().await;
         assert_eq!(Vec::from_iter(updates.pools.values().map(|pool| pool.active.len())), [520]);
+    }
+
+    #[tokio::test]
+    async fn many_namespaces_leave_memory_for_the_targets_of_another_job() {
+        let jobs = jobs(&config("scrape_configs: [{job_name: a, kubernetes_sd_configs: [{role: pod}]}, {job_name: b}]"), &[]);
+        let found = |job: &str, count| {
+            let groups = PackedGroups::from_iter((0..count).map(|number| TargetGroup {
+                labels: [("__meta_kubernetes_namespace", number.to_string().as_str())].into_iter().collect(),
+                targets: vec![TargetGroup::target(format!("h:{number}"))],
+                ..TargetGroup::default()
+            }));
+            ((job.to_owned(), 0), Arc::new(groups))
+        };
+        let (mut updates, many) = (new_updates(), found("a", 2000));
+        updates.update(&jobs, &FoundGroups::from([many.clone()]), Duration::from_secs(600)).await;
+        updates.update(&jobs, &FoundGroups::from([many, found("b", 100)]), Duration::from_secs(600)).await;
+        assert_eq!((updates.pools["a"].skipped_count > 0, updates.pools["b"].skipped_count), (true, 0));
     }
 
     #[tokio::test]

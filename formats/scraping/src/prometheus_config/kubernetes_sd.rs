@@ -36,6 +36,13 @@ section! {
     inline { http_config: HttpConfig = HttpConfig::default() }
 }
 
+impl KubernetesSd {
+    /// Equal for sections that name their API server in the same way. It may contain a password.
+    pub fn cluster(&self) -> String {
+        format!("{}{}", self.api_server.0, self.kubeconfig_file.0.display())
+    }
+}
+
 section! {
     /// The namespaces to watch; all if none is given.
     pub struct Namespaces {
