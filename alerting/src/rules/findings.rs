@@ -1,8 +1,10 @@
 //! Turns the result of an alerting rule's query into the labels and annotations of its alerts, within the limits on their size.
 //!
 //! One target must not stop a rule for all others. So the alerts that a rule has are always updated, and only new ones are refused.
-//! If the queries of annotations take too long, alerts fire without them.
+//! If the queries of annotations take too long, alerts fire without them. If those of labels do, the alerts so far count, and no other
+//! one resolves.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Add, Sub};
 
@@ -12,7 +14,7 @@ use model::sample::SampleValue;
 use promql::value::Sample;
 
 use super::group::Rule;
-use super::state::Alert;
+use super::state::{Alert, AlertState};
 use super::step::Iteration;
 use super::templates::templates;
 use crate::template::{Context, Record, Template, Value};
@@ -34,7 +36,7 @@ const ALERT_COPIES: usize = 4;
 const PAIR_MEMORY_BYTES: usize = 256;
 /// Targets with up to so many series in the result get their new alerts first.
 const FEW_SERIES: usize = 100;
-const QUERIES_SKIPPED: &str = "the queries in the annotations of this rule took too long, and further ones were skipped; simplify them";
+const QUERIES_SKIPPED: &str = "the queries in the templates of this rule took too long, and further ones were skipped; simplify them";
 
 /// The query's result for one label set.
 pub(super) struct Finding {
@@ -111,12 +113,17 @@ pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<
 /// If not all new alerts fit, those of targets with many series are left out, or else all of them: taking as many as fit would leave no
 /// memory for the other rules of the group.
 pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Findings, String> {
-    let mut expansion = Expansion::new(rule, known, iteration)?;
+    let (mut expansion, mut has_skipped_series) = (Expansion::new(rule, known, iteration)?, false);
     for samples in split_by_target_size(vector) {
         let (mut new, mut new_size, mut is_full) = (BTreeMap::new(), Size::default(), false);
         for sample in samples {
             let (data, value) = (expansion.template_data(&sample), sample.value.float().unwrap_or_default());
-            let labels = expansion.labels(&sample, &data)?;
+            let is_skipped = Cell::new(false);
+            let labels = expansion.labels(&sample, &data, &is_skipped)?;
+            if is_skipped.get() {
+                has_skipped_series = true;
+                continue;
+            }
             let old = labels.as_ref().and_then(|labels| known.binary_search_by(|alert| alert.labels.cmp(labels)).ok()).map(|at| &known[at]);
             match (labels, old) {
                 (Some(labels), _) if new.contains_key(&labels) || expansion.found.by_labels.contains_key(&labels) => {
@@ -149,6 +156,10 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
             }
         }
         expansion.found.by_labels.append(&mut new);
+    }
+    for alert in known.iter().filter(|alert| has_skipped_series && alert.state == AlertState::Firing) {
+        let unchanged = || Finding { value: alert.value, annotations: alert.annotations.clone() };
+        expansion.found.by_labels.entry(alert.labels.clone()).or_insert_with(unchanged);
     }
     Ok(expansion.found)
 }
@@ -217,15 +228,17 @@ impl<'a> Expansion<'a> {
             .into()
     }
 
-    /// Those of a known alert always fit.
-    fn labels(&mut self, sample: &Sample, data: &Value) -> Result<Option<Labels>, String> {
+    /// Those of a known alert always fit. Sets `is_skipped` if they lack the result of a query, and so are not the alert's.
+    fn labels(&mut self, sample: &Sample, data: &Value, is_skipped: &Cell<bool>) -> Result<Option<Labels>, String> {
         self.iteration.take_memory(0)?;
         // Without `NOTIFY_LABEL`, or any client that writes a series could make the server call an address of its choice.
         let mut labels: Vec<Label> =
             sample.labels.iter().filter(|label| ![METRIC_NAME, NOTIFY_LABEL].contains(&&*label.name)).cloned().collect();
         let (rule, mut size) = (self.rule, Size::default());
         for (name, template) in rule.labels.iter().filter(|(name, _)| **name != *ALERT_NAME) {
-            let text = self.expand(template, data, self.context)?;
+            let skipped = |_: &str| (is_skipped.set(true), Err(QUERIES_SKIPPED.to_owned())).1;
+            let context = if self.skips_queries() { Context { query: Some(&skipped), ..self.context } } else { self.context };
+            let text = self.expand(template, data, context)?;
             size = size + Size::of((!text.is_empty()).then_some((&**name, text.as_str())));
             if size.bytes > self.known_label_bytes_max && !self.fits(size) {
                 return Ok(None);

@@ -31,7 +31,7 @@ pub struct Iteration<'a> {
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
     /// Whether the queries of templates have used up their time. Known alerts then keep their annotations, and in those of new ones `query`
-    /// fails. Labels are not affected, because they identify an alert.
+    /// fails. A series whose labels need a query is left out, and then no firing alert resolves.
     pub has_no_time_for_queries: Option<&'a dyn Fn() -> bool>,
     /// For templates. An error becomes the template's text, unless `reserve`, which is called next, fails too.
     pub checkpoint: Option<&'a Checkpoint<'a>>,

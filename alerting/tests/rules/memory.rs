@@ -154,3 +154,22 @@ fn alerts_fire_when_the_queries_of_their_annotations_run_out_of_time() {
     assert!(texts("a")[..2] == ["0", "0"] && texts("a")[2].contains("were skipped"), "{:?}", texts("a"));
     assert!(second.error.is_some_and(|error| error.contains("were skipped")));
 }
+
+#[test]
+fn alerts_fire_when_the_queries_of_their_labels_run_out_of_time() {
+    let rule = r#"{alert: A, expr: m, labels: {a: '{{ query "q" | len }}'}}"#;
+    let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0), Default::default());
+    let evaluate = |state, instances: &[&str], queries_max: usize| {
+        let asked = Cell::new(0);
+        let (query, has_no_time) = (|_: &str| (asked.update(|asked| asked + 1), Ok(Vec::new())).1, || asked.get() >= queries_max);
+        let base = Iteration::of(&group, 0, &external_labels, "");
+        let iteration = Iteration { query: Some(&query), has_no_time_for_queries: Some(&has_no_time), ..base };
+        let sample =
+            |instance: &&str| Sample { labels: Labels::from_pairs([("instance", *instance)]), time_ms: 0, value: SampleValue::Float(1.0) };
+        group.rules[0].step(state, Ok(Value::Vector(instances.iter().map(sample).collect())), &iteration).state
+    };
+    let state = evaluate(evaluate(RuleState::default(), &["known"], 9), &["early", "known", "late"], 1);
+    let alerts = Vec::from_iter(state.alerts.iter().map(|alert| (alert.labels.get("instance"), alert.labels.get("a"), alert.state.name())));
+    assert_eq!(alerts, [("early", "0", "firing"), ("known", "0", "firing")]);
+    assert!(state.error.is_some_and(|error| error.contains("were skipped")));
+}
