@@ -324,7 +324,7 @@ bulk_read:
 # ---- Scraping. The targets are set by prometheus_config and scrape ----
 scraping:
   # Memory for scrape responses, decompressed and parsed, and for scraped samples that wait for a shard without a leader. One target may use
-  # three quarters of it, and one job or Kubernetes namespace about five sixths. A scrape that does not fit fails, and is counted in
+  # three quarters of it, and one job or Kubernetes cluster about five sixths. A scrape that does not fit fails, and is counted in
   # tern_scrapes_lost_total. Requests under way, at 64 KiB each, and the labels of waiting samples have four times this setting.
   bytes_in_flight_max: 256MiB
   # Memory for the targets of one file, answer or Consul service before relabelling: 8 KiB each, plus about four times their labels. One
@@ -333,7 +333,7 @@ scraping:
   # - 3 for Kubernetes objects, about 3 KB a pod. One namespace gets a third; further objects are skipped.
   # - 8 for the discovered labels, counted once for each job that relabels them. They are kept compressed, in 1/16 of memory_limit and
   #   at most 192 MiB. One namespace or other section gets half; beyond that the largest loses its largest groups.
-  # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or namespace gets three quarters.
+  # - 8 for the targets that relabelling keeps: 8 KiB each, plus twice their final labels. One job or cluster gets about four fifths.
   #   All get at most a quarter of memory_limit. Further targets are counted in tern_scrape_skipped_targets.
   # - Three large answers are read and parsed at once, and two large namespaces built. Each may take up to twice the setting meanwhile
   #   (Docker Swarm: five times).

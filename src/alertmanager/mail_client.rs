@@ -6,6 +6,7 @@ use std::time::Duration;
 use alerting::manager::config::http::TlsConfig;
 use alerting::manager::receivers::exchange::ReceiverResponse;
 use alerting::manager::receivers::mail::{Encryption, Login, Mail, Mechanism};
+use alerting::manager::receivers::secrets::Secrets;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lettre::address::Envelope;
@@ -21,6 +22,9 @@ use crate::web_client::destinations::Destinations;
 
 /// Reply codes for a message that is too large or rejected by a content filter.
 const CONTENT_CODES: [&str; 3] = ["550", "552", "554"];
+/// Reply codes of a server that has understood a login (RFC 4954). The text of others is not shown: it may repeat a part of the command.
+const LOGIN_CODES: [&str; 6] = ["432", "454", "530", "534", "535", "538"];
+const LOG_IN: &str = "log in at the mail server";
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delivers one mail.
@@ -71,21 +75,28 @@ fn envelope(mail: &Mail) -> Result<Envelope, String> {
 }
 
 async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms: &str) -> Result<(), String> {
-    let answer = match login.choose(mechanisms)? {
+    let (proof, answer) = match login.choose(mechanisms)? {
         Mechanism::Plain => {
             let proof = STANDARD.encode(format!("{}\0{}\0{}", login.identity, login.user, login.password));
-            connection.command(format!("AUTH PLAIN {proof}\r\n")).await
+            (proof.clone(), connection.command(format!("AUTH PLAIN {proof}\r\n")).await)
         }
-        Mechanism::Login => connection.auth(&[Offered::Login], &Credentials::new(login.user.clone(), login.password.clone())).await,
+        Mechanism::Login => {
+            let credentials = Credentials::new(login.user.clone(), login.password.clone());
+            (STANDARD.encode(&login.password), connection.auth(&[Offered::Login], &credentials).await)
+        }
         Mechanism::CramMd5 => {
-            let challenge =
-                connection.command("AUTH CRAM-MD5\r\n").await.map_err(|error| described("log in at the mail server", &error))?;
+            let challenge = connection.command("AUTH CRAM-MD5\r\n").await.map_err(|error| described(LOG_IN, &error))?;
             let challenge = STANDARD.decode(challenge.first_word().unwrap_or_default());
             let challenge = challenge.map_err(|_| "the mail server's challenge for CRAM-MD5 is not base64")?;
-            connection.command(format!("{}\r\n", STANDARD.encode(login.cram_md5(&challenge)))).await
+            let proof = STANDARD.encode(login.cram_md5(&challenge));
+            (proof.clone(), connection.command(format!("{proof}\r\n")).await)
         }
     };
-    answer.map(drop).map_err(|error| described("log in at the mail server", &error))
+    answer.map(drop).map_err(|error| match error.status().map(|code| code.to_string()) {
+        Some(code) if !LOGIN_CODES.contains(&code.as_str()) => format!("{LOG_IN}: it answered with code {code}"),
+        None if error.is_response() => format!("{LOG_IN}: its answer is incomplete or not valid SMTP"),
+        _ => Secrets::new([proof.as_str(), &login.password]).quote(described(LOG_IN, &error).as_bytes()),
+    })
 }
 
 fn described(action: &str, error: &lettre::transport::smtp::Error) -> String {
@@ -111,6 +122,7 @@ mod tests {
                 (true, _) => continue,
                 (false, "EHLO") => greeting,
                 (false, "MAIL") if greeting.starts_with('5') && !commands.iter().any(|command| command == "HELO") => "503 greet first",
+                (false, "AUTH") if verdict.contains("LOGIN") => &verdict.replace("LOGIN", &line).replace("CUT", &line[..25]),
                 (false, "AUTH") => "235 welcome",
                 (false, "DATA") => "354 go on",
                 (false, "QUIT") if verdict.ends_with("now silent") => continue,
@@ -148,6 +160,18 @@ mod tests {
         assert_eq!(send_with_password("250-relay\r\n250 STARTTLS", "250 taken").await, (ReceiverResponse::MailTaken, false));
         let (answer, _) = send_with_password("250-relay\r\n250 AUTH NTLM", "250 taken").await;
         assert!(matches!(&answer, ReceiverResponse::NoAnswer(cause) if cause.contains("NTLM")), "{answer:?}");
+    }
+
+    #[tokio::test]
+    async fn an_error_does_not_repeat_the_login() {
+        for (verdict, end) in [
+            ("535 no: LOGIN, secret", "no: AUTH PLAIN xxxxx, xxxxx"),
+            ("500 LOGIN CUT", "with code 500"),
+            ("what is LOGIN", "not valid SMTP"),
+        ] {
+            let (answer, _) = send_with_password("250-relay\r\n250 AUTH PLAIN", verdict).await;
+            assert!(matches!(&answer, ReceiverResponse::NoAnswer(cause) if cause.ends_with(end)), "{answer:?}");
+        }
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerting::manager::receivers::exchange::{self, HttpResponse, IDEMPOTENCY_HEADER, ReceiverResponse};
+use alerting::manager::receivers::secrets::{SEARCHED_BYTES, Secrets};
 use futures::FutureExt;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
@@ -20,14 +21,7 @@ use crate::web_client::{Limits, WebClient};
 
 /// How much of a response is read. Receivers respond with a short message or an id.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The same for a failure. Its text is copied several times to redact it, and only the beginning is shown.
-const FAILURE_BYTES_MAX: usize = 32 << 10;
 const CLIENTS_MAX: usize = 256;
-/// A shorter path, query or header value is not redacted in errors, because it would match ordinary words.
-const SECRET_BYTES_MIN: usize = 6;
-/// The same for one segment of a path or query.
-const TOKEN_BYTES_MIN: usize = 16;
-const SECRETS_MAX: usize = 64;
 /// The TCP-level timeout: a receiver may respond slowly, but its host must acknowledge data within this time.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,13 +52,13 @@ impl ReceiverClients {
     ) -> Option<ReceiverResponse> {
         let exchange = async {
             let client = self.client(files.http_config(http)?);
-            let (credentials, mut outgoing) = (client.credentials().await?, for_client(request)?);
+            client.credentials().await?;
+            let mut outgoing = for_client(request)?;
             outgoing.quota = request.is_url_templated.then(|| Arc::clone(&self.templated));
-            let secrets = secrets(request, credentials.values().chain(outgoing.headers.values())).filter(|_| !request.is_url_templated);
             if !may_send() {
                 return Ok(None);
             }
-            read(client.send(outgoing).await?, secrets).await.map(Some)
+            read(client.send(outgoing).await?, request).await.map(Some)
         };
         let exchange = pin!(exchange);
         let exchange = if request.is_url_templated { self.templated.run(exchange).left_future() } else { exchange.right_future() };
@@ -101,41 +95,27 @@ fn for_client(request: &exchange::Request) -> Result<Request, String> {
     Ok(Request::new(method, &request.url)?.with_headers(headers).with_body(request.body.clone()))
 }
 
-/// The parts of a request to redact from an error response, which is shown in the history. `None` if they are too many.
-fn secrets<'a>(request: &exchange::Request, headers: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<String>> {
-    let target = request.url.splitn(4, '/').nth(3).unwrap_or_default();
-    let tokens = target.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_BYTES_MIN);
-    let values = headers.filter(|value| value.is_sensitive()).filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
-    let all = target.split('?').chain(tokens).chain(request.secrets.iter().map(String::as_str)).map(str::to_owned);
-    let secrets: Vec<String> = all.chain(values.map(str::to_owned)).filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
-    (secrets.len() <= SECRETS_MAX).then_some(secrets)
+/// What an error must not quote of the `response` to this request.
+fn secrets(request: &exchange::Request, response: &Response) -> Secrets {
+    // After a redirect it may be a page that only this node can reach.
+    if request.is_url_templated || is_redirected(response) {
+        return Secrets::UNKNOWN;
+    }
+    let (target, headers) = (request.url.splitn(4, '/').nth(3).unwrap_or_default(), answer::secrets(response));
+    Secrets::new(target.split('?').chain(request.secrets.iter().chain(&headers).map(String::as_str)))
 }
 
-async fn read(mut response: Response, secrets: Option<Vec<String>>) -> Result<HttpResponse, String> {
+async fn read(mut response: Response, request: &exchange::Request) -> Result<HttpResponse, String> {
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.as_str().to_string(), value.to_str().ok()?.to_string()));
     let (status, headers) = (response.status(), response.headers().iter().filter_map(text).collect());
-    // The body of a failure is quoted in its error, so it is not read after a redirect, or if its secrets are unknown.
+    let secrets = secrets(request, &response);
+    // The body of a failure is only needed for its error.
     let bytes_max = match status.is_success() {
         true => ANSWER_BYTES_MAX,
-        false if is_redirected(&response) || secrets.is_none() => 0,
-        false => FAILURE_BYTES_MAX,
+        false if secrets == Secrets::UNKNOWN => 0,
+        false => SEARCHED_BYTES,
     };
-    let mut body = read_beginning(&mut response, bytes_max).await?;
-    if !status.is_success() {
-        // The client adds headers too: for the user of the URL, and for a proxy.
-        body = redacted(&String::from_utf8_lossy(&body), &[secrets.unwrap_or_default(), answer::secrets(&response)].concat());
-    }
-    Ok(HttpResponse { status: status.as_u16(), headers, body })
-}
-
-/// All secrets are searched in the original `text`: once one is replaced, another that overlaps it would not be found.
-fn redacted(text: &str, secrets: &[String]) -> Vec<u8> {
-    let mut bytes = Vec::from_iter(text.bytes().map(Some));
-    for (start, found) in secrets.iter().flat_map(|secret| text.match_indices(secret.as_str())) {
-        bytes[start..start + found.len()].fill(None);
-    }
-    bytes.dedup_by(|byte, before| byte.is_none() && before.is_none());
-    bytes.iter().flat_map(|byte| byte.as_ref().map_or(&b"xxxxx"[..], std::slice::from_ref)).copied().collect()
+    Ok(HttpResponse { status: status.as_u16(), headers, body: read_beginning(&mut response, bytes_max).await?, secrets })
 }
 
 #[cfg(test)]
@@ -232,12 +212,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn neither_a_success_nor_an_answer_that_is_not_http_repeats_the_secrets_of_its_request() {
+        for text in ["HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\nlog in to /hook/abc", "unknown command: POST /hook/abc"] {
+            let (address, _served) = serve_once(text).await;
+            let shown = match send(&HttpConfig::default(), &Request::new("POST", format!("http://{address}/hook/abc"))).await {
+                ReceiverResponse::Http(answer) => answer.shown(),
+                other => format!("{other:?}"),
+            };
+            assert!((shown == "log in to /xxxxx" || shown.contains("not valid HTTP")) && !shown.contains("hook"), "{shown}");
+        }
+    }
+
+    #[tokio::test]
     async fn only_the_beginning_of_an_error_page_is_kept() {
         let page = format!("HTTP/1.1 500 No\r\nContent-Length: 50000\r\n\r\n{}", "x".repeat(50_000));
         let (address, _served) = serve_once(page.leak()).await;
         let request = Request::new("POST", format!("http://{address}/"));
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
-        assert_eq!(answer.body.len(), FAILURE_BYTES_MAX);
+        assert_eq!(answer.body.len(), SEARCHED_BYTES);
     }
 
     /// Labels can choose a key, and so one that overlaps another secret.
@@ -260,7 +252,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_page_is_not_shown_if_alerts_could_keep_its_secrets_from_being_found() {
-        for (path, is_url_templated) in [("label".to_owned(), true), ("a-segment-that-is-long/".repeat(SECRETS_MAX), false)] {
+        for (path, is_url_templated) in [("label".to_owned(), true), ("a-segment-that-is-long/".repeat(64), false)] {
             let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 19\r\n\r\nCannot POST /secret").await;
             let request = Request { is_url_templated, ..Request::new("POST", format!("http://{address}/secret/{path}")) };
             let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };

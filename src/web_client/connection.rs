@@ -216,7 +216,8 @@ impl Connection {
     /// Sends a request and returns the response with its body unread.
     pub async fn send(&mut self, route: &Route<'_>, request: &Request) -> Result<Response, Broken> {
         let mut message = self.message(route, request).map_err(|cause| Broken { progress: Progress::NotSent, cause })?;
-        let secrets = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
+        let secrets: Vec<_> = message.headers().values().filter(|value| value.is_sensitive()).cloned().collect();
+        let may_have_secrets = !secrets.is_empty() || request.method != Method::GET || request.address.path.contains('?');
         self.first_bytes.clear();
         let exchange = self.read_ahead.begin(&mut message);
         let sent = {
@@ -235,7 +236,7 @@ impl Connection {
         };
         let mut response = sent.map_err(|mut error| match error.take_message() {
             Some(_) => Broken { progress: Progress::NotSent, cause: described(&error.into_error()) },
-            None => self.broken(&error.into_error()),
+            None => self.broken(&error.into_error(), may_have_secrets),
         })?;
         // A server may accept first and read afterwards. It has received nothing until it has the whole body.
         if response.status().is_success() {
@@ -270,13 +271,16 @@ impl Connection {
         Ok(message)
     }
 
-    fn broken(&self, error: &hyper::Error) -> Broken {
+    /// A server of another protocol often repeats the request. Its first bytes may end within a secret, so they cannot be redacted.
+    fn broken(&self, error: &hyper::Error, may_have_secrets: bool) -> Broken {
         let first = self.first_bytes.get();
         let cause = if first.is_empty() && error.is_incomplete_message() {
             "the server closed the connection without an answer".to_owned()
         } else if matches!(first[..], [0x15 | 0x16, 3, ..]) {
             "the server speaks TLS; try https".to_owned()
-        } else if error.is_parse() && !first.is_empty() && !self.server.is_some_and(is_guarded) {
+        } else if error.is_parse() && (may_have_secrets || self.server.is_some_and(is_guarded)) {
+            format!("the answer is not valid HTTP ({error})")
+        } else if error.is_parse() && !first.is_empty() {
             format!("the answer is not valid HTTP ({error}); it begins with {:?}", String::from_utf8_lossy(&first))
         } else {
             described(error)

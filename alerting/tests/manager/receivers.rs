@@ -88,7 +88,7 @@ fn outcome(notification: &Notification, answers: &[ReceiverResponse]) -> Outcome
 
 pub fn answer(status: u16, body: &Value) -> ReceiverResponse {
     let headers = BTreeMap::from([("content-type".to_owned(), "application/json; charset=utf-8".to_owned())]);
-    ReceiverResponse::Http(HttpResponse { status, headers, body: body.to_string().into_bytes() })
+    ReceiverResponse::Http(HttpResponse { status, headers, body: body.to_string().into_bytes(), ..HttpResponse::default() })
 }
 
 fn is_done(outcome: &Outcome) -> bool {
@@ -334,7 +334,7 @@ fn jira() {
         (&json!({"key": "P"}), &json!("High"))
     );
     assert!(is_done(&outcome(&fires, &[nothing.clone(), answer(201, &json!({}))])));
-    let page = ReceiverResponse::Http(HttpResponse { status: 200, headers: BTreeMap::new(), body: b"<html>".to_vec() });
+    let page = ReceiverResponse::Http(HttpResponse { status: 200, body: b"<html>".to_vec(), ..HttpResponse::default() });
     assert!(matches!(outcome(&fires, &[page]), Outcome::Refused { .. }), "the issue may exist");
     let fixed = notification("jira_configs", &settings.replace("project: P", "project: P, summary: {enable_update: false}"), false);
     assert_eq!(body(&request(&fixed, std::slice::from_ref(&nothing)))["fields"]["summary"], body(&creation)["fields"]["summary"]);
@@ -452,7 +452,11 @@ fn a_service_cannot_fill_the_store_through_its_responses() {
     for is_ok in [true, false] {
         let body = json!({"ok": is_ok, "ts": long, "channel": long, "error": long}).to_string().into_bytes();
         let headers = [("content-type".to_owned(), "application/json".to_owned())].into();
-        let outcome = step(&notification, &[ReceiverResponse::Http(HttpResponse { status: 200, headers, body })], &no_file);
+        let outcome = step(
+            &notification,
+            &[ReceiverResponse::Http(HttpResponse { status: 200, headers, body, ..HttpResponse::default() })],
+            &no_file,
+        );
         assert!(matches!(outcome, Step::End(_)) && format!("{outcome:?}").len() < 3000);
     }
 }
@@ -467,5 +471,21 @@ fn a_request_names_the_secrets_in_its_body_as_they_are_sent() {
     ] {
         let next = step(&notification(list, settings, false), &[], &|_| Ok("key-firing\n".to_owned()));
         assert!(matches!(next, Step::Request(request) if request.secrets.contains(&"key-firing".to_owned())), "{settings}");
+    }
+}
+
+#[test]
+fn an_error_with_status_200_does_not_repeat_secrets() {
+    let echo = json!({"access_token": "t", "errcode": 1, "errmsg": "no s3cret-key", "error": "no s3cret-key"});
+    for (list, settings, requests) in [
+        ("slack_configs", "{api_url: 'http://slack.test/'}", 1),
+        ("rocketchat_configs", "{token: a, token_id: b}", 1),
+        ("wechat_configs", "{api_secret: a, corp_id: b}", 2),
+    ] {
+        let ReceiverResponse::Http(echo) = answer(200, &echo) else { panic!("a response") };
+        let secrets = alerting::manager::receivers::secrets::Secrets::new(["s3cret-key"]);
+        let answers = vec![ReceiverResponse::Http(HttpResponse { secrets, ..echo }); requests];
+        let outcome = outcome(&notification(list, settings, false), &answers);
+        assert!(matches!(&outcome, Outcome::Refused { cause } if cause.ends_with("no xxxxx")), "{outcome:?}");
     }
 }

@@ -7,13 +7,12 @@ use serde_json::Value;
 use crate::manager::flush::Outcome;
 
 use super::mail::Mail;
+use super::secrets::Secrets;
 
 /// The `User-Agent` of requests. Some services check it.
 pub const USER_AGENT: &str = "Alertmanager/0.34.0";
 /// The header that carries a notification's idempotency key.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";
-/// How much of a response is shown in an error.
-const SHOWN_CHARACTERS: usize = 300;
 
 /// What to do next for a notification.
 #[derive(Clone, Debug, PartialEq)]
@@ -122,6 +121,8 @@ pub struct HttpResponse {
     /// Header names are in lower case.
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
+    /// Those of its request. An error takes text from the body only through [`Secrets::quote`].
+    pub secrets: Secrets,
 }
 
 impl HttpResponse {
@@ -132,7 +133,12 @@ impl HttpResponse {
 
     /// The beginning of the body, for errors.
     pub fn shown(&self) -> String {
-        String::from_utf8_lossy(&self.body).chars().take(SHOWN_CHARACTERS).collect::<String>().trim().to_owned()
+        self.secrets.quote(&self.body)
+    }
+
+    /// A string of the body's JSON, for errors.
+    pub fn shown_member(&self, member: &Value) -> String {
+        self.secrets.quote(member.as_str().unwrap_or_default().as_bytes())
     }
 
     /// `Retry-After` in milliseconds, if it is given in seconds.
@@ -212,7 +218,7 @@ mod tests {
 
     fn answer(status: u16) -> ReceiverResponse {
         let headers = BTreeMap::from([("retry-after".to_owned(), "7".to_owned())]);
-        ReceiverResponse::Http(HttpResponse { status, headers, body: b"why".to_vec() })
+        ReceiverResponse::Http(HttpResponse { status, headers, body: b"why".to_vec(), ..HttpResponse::default() })
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! may stop at any point, and the same notification always produces the same requests.
 
 pub mod mail;
+pub mod secrets;
 pub mod exchange;
 pub mod texts;
 mod email;

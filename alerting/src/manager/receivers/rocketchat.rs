@@ -17,7 +17,7 @@ pub fn step(rocketchat: &RocketChat, texts: &Texts, answers: &[ReceiverResponse]
             return Err(Outcome::Retry { cause: format!("could not unmarshal JSON response {}", answer.shown()), after_ms: None });
         };
         // Rocket.Chat reports errors with status 200.
-        let cause = || refused(format!("error response from Rocketchat: {}", body["error"].as_str().unwrap_or_default()));
+        let cause = || refused(format!("error response from Rocketchat: {}", answer.shown_member(&body["error"])));
         return if body["success"] == true { Ok(done()) } else { Err(cause()) };
     }
     let mut fields = Vec::new();

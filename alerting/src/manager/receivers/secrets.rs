@@ -76,6 +76,9 @@ mod tests {
 
     #[test]
     fn a_secret_with_escapes_is_found() {
-        assert_eq!(Secrets::new(["0123456789abcdef/fedcba9876543210="]).quote(br"0123456789abcdef\/fedcba9876543210%3D"), r"xxxxx\/xxxxx%3D");
+        assert_eq!(
+            Secrets::new(["0123456789abcdef/fedcba9876543210="]).quote(br"0123456789abcdef\/fedcba9876543210%3D"),
+            r"xxxxx\/xxxxx%3D"
+        );
     }
 }

@@ -106,7 +106,7 @@ fn posted(answer: &HttpResponse) -> Result<BTreeMap<String, String>, Outcome> {
         return Err(Outcome::Retry { cause: format!("could not unmarshal JSON response {}", answer.shown()), after_ms: None });
     };
     if body["ok"] != true {
-        return Err(refused(format!("error response from Slack: {}", body["error"].as_str().unwrap_or_default())));
+        return Err(refused(format!("error response from Slack: {}", answer.shown_member(&body["error"]))));
     }
     let known = ["ts", "channel"].into_iter().filter_map(|name| Some((name.to_owned(), body[name].as_str()?.to_owned())));
     Ok(known.collect())

@@ -66,5 +66,5 @@ fn code(answer: &ReceiverResponse) -> Result<(i64, String), Outcome> {
         ReceiverResponse::MailTaken | ReceiverResponse::MailRefused(_) => return Err(refused("a mail's answer came for a request")),
     };
     let body = answer.json().ok_or_else(|| retry(format!("could not read the answer {}", answer.shown())))?;
-    Ok((body["errcode"].as_i64().unwrap_or(0), body["errmsg"].as_str().unwrap_or_default().to_owned()))
+    Ok((body["errcode"].as_i64().unwrap_or(0), answer.shown_member(&body["errmsg"])))
 }
