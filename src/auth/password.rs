@@ -55,7 +55,7 @@ impl PasswordChecker {
         }
     }
 
-    /// Whether the password matches the hash. `address` is `None` for unknown users, who all count as one client.
+    /// Whether the password matches the hash. `address` is `None` for unknown users, who all count as one client and never match.
     pub async fn check(&self, address: Option<IpAddr>, user: &str, hash: &str, password: String) -> Result<bool, QueueFull> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Ok(false);
@@ -84,7 +84,8 @@ impl PasswordChecker {
             address_turn.into_iter().for_each(|turn| turn.charge(charge));
             is_right
         });
-        let is_right = checking.await.unwrap_or(false);
+        // An unknown user is checked against another's hash. If a match were cached, its speed would tell that the name does not exist.
+        let is_right = checking.await.unwrap_or(false) && address.is_some();
         if is_right {
             self.remember(tag);
         }
@@ -166,20 +167,24 @@ mod tests {
 
     #[tokio::test]
     async fn only_what_was_right_is_remembered_and_only_for_that_user_hash_and_password() {
-        let checker = PasswordChecker::new(1, 0);
+        let (checker, address) = (PasswordChecker::new(1, 0), IpAddr::from([10, 0, 0, 1]));
         let hash = hash_password("right").expect("hashed");
-        assert_eq!(checker.check(None, "a", &hash, "wrong".into()).await, Ok(false));
+        assert_eq!(checker.check(Some(address), "a", &hash, "wrong".into()).await, Ok(false));
+        assert_eq!(checker.check(None, "unknown", &hash, "right".into()).await, Ok(false));
         assert_eq!(checker.known.lock().len(), 0);
-        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
+        assert_eq!(checker.check(Some(address), "a", &hash, "right".into()).await, Ok(true));
         assert_eq!(checker.known.lock().len(), 1);
         // With no permit left, only the cached password is accepted.
-        let _held = checker.queue_of(&None).acquire(Ipv4Addr::UNSPECIFIED.into()).await.expect("free");
-        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Ok(true));
+        let mut held = Vec::new();
+        for user in ["a", "b", ""] {
+            held.push(checker.queue_of(&Some(user.into())).acquire(address).await.expect("free"));
+        }
+        assert_eq!(checker.check(Some(address), "a", &hash, "right".into()).await, Ok(true));
         for (user, password) in [("b", "right"), ("a", "wrong"), ("a", ""), ("", "aright")] {
-            assert_eq!(checker.check(None, user, &hash, password.into()).await, Err(QueueFull));
+            assert_eq!(checker.check(Some(address), user, &hash, password.into()).await, Err(QueueFull));
         }
         let hash = hash_password("changed").expect("hashed");
-        assert_eq!(checker.check(None, "a", &hash, "right".into()).await, Err(QueueFull));
+        assert_eq!(checker.check(Some(address), "a", &hash, "right".into()).await, Err(QueueFull));
     }
 
     #[test]
