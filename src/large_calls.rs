@@ -51,22 +51,23 @@ fn answer_within<T>(budget: &Arc<FairBudget>, bytes: usize, copy: impl FnOnce() 
     Ok(response)
 }
 
-/// A part of an encoded [`large_answer`].
-struct CountedBytes {
-    bytes: Bytes,
-    _memory: Arc<Lease>,
-}
+/// The same bytes, which keep `held` until the connection has sent or dropped them.
+pub fn holding<T: Send + 'static>(bytes: Bytes, held: T) -> Bytes {
+    struct Holding<T>(Bytes, T);
 
-impl AsRef<[u8]> for CountedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+    impl<T> AsRef<[u8]> for Holding<T> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
     }
+
+    Bytes::from_owner(Holding(bytes, held))
 }
 
 /// Encodes a [`large_answer`] on a blocking thread, and moves its lease to its body and its bytes, which outlive the head.
 async fn encode_large(mut response: Response<Body>) -> Result<Response<Body>, Status> {
     let Some(memory) = response.extensions_mut().remove::<Arc<Lease>>() else { return Ok(response) };
-    let counted = move |bytes| Bytes::from_owner(CountedBytes { bytes, _memory: Arc::clone(&memory) });
+    let counted = move |bytes| holding(bytes, Arc::clone(&memory));
     let copies = response.extensions_mut().remove::<Arc<ReadMemory>>();
     let encode = move |body: Body| {
         let _until_encoded = copies;

@@ -1,7 +1,10 @@
 //! Requests to other nodes about shards that have no local replica (`query.proto`). They are hedged, because a node that hangs returns no
 //! error.
+//!
+//! All calls to a node share one connection, and a client chooses the size of its selectors. So large requests are copied and sent one at a
+//! time, in turns by client, and small ones pass them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +12,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http_body_util::BodyExt;
+use model::heap::{FREE_MULTIPLE, ReadMemory};
 use prost::Message;
 use proto::query as wire;
 use proto::query::query_client::QueryClient;
@@ -18,16 +23,22 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use tower::Service;
-use tower::util::MapResponse;
+use tower::util::{MapRequest, MapResponse};
 
-use crate::large_calls::{large_answer, receive_answer};
+use crate::fairness::{FairSemaphore, Permit};
+use crate::large_calls::{holding, large_answer, receive_answer};
 use crate::system::blocking::spawn_for_peer;
 use crate::system::mutex::Mutex;
 
 /// A frame holds about 256 KiB of series, but never splits one.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// A request up to this size needs no turn, and its memory is not counted.
+const SMALL_REQUEST_BYTES: usize = 16 << 10;
+/// For calls that do not say whose they are.
+const ANY_CLIENT: u64 = 0;
 
 /// Fails if the labels that one node sends another for a shard take more than a message may.
 pub fn check_label_bytes(bytes: usize) -> Result<(), tonic::Status> {
@@ -47,8 +58,6 @@ pub async fn answer_readers<T: Message + 'static>(
     slots: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Response<T>, Status> {
-    /// The calls do not say whose they are.
-    const ANY_CLIENT: u64 = 0;
     let slot = slots.acquire().await.ok();
     let answer = move || {
         let (_slot, message) = (slot, work());
@@ -57,12 +66,29 @@ pub async fn answer_readers<T: Message + 'static>(
     spawn_for_peer(ANY_CLIENT, answer).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// A connection whose large answers reserve their memory; see [`receive_answer`].
-pub type CountedChannel = MapResponse<PeerChannel, fn(PeerResponse) -> hyper::Response<Body>>;
-type PeerResponse = <PeerChannel as Service<hyper::Request<Body>>>::Response;
+/// A connection whose large answers reserve their memory; see [`receive_answer`] and [`keep_turn_until_sent`].
+pub type CountedChannel = MapResponse<MapRequest<PeerChannel, fn(PeerRequest) -> PeerRequest>, fn(PeerResponse) -> hyper::Response<Body>>;
+type PeerRequest = hyper::Request<Body>;
+type PeerResponse = <PeerChannel as Service<PeerRequest>>::Response;
 
 pub fn counted_channel(node: &Node, id: NodeId) -> Result<CountedChannel, Status> {
-    Ok(MapResponse::new(node.channel(id)?, receive_answer))
+    Ok(MapResponse::new(MapRequest::new(node.channel(id)?, keep_turn_until_sent), receive_answer))
+}
+
+/// Moves the turn of a large request to its body and its bytes. Its answer may take much longer.
+fn keep_turn_until_sent(mut request: PeerRequest) -> PeerRequest {
+    let Some(turn) = request.extensions_mut().remove::<Arc<Permit<u64>>>() else { return request };
+    request.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(|bytes| holding(bytes, Arc::clone(&turn))))))
+}
+
+/// Copies `message` for one node, once it has its turn among the large ones in `turns`.
+async fn in_turn<M: Message + Clone>(turns: Arc<FairSemaphore<u64>>, client: u64, message: &M) -> Request<M> {
+    let turn = if message.encoded_len() > SMALL_REQUEST_BYTES { turns.acquire(client).await.ok() } else { None };
+    let mut request = Request::new(message.clone());
+    if let Some(turn) = turn {
+        request.extensions_mut().insert(Arc::new(turn));
+    }
+    request
 }
 
 /// Runs another node's call on `workers`, until it ends or its caller disconnects. Limits count a request only while its caller
@@ -80,6 +106,9 @@ const NEXT_AFTER: Duration = Duration::from_millis(100);
 /// For this long afterwards, the slow node is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
+/// For sending large requests to each node, by [`crate::fairness::Client::id`].
+static TURNS: Mutex<BTreeMap<NodeId, Arc<FairSemaphore<u64>>>> = Mutex::new(BTreeMap::new());
+
 /// A connection to a node that answers questions about its shards.
 pub type PeerClient = QueryClient<CountedChannel>;
 
@@ -96,11 +125,37 @@ impl Peers {
         Peers { node, silent: Arc::default() }
     }
 
+    /// [`Self::ask`] for a read, whose `message` counts until it is answered. Near `memory_limit` a large one is `Unavailable`.
+    pub async fn read<M, A, F>(
+        &self,
+        shard: ShardId,
+        client: u64,
+        message: M,
+        call: impl Fn(PeerClient, Request<M>) -> F,
+    ) -> Result<A, Status>
+    where
+        M: Message + Clone,
+        F: Future<Output = Result<A, Status>>,
+    {
+        let (memory, bytes) = (ReadMemory::default(), message.encoded_len());
+        if bytes > SMALL_REQUEST_BYTES && !memory.resize(FREE_MULTIPLE * bytes) {
+            return Err(Status::unavailable(ReadMemory::REFUSAL));
+        }
+        self.ask(shard, client, &message, call).await
+    }
+
     /// The first answer from the other nodes that hold the shard. They are asked in an order that spreads the load, the next as soon as one
     /// fails or is slow. The error is that of the last one that failed, unless one was `Unimplemented`: the caller can then ask in
     /// another way.
-    pub async fn ask<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, Status>
+    pub async fn ask<M, A, F>(
+        &self,
+        shard: ShardId,
+        client: u64,
+        message: &M,
+        call: impl Fn(PeerClient, Request<M>) -> F,
+    ) -> Result<A, Status>
     where
+        M: Message + Clone,
         F: Future<Output = Result<A, Status>>,
     {
         let mut holders = self.holders(shard).into_iter();
@@ -110,9 +165,9 @@ impl Peers {
         loop {
             let next = holders.next();
             let is_last = next.is_none();
-            if let Some((id, client)) = next {
-                let answer = question(client);
-                asked.push(async move { (id, answer.await) });
+            if let Some((id, peer)) = next {
+                let (turns, call) = (Arc::clone(TURNS.lock().entry(id).or_insert_with(|| FairSemaphore::new(1, usize::MAX))), &call);
+                asked.push(async move { (id, call(peer, in_turn(turns, client, message).await).await) });
                 last = Some(id);
             }
             let answer = match is_last {
@@ -158,10 +213,8 @@ impl Peers {
     /// Ids of series by their hashes; see `SeriesLimits::look_up`.
     pub async fn lookup(&self, shard: ShardId, hashes: &[SeriesHash]) -> Result<Vec<SeriesId>, Status> {
         let packed: Bytes = hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect::<Vec<u8>>().into();
-        let answer = self.ask(shard, |mut client| {
-            let request = wire::LookupRequest { shard, hashes: packed.clone() };
-            async move { client.lookup(request).await }
-        });
+        let request = wire::LookupRequest { shard, hashes: packed };
+        let answer = self.ask(shard, ANY_CLIENT, &request, |mut peer, request| async move { peer.lookup(request).await });
         unpack_ids(&answer.await?.into_inner().ids, hashes.len())
     }
 }
@@ -191,6 +244,24 @@ mod tests {
         assert_ne!(status.code(), Code::Unavailable, "tonic has changed, and code_of is not needed any more");
         assert_eq!(code_of(&status), Code::Unavailable, "{status:?}");
         assert_eq!(code_of(&Status::internal("from the peer")), Code::Internal);
+    }
+
+    #[tokio::test]
+    async fn a_large_request_waits_until_the_last_one_of_its_client_is_sent() {
+        let turns = FairSemaphore::new(1, usize::MAX);
+        let try_turn = |client, bytes| {
+            let message = wire::LookupRequest { shard: 0, hashes: vec![0; bytes].into() };
+            futures::FutureExt::now_or_never(in_turn(Arc::clone(&turns), client, &message))
+        };
+        let mut request = hyper::Request::new(Body::new(http_body_util::Full::new(Bytes::from("encoded"))));
+        *request.extensions_mut() = try_turn(1, 1 << 20).expect("the first").into_parts().1;
+        let (head, mut body) = keep_turn_until_sent(request).into_parts();
+        let unsent = body.frame().await;
+        drop(body);
+        assert_eq!([(1, 1 << 20), (1, 100), (2, 1 << 20)].map(|(client, bytes)| try_turn(client, bytes).is_some()), [false, true, true]);
+        drop(unsent);
+        assert!(try_turn(1, 1 << 20).is_some());
+        drop(head);
     }
 
     #[tokio::test]

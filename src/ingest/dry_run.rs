@@ -62,10 +62,8 @@ impl From<Part> for wire::DryRunAnswer {
 pub async fn first_part_elsewhere(peers: &Peers, shard: ShardId, payload: Bytes, client: u64) -> Result<Part, WriteFailure> {
     let asking = async {
         loop {
-            let answer = peers.ask(shard, |mut peer| {
-                let request = wire::DryRunRequest { shard, batch: payload.clone(), client };
-                async move { peer.dry_run(request).await }
-            });
+            let request = wire::DryRunRequest { shard, batch: payload.clone(), client };
+            let answer = peers.ask(shard, client, &request, |mut peer, request| async move { peer.dry_run(request).await });
             match answer.await {
                 Ok(answer) => return answer.into_inner(),
                 Err(error) if error.code() == Code::Unimplemented => return wire::DryRunAnswer::default(),

@@ -231,10 +231,7 @@ fn remote_exemplars(
     let selection = source.selection(shard, Vec::new(), scope.start_ms, scope.end_ms);
     let selectors = scope.selectors.iter().map(|selector| wire::MatcherSet { matchers: matchers_to_wire(selector) }).collect();
     let request = wire::ExemplarsRequest { selection: Some(selection), selectors };
-    let answer = source.ask_peers(shard, |mut client| {
-        let request = request.clone();
-        async move { client.exemplars(request).await }
-    })?;
+    let answer = source.ask_peers(shard, request, |mut client, request| async move { client.exemplars(request).await })?;
     Ok(answer.into_inner().series.into_iter().map(series_from_wire))
 }
 
@@ -259,10 +256,7 @@ pub fn series_to_wire((labels, exemplars): &SeriesExemplars) -> wire::SeriesExem
 fn remote_metadata(source: &ClusterSource, metric: Option<&str>, shard: u32) -> Result<Vec<Arc<Metadata>>, SourceError> {
     let selection = source.selection(shard, Vec::new(), i64::MIN, i64::MAX);
     let request = wire::MetadataRequest { selection: Some(selection), metric: metric.map(str::to_string) };
-    let answer = source.ask_peers(shard, |mut client| {
-        let request = request.clone();
-        async move { client.metadata(request).await }
-    })?;
+    let answer = source.ask_peers(shard, request, |mut client, request| async move { client.metadata(request).await })?;
     Ok(answer.into_inner().entries.into_iter().map(metadata_from_wire).map(Arc::new).collect())
 }
 

@@ -263,10 +263,7 @@ impl LabelLookup<'_> {
             return self.select(selector, |matchers| replica.count(matchers, self.scope.start_ms, self.scope.end_ms));
         }
         let request = wire::CountRequest { selection: Some(self.selection(selector, shard)) };
-        let answer = self.source.ask_peers(shard, |mut client| {
-            let request = request.clone();
-            async move { client.count(request).await }
-        });
+        let answer = self.source.ask_peers(shard, request, |mut client, request| async move { client.count(request).await });
         Ok(answer?.into_inner().series)
     }
 
@@ -275,10 +272,7 @@ impl LabelLookup<'_> {
     }
 
     fn ask_labels(&self, shard: u32, request: wire::LabelsRequest) -> Result<wire::LabelsAnswer, SourceError> {
-        let answer = self.source.ask_peers(shard, |mut client| {
-            let request = request.clone();
-            async move { client.labels(request).await }
-        });
+        let answer = self.source.ask_peers(shard, request, |mut client, request| async move { client.labels(request).await });
         Ok(answer?.into_inner())
     }
 }

@@ -193,9 +193,8 @@ impl LabelLookup<'_> {
         for selector in &self.scope.selectors {
             self.check()?;
             let request = wire::SeriesRequest { selection: Some(self.selection(selector, shard)), limit: wire_limit(limit) };
-            let (mut series, received) = self.source.ask_peers(shard, |mut client| {
-                let request = request.clone();
-                async move { collect_series(client.series(request).await?.into_inner(), share.lease()).await }
+            let (mut series, received) = self.source.ask_peers(shard, request, |mut client, request| async move {
+                collect_series(client.series(request).await?.into_inner(), share.lease()).await
             })?;
             if !united.is_empty() {
                 // Otherwise one new series would keep its whole frame in memory.

@@ -101,10 +101,9 @@ impl RemoteCursor {
         };
         let (peers, deadline) = (peers.clone(), deadline.clone());
         runtime.spawn(async move {
-            let answer = peers.ask(selection.shard, |mut client| {
-                let request = wire::SamplesRequest { selection: Some(selection.clone()), ..request.clone() };
-                async move { client.samples(request).await }
-            });
+            let (shard, client) = (selection.shard, selection.client);
+            let request = wire::SamplesRequest { selection: Some(selection), ..request };
+            let answer = peers.read(shard, client, request, |mut peer, request| async move { peer.samples(request).await });
             pump(answer, &deadline, sender, reserve).await;
         });
         cursor
@@ -280,10 +279,8 @@ impl RemoteFrames {
         let (sender, frames) = mpsc::channel(FRAMES_WAITING);
         let (peers, deadline) = (peers.clone(), deadline.clone());
         runtime.spawn(async move {
-            let answer = peers.ask(shard, |mut client| {
-                let question = question.clone();
-                async move { client.evaluate(question).await }
-            });
+            let client = question.selection.as_ref().map_or(0, |selection| selection.client);
+            let answer = peers.read(shard, client, question, |mut peer, request| async move { peer.evaluate(request).await });
             pump(answer, &deadline, sender, |_| Ok(())).await;
         });
         RemoteFrames { shard, frames }

@@ -90,12 +90,18 @@ impl ClusterSource {
         Box::new(RemoteCursor::open(&self.peers, &self.runtime, &self.deadline, selection, &request.hints).at_most(self.series_bytes_max))
     }
 
-    /// Calls [`Peers::ask`], and blocks until the answer arrives or the read must stop.
-    pub fn ask_peers<A, F>(&self, shard: ShardId, question: impl Fn(PeerClient) -> F) -> Result<A, SourceError>
+    /// Calls [`Peers::read`], and blocks until the answer arrives or the read must stop.
+    pub fn ask_peers<M, A, F>(
+        &self,
+        shard: ShardId,
+        message: M,
+        call: impl Fn(PeerClient, tonic::Request<M>) -> F,
+    ) -> Result<A, SourceError>
     where
+        M: prost::Message + Clone,
         F: Future<Output = Result<A, Status>>,
     {
-        let answer = self.runtime.block_on(self.deadline.wait_for(WAITING_FOR_PEER, self.peers.ask(shard, question)))?;
+        let answer = self.runtime.block_on(self.deadline.wait_for(WAITING_FOR_PEER, self.peers.read(shard, self.client, message, call)))?;
         answer.map_err(|status| source_error(shard, &status))
     }
 
