@@ -48,6 +48,8 @@ pub struct OutgoingQuota {
     look_ups: Arc<FairSemaphore<String>>,
     /// For polling a task.
     turns: Semaphore,
+    /// For a namespace of this cluster that sits out a round; see [`Self::next_turn_in`].
+    sitting_out: Semaphore,
     /// The time of its polls, less a [`QUANTUM`] for each round that it has sat out.
     used: Mutex<Duration>,
 }
@@ -61,6 +63,7 @@ impl Default for OutgoingQuota {
             all_look_ups: Arc::clone(&LOOK_UPS),
             look_ups: FairSemaphore::new(LOOK_UPS_PER_QUOTA, usize::MAX),
             turns: Semaphore::new(*THREADS),
+            sitting_out: Semaphore::new(*THREADS),
             used: Mutex::default(),
         }
     }
@@ -109,17 +112,16 @@ impl OutgoingQuota {
     pub async fn run<F: Future + Unpin>(&self, mut task: F) -> F::Output {
         let mut needs_turn = true;
         loop {
-            let mut turns = [None, None];
-            if needs_turn {
-                for (quota, turn) in self.with_whole().zip(&mut turns) {
-                    *turn = quota.next_turn().await;
-                }
-            }
+            let turns = match &self.whole {
+                _ if !needs_turn => [None, None],
+                Some(whole) => self.next_turn_in(whole).await,
+                None => [self.next_turn().await, None],
+            };
             NEEDS_NO_TURN.set(false);
             let began = Instant::now();
             let polled = futures::poll!(&mut task);
             let took = began.elapsed().min(POLL_MAX);
-            self.with_whole().for_each(|quota| *quota.used.lock() += took);
+            std::iter::once(self).chain(self.whole.as_deref()).for_each(|quota| *quota.used.lock() += took);
             needs_turn = !NEEDS_NO_TURN.take();
             drop(turns);
             match polled {
@@ -129,19 +131,31 @@ impl OutgoingQuota {
         }
     }
 
-    fn with_whole(&self) -> impl Iterator<Item = &OutgoingQuota> {
-        std::iter::once(self).chain(self.whole.as_deref())
-    }
-
     /// Rounds are sat out before a poll: after it, that would swallow the task's wakeup.
     async fn next_turn(&self) -> Option<SemaphorePermit<'_>> {
         let turn = self.turns.acquire().await.ok();
         while *self.used.lock() > QUANTUM {
-            tokio::task::yield_now().await;
-            let mut used = self.used.lock();
-            *used = used.saturating_sub(QUANTUM);
+            self.sit_out_round().await;
         }
         turn
+    }
+
+    /// The turns of a namespace and of its cluster. Namespaces sit out their rounds one after the other, and only those in which the
+    /// cluster may run: otherwise a costly one would be ready again as soon as the cluster is, and cheap ones would get a poll for each of its.
+    async fn next_turn_in<'a>(&'a self, whole: &'a OutgoingQuota) -> [Option<SemaphorePermit<'a>>; 2] {
+        let turn = self.turns.acquire().await.ok();
+        while *self.used.lock() > QUANTUM {
+            let _round = whole.sitting_out.acquire().await;
+            drop(whole.next_turn().await);
+            self.sit_out_round().await;
+        }
+        [turn, whole.next_turn().await]
+    }
+
+    async fn sit_out_round(&self) {
+        tokio::task::yield_now().await;
+        let mut used = self.used.lock();
+        *used = used.saturating_sub(QUANTUM);
     }
 }
 
@@ -210,6 +224,23 @@ mod tests {
         assert_is_not_delayed(|| cluster.part(), Arc::default()).await;
         let namespace = cluster.part();
         assert_is_not_delayed(|| Arc::clone(&namespace), cluster.part()).await;
+    }
+
+    #[tokio::test]
+    async fn namespaces_share_their_cluster_by_time_and_not_by_polls() {
+        for costly_namespaces in [1, 20] {
+            let (cluster, done) = (OutgoingQuota::for_cluster(), Arc::new(AtomicUsize::new(0)));
+            let (namespaces, mut costly) = (Vec::from_iter((0..costly_namespaces).map(|_| cluster.part())), tokio::task::JoinSet::new());
+            for namespace in namespaces.iter().cycle().take(400).cloned() {
+                let done = Arc::clone(&done);
+                let task = async move { (std::thread::sleep(5 * QUANTUM), done.fetch_add(1, Ordering::Relaxed)) };
+                costly.spawn(async move { namespace.run(Box::pin(task)).await });
+            }
+            let light = cluster.part();
+            let cheap = |light: Arc<OutgoingQuota>| tokio::spawn(async move { light.run(Box::pin(async {})).await });
+            assert!(futures::future::try_join_all(std::iter::repeat_n(light, 2000).map(cheap)).await.is_ok());
+            assert!(done.load(Ordering::Relaxed) < 100, "{done:?} beside {costly_namespaces}");
+        }
     }
 
     /// Each task uses `lock` first, which is then released while they all wait for it.
