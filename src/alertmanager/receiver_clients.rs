@@ -102,7 +102,8 @@ fn secrets(request: &exchange::Request, response: &Response) -> Secrets {
         return Secrets::UNKNOWN;
     }
     let (target, headers) = (request.url.splitn(4, '/').nth(3).unwrap_or_default(), answer::secrets(response));
-    Secrets::new(target.split('?').chain(request.secrets.iter().chain(&headers).map(String::as_str)))
+    let values = target.split(['?', '&']).skip(1).filter_map(|parameter| Some(parameter.split_once('=')?.1));
+    Secrets::new(target.split('?').chain(values).chain(request.secrets.iter().chain(&headers).map(String::as_str)))
 }
 
 async fn read(mut response: Response, request: &exchange::Request) -> Result<HttpResponse, String> {
@@ -205,10 +206,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_page_does_not_repeat_the_secrets_of_its_request() {
-        let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 34\r\n\r\nCannot POST /hook/abc with hunter2").await;
-        let request = Request::new("POST", format!("http://{address}/hook/abc")).with_header("Authorization", "Bearer hunter2");
+        let (address, _served) =
+            serve_once("HTTP/1.1 404 No\r\nContent-Length: 42\r\n\r\nCannot POST /hook/abc with hunter2 hunter3").await;
+        let request =
+            Request::new("POST", format!("http://{address}/hook/abc?key=hunter3&a=b")).with_header("Authorization", "Bearer hunter2");
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
-        assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx");
+        assert_eq!(answer.shown(), "Cannot POST /xxxxx with xxxxx xxxxx");
     }
 
     #[tokio::test]
@@ -244,10 +247,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_page_does_not_repeat_the_password_of_its_url() {
-        let (address, _served) = serve_once("HTTP/1.1 400 No\r\nContent-Length: 18\r\n\r\nBasic dTpodW50ZXIy").await;
+        let (address, _served) = serve_once("HTTP/1.1 400 No\r\nContent-Length: 25\r\n\r\ndTpodW50ZXIy is u:hunter2").await;
         let request = Request::new("POST", format!("http://u:hunter2@{address}/"));
         let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
-        assert_eq!(answer.shown(), "Basic xxxxx");
+        assert_eq!(answer.shown(), "xxxxx is u:xxxxx");
     }
 
     #[tokio::test]

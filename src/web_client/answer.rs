@@ -6,6 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -143,11 +145,28 @@ pub async fn read_beginning(response: &mut Response, bytes_max: usize) -> Result
     Ok(body)
 }
 
-/// The credentials that the request had, without their type, such as `Bearer`.
+/// The credentials that the request had in its headers, longest first.
 pub fn secrets(response: &Response) -> Vec<String> {
     let headers = response.extensions().get::<Provenance>().into_iter().flat_map(|provenance| &provenance.secrets);
-    let last_words = headers.filter_map(|header| Some(String::from_utf8_lossy(header.as_bytes()).rsplit(' ').next()?.to_owned()));
-    last_words.filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect()
+    let mut secrets = Vec::from_iter(headers.flat_map(|header| secrets_in(&String::from_utf8_lossy(header.as_bytes()))));
+    secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
+    secrets.sort_by(|one, other| (other.len(), other).cmp(&(one.len(), one)));
+    secrets.dedup();
+    secrets
+}
+
+/// What a server may repeat of a header's value: all of it, its words without a scheme such as `Bearer`, the values of its `name=value`
+/// pairs, and the decoded password of `Basic`.
+fn secrets_in(header: &str) -> Vec<String> {
+    let with_scheme = header.split_once(' ').filter(|(scheme, _)| scheme.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    let (scheme, credentials) = with_scheme.unwrap_or(("", header));
+    let words = credentials.split([' ', ',', ';']);
+    let values = words.clone().filter_map(|word| Some(word.split_once('=')?.1.trim_matches('"')));
+    let login = STANDARD.decode(credentials).ok().filter(|_| scheme.eq_ignore_ascii_case("basic")).unwrap_or_default();
+    let login = String::from_utf8_lossy(&login);
+    // Some services take a key as the user name, without a password.
+    let password = login.split_once(':').map(|(user, password)| if password.is_empty() { user } else { password });
+    [header, credentials].into_iter().chain(words).chain(values).chain(password).map(str::to_owned).collect()
 }
 
 /// The beginning of `body` on one line, for an error; without credentials that the server echoes. Empty where [`is_private`].
@@ -159,7 +178,7 @@ pub fn quote(response: &Response, body: &[u8]) -> String {
     text.split_whitespace().flat_map(|word| " ".chars().chain(word.chars())).skip(1).take(QUOTED_CHARACTERS).collect()
 }
 
-/// An error with its causes.
+/// An error with its causes, but without the debug data of an HTTP/2 `GOAWAY` frame: a server chooses that, and it is not redacted.
 pub(super) fn described(error: &dyn Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
@@ -167,5 +186,40 @@ pub(super) fn described(error: &dyn Error) -> String {
             text = format!("{text}: {cause}");
         }
     }
+    text.truncate(text.find(" (b\"").unwrap_or(text.len()));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[test]
+    fn a_secret_is_known_in_each_form_of_header() {
+        let basic = ["user:s3cret-1", "s3cret-1:"].map(|login| format!("Basic {}", STANDARD.encode(login)));
+        for header in
+            ["s3cret-1", "Bearer s3cret-1", "session=s3cret-1; lang=en", r#"Token id="s3cret-1", realm="ops""#, &basic[0], &basic[1]]
+        {
+            let secrets = secrets_in(header);
+            assert!(secrets.contains(&"s3cret-1".into()) && !secrets.contains(&"Bearer".into()), "{secrets:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_debug_data_of_a_goaway_frame_is_not_shown() {
+        let (client, mut server) = tokio::io::duplex(4096);
+        let handshake = hyper::client::conn::http2::handshake(hyper_util::rt::TokioExecutor::new(), hyper_util::rt::TokioIo::new(client));
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let answer = sender.send_request(hyper::Request::get("http://a/").body(String::new()).unwrap());
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        server.read_exact(&mut [0; 24]).await.unwrap();
+        // SETTINGS, then GOAWAY with PROTOCOL_ERROR.
+        server.write_all(b"\0\0\0\x04\0\0\0\0\0\0\0\x10\x07\0\0\0\0\0\0\0\0\0\0\0\0\x01s3cret-1").await.unwrap();
+        let error = answer.await.unwrap_err();
+        assert!(format!("{error:?}").contains("s3cret-1"), "{error:?}");
+        assert!(described(&error).ends_with("protocol error detected"), "{}", described(&error));
+    }
 }
