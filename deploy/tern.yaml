@@ -289,7 +289,7 @@ query:
   # The lookback delta: how far back an instant selector looks for the newest sample.
   lookback: 5m
   # Maximum length of a query, and of a decompressed remote read request. A regular expression is limited to 256 KiB, a URL to 64 KiB (send
-  # long queries by POST), and format_query to 64 KiB.
+  # long queries by POST), format_query to 64 KiB, and all match[] of a request to 10000 matchers.
   text_bytes: 1MiB
   # Maximum series that /api/v1/series and the label endpoints may read when the request has no limit=. 0: no limit. The labels of
   # these endpoints share a quarter of a node's memory with bulk reads; a request that needs more gets 503.

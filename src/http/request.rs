@@ -13,6 +13,8 @@ use crate::query::patterns::PatternBudget;
 
 /// Limit on `match[]` selectors: each one is a separate lookup.
 const SELECTORS_MAX: usize = 1000;
+/// Limit on their matchers, as in remote read. A matcher can be five bytes of a request, and is copied for each shard of another node.
+const MATCHERS_MAX: usize = 10_000;
 
 const CONSISTENCY_HEADER: &str = "x-tern-consistency";
 
@@ -51,9 +53,13 @@ fn parsed_selectors(app: &App, params: &Params) -> Result<Vec<Vec<Matcher>>, Str
     if texts.len() > SELECTORS_MAX {
         return Err(format!("more than {SELECTORS_MAX} different match[]; send fewer"));
     }
-    let mut patterns = PatternBudget::default();
-    let selectors = texts.into_iter().map(|text| app.queries.parse_selector(text, &mut patterns).map_err(|failure| failure.to_string()));
-    selectors.collect()
+    let (mut patterns, mut matchers) = (PatternBudget::default(), 0);
+    let parse = |text| {
+        let selector = app.queries.parse_selector(text, &mut patterns).map_err(|failure| failure.to_string())?;
+        matchers += selector.len();
+        if matchers > MATCHERS_MAX { Err(format!("more than {MATCHERS_MAX} matchers in all match[]; send fewer")) } else { Ok(selector) }
+    };
+    texts.into_iter().map(parse).collect()
 }
 
 /// `count_first_value=`: whether `rate`, `irate` and `increase` count the first value of a new counter.

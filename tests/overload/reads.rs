@@ -46,6 +46,19 @@ async fn thousands_of_patterns_are_refused_while_others_are_served() -> TestResu
     Ok(())
 }
 
+#[tokio::test]
+async fn the_matchers_of_all_selectors_count_together() -> TestResult {
+    let cluster = one_node().await?;
+    let selectors = |count: usize| Vec::from_iter((0..count).map(|at| format!("match[]=m{at}{{{}}}", "a!='b',".repeat(999)))).join("&");
+    for path in ["/api/v1/export", "/api/v1/series", "/api/v1/labels"] {
+        expect_status(&form(&cluster.client(1), path, selectors(10)).await?, 200);
+        let answer = form(&cluster.client(1), path, selectors(11)).await?;
+        assert!(answer.status == 400 && answer.text().contains("10000 matchers"), "{}", answer.text());
+    }
+    cluster.finish()?;
+    Ok(())
+}
+
 /// The alert manager's filters are patterns too.
 #[tokio::test]
 async fn thousands_of_patterns_for_alerts_are_refused_while_others_are_served() -> TestResult {
