@@ -118,9 +118,9 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
         let (mut new, mut new_size, mut is_full) = (BTreeMap::new(), Size::default(), false);
         for sample in samples {
             let (data, value) = (expansion.template_data(&sample), sample.value.float().unwrap_or_default());
-            let is_skipped = Cell::new(false);
-            let labels = expansion.labels(&sample, &data, &is_skipped)?;
-            if is_skipped.get() {
+            let mut is_skipped = false;
+            let labels = expansion.labels(&sample, &data, &mut is_skipped)?;
+            if is_skipped {
                 has_skipped_series = true;
                 continue;
             }
@@ -205,7 +205,7 @@ impl<'a> Expansion<'a> {
         Ok(Expansion {
             rule,
             iteration,
-            context: Context { query: iteration.query, checkpoint: iteration.checkpoint, ..context },
+            context: Context { checkpoint: iteration.checkpoint, ..context },
             external_labels: Value::TextMap(Labels::keeping_empty(iteration.external_labels)),
             base,
             used,
@@ -229,16 +229,15 @@ impl<'a> Expansion<'a> {
     }
 
     /// Those of a known alert always fit. Sets `is_skipped` if they lack the result of a query, and so are not the alert's.
-    fn labels(&mut self, sample: &Sample, data: &Value, is_skipped: &Cell<bool>) -> Result<Option<Labels>, String> {
+    fn labels(&mut self, sample: &Sample, data: &Value, is_skipped: &mut bool) -> Result<Option<Labels>, String> {
         self.iteration.take_memory(0)?;
         // Without `NOTIFY_LABEL`, or any client that writes a series could make the server call an address of its choice.
         let mut labels: Vec<Label> =
             sample.labels.iter().filter(|label| ![METRIC_NAME, NOTIFY_LABEL].contains(&&*label.name)).cloned().collect();
         let (rule, mut size) = (self.rule, Size::default());
         for (name, template) in rule.labels.iter().filter(|(name, _)| **name != *ALERT_NAME) {
-            let skipped = |_: &str| (is_skipped.set(true), Err(QUERIES_SKIPPED.to_owned())).1;
-            let context = if self.skips_queries() { Context { query: Some(&skipped), ..self.context } } else { self.context };
-            let text = self.expand(template, data, context)?;
+            let (text, lacks_query) = self.expand(template, data)?;
+            *is_skipped |= lacks_query;
             size = size + Size::of((!text.is_empty()).then_some((&**name, text.as_str())));
             if size.bytes > self.known_label_bytes_max && !self.fits(size) {
                 return Ok(None);
@@ -253,9 +252,7 @@ impl<'a> Expansion<'a> {
     fn annotations(&mut self, labels: &Labels, data: &Value, paid: Size) -> Result<Option<(LabelSet, Size)>, String> {
         let (rule, mut size, mut annotations) = (self.rule, self.base + Size::of(labels.pairs()), Vec::new());
         for (name, template) in &rule.annotations {
-            let skipped = |_: &str| Err(QUERIES_SKIPPED.to_owned());
-            let context = if self.skips_queries() { Context { query: Some(&skipped), ..self.context } } else { self.context };
-            let text = self.expand(template, data, context)?;
+            let (text, _) = self.expand(template, data)?;
             size = size + Size::of([(&**name, text.as_str())]);
             if !self.fits(size - paid) {
                 return Ok(None);
@@ -278,10 +275,21 @@ impl<'a> Expansion<'a> {
         skips
     }
 
-    /// If the template fails, its error becomes the text, so that the alert is not lost.
-    fn expand(&self, template: &Template, data: &Value, context: Context<'_>) -> Result<String, String> {
+    /// The text, and whether a query was skipped. If the template fails, its error becomes the text, so that the alert is not lost.
+    fn expand(&mut self, template: &Template, data: &Value) -> Result<(String, bool), String> {
+        let (iteration, is_skipped) = (self.iteration, &Cell::new(false));
+        let in_time = iteration.query.map(|query| {
+            move |text: &str| {
+                is_skipped.set(iteration.has_no_time_for_queries.is_some_and(|has_no_time| has_no_time()));
+                if is_skipped.get() { Err(QUERIES_SKIPPED.to_owned()) } else { query(text) }
+            }
+        });
+        let context = Context { query: in_time.as_ref().map(|query| query as _), ..self.context };
         let text = templates().render(template, data, &context).unwrap_or_else(|error| format!("<error expanding template: {error}>"));
-        self.iteration.take_memory(0).map(|()| text)
+        if is_skipped.get() {
+            self.found.refusal.get_or_insert_with(|| QUERIES_SKIPPED.to_owned());
+        }
+        iteration.take_memory(0).map(|()| (text, is_skipped.get()))
     }
 
     /// Whether there is room for `more`. If so it is reserved, but not counted as used.

@@ -156,6 +156,22 @@ fn alerts_fire_when_the_queries_of_their_annotations_run_out_of_time() {
 }
 
 #[test]
+fn one_template_with_many_queries_stops_when_their_time_is_up() {
+    for place in ["labels", "annotations"] {
+        let rule = format!("{{alert: A, expr: m, {place}: {{a: '{}'}}}}", r#"{{ query "q" | len }}"#.repeat(50));
+        let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0), Default::default());
+        let asked = Cell::new(0);
+        let (query, has_no_time) = (|_: &str| (asked.update(|asked| asked + 1), Ok(Vec::new())).1, || asked.get() >= 3);
+        let base = Iteration::of(&group, 0, &external_labels, "");
+        let iteration = Iteration { query: Some(&query), has_no_time_for_queries: Some(&has_no_time), ..base };
+        let sample = Sample { labels: Labels::default(), time_ms: 0, value: SampleValue::Float(1.0) };
+        let state = group.rules[0].step(RuleState::default(), Ok(Value::Vector(vec![sample])), &iteration).state;
+        assert_eq!((asked.get(), state.alerts.len()), (3, usize::from(place == "annotations")));
+        assert!(state.error.is_some_and(|error| error.contains("were skipped")));
+    }
+}
+
+#[test]
 fn alerts_fire_when_the_queries_of_their_labels_run_out_of_time() {
     let rule = r#"{alert: A, expr: m, labels: {a: '{{ query "q" | len }}'}}"#;
     let (group, external_labels) = (groups(&format!("groups: [{{name: g, rules: [{rule}]}}]")).remove(0), Default::default());
