@@ -369,7 +369,8 @@ mod tests {
         for found in &lists {
             updates.update(&jobs, found, Duration::from_secs(600)).await;
             let count = |host| updates.pools.values().flat_map(|pool| &pool.active).filter(|target| target.url.contains(host)).count();
-            assert!((640..770).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
+            // At most four fifths of the budget. How much exactly depends on which job comes to the light namespace first.
+            assert!((640..820).contains(&count("heavy")) && count("light") == 40, "{} and {}", count("heavy"), count("light"));
             assert!(updates.pools.values().all(|pool| pool.discovered_count() == 520));
             assert_eq!(updates.pools["c"].dropped().nth(501).expect("dropped").get("__address__"), "light:1");
         }
