@@ -205,11 +205,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_look_ups_of_many_namespaces_stop_no_other_job() {
-        let (silence, cluster) = (Arc::new(tokio::sync::RwLock::new(())), OutgoingQuota::for_cluster());
+        let (silence, cluster) = (Arc::new(tokio::sync::RwLock::new(0)), OutgoingQuota::for_cluster());
         let silent = silence.write().await;
         for _ in 0..200 {
             let silence = Arc::clone(&silence);
-            assert!(cluster.part().look_up("down".to_owned(), move || Ok(drop(silence.blocking_read()))).now_or_never().is_none());
+            assert!(cluster.part().look_up("down".to_owned(), move || Ok(*silence.blocking_read())).now_or_never().is_none());
         }
         assert!(
             tokio::time::timeout(Duration::from_secs(60), OutgoingQuota::for_scrapes().look_up("up".to_owned(), || Ok(()))).await.is_ok()
@@ -231,8 +231,8 @@ mod tests {
         for costly_namespaces in [1, 20] {
             let (cluster, done) = (OutgoingQuota::for_cluster(), Arc::new(AtomicUsize::new(0)));
             let (namespaces, mut costly) = (Vec::from_iter((0..costly_namespaces).map(|_| cluster.part())), tokio::task::JoinSet::new());
-            for namespace in namespaces.iter().cycle().take(400).cloned() {
-                let done = Arc::clone(&done);
+            for namespace in namespaces.iter().cycle().take(400) {
+                let (namespace, done) = (Arc::clone(namespace), Arc::clone(&done));
                 let task = async move { (std::thread::sleep(5 * QUANTUM), done.fetch_add(1, Ordering::Relaxed)) };
                 costly.spawn(async move { namespace.run(Box::pin(task)).await });
             }

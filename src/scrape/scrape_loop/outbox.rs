@@ -238,7 +238,7 @@ impl Outbox {
     /// Starts to write the current batch.
     fn flush(self: &Arc<Self>) {
         let scrapes = std::mem::take(&mut *self.batch.lock()).scrapes;
-        let mut by_job: HashMap<Option<u64>, (Option<Arc<Quota>>, Vec<Queued>)> = HashMap::new();
+        let mut by_job: HashMap<Option<u64>, (_, Vec<Queued>)> = HashMap::new();
         for scrape in scrapes {
             let job = scrape.0.quota.with_backlog(LARGE_WEIGHT);
             by_job.entry(job.as_ref().map(|job| job.id)).or_insert((job, Vec::new())).1.push(scrape);

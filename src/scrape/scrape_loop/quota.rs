@@ -81,7 +81,7 @@ impl Quota {
         })
     }
 
-    fn with_cluster<'a>(self: &'a Arc<Self>) -> impl Iterator<Item = &'a Arc<Quota>> {
+    fn with_cluster(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Quota>> {
         std::iter::once(self).chain(self.cluster.as_ref().map(|cluster| &cluster.quota))
     }
 
