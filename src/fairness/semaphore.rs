@@ -43,11 +43,13 @@ pub struct FairSemaphore<K> {
 }
 
 /// The order of a client's own requests. `LeavesRoom` serves the oldest first, and also limits how many permits a client holds.
+/// `HasSpare` serves the oldest first too; see [`FairSemaphore::with_spare`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     OldestFirst,
     NewestFirst,
     LeavesRoom,
+    HasSpare,
 }
 
 struct State<K> {
@@ -106,6 +108,12 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
     /// has more than a reserved permit. Any number of requests may wait.
     pub fn leaving_room(permits: usize) -> Arc<Self> {
         Self::with_policy(permits, usize::MAX, Policy::LeavesRoom)
+    }
+
+    /// For work that is often long also for ordinary clients. There is one more permit for a client that holds none, even if its priority is
+    /// lower. Any number of requests may wait.
+    pub fn with_spare(permits: usize) -> Arc<Self> {
+        Self::with_policy(permits, usize::MAX, Policy::HasSpare)
     }
 
     /// How many permits a client can hold if no other has any.
@@ -167,7 +175,8 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
 impl<K: Hash + Eq> FairSemaphore<K> {
     fn has_permit(&self, held: usize, own_held: usize, gives_way: bool) -> bool {
         let reserved = if own_held == 0 && !gives_way { self.permits.div_ceil(PERMITS_PER_RESERVED) } else { 0 };
-        let free = (self.permits + reserved).saturating_sub(held);
+        let spare = usize::from(own_held == 0 && self.policy == Policy::HasSpare);
+        let free = (self.permits + reserved + spare).saturating_sub(held);
         if self.policy == Policy::LeavesRoom { own_held < free.saturating_mul(HELD_MULTIPLE) } else { free > 0 }
     }
 
@@ -206,7 +215,7 @@ impl<K: Hash + Eq> FairSemaphore<K> {
         let ready = waiting.filter(|(queue, until)| self.has_permit(state.held, queue.held, until.is_some()));
         let (queue, _) = ready.min_by_key(|(queue, until)| (queue.held, *until, queue.turn))?;
         let next = match self.policy {
-            Policy::OldestFirst | Policy::LeavesRoom => queue.waiters.pop_first(),
+            Policy::OldestFirst | Policy::LeavesRoom | Policy::HasSpare => queue.waiters.pop_first(),
             Policy::NewestFirst => queue.waiters.pop_last(),
         };
         let (_, waiter) = next?;

@@ -49,13 +49,13 @@ pub struct Parsers {
 }
 
 impl Parsers {
-    /// At most `bodies_max` jobs of each size but the smallest run at once.
+    /// At most `bodies_max` jobs of each size but the smallest run at once, and a few more for clients that have none.
     pub fn new(cores: usize, bodies_max: usize, runtime: Handle) -> Parsers {
         // Only requests that have a slot wait here, and imports, whose decompressors count against the budget.
         let permits = |count| FairSemaphore::new(count, usize::MAX);
         Parsers {
-            large: permits(cores.min(bodies_max)),
-            medium: permits(cores.min(bodies_max)),
+            large: FairSemaphore::with_spare(cores.min(bodies_max)),
+            medium: FairSemaphore::with_spare(cores.min(bodies_max)),
             linear: permits(cores.min(bodies_max)),
             small: permits(cores),
             runtime,
@@ -121,6 +121,16 @@ mod tests {
     use super::*;
     use crate::system::blocking::BlockingPool;
     use crate::system::priority::is_lowered;
+
+    #[tokio::test]
+    async fn a_client_with_long_jobs_does_not_wait_for_another_and_leaves_a_permit_to_a_third() {
+        let parsers = Parsers::new(2, 2, Handle::current());
+        for permits in [&parsers.large, &parsers.medium] {
+            let at_once = |client| permits.acquire(Client::numbered(client)).now_or_never().and_then(Result::ok);
+            [1, 2, 3].into_iter().filter_map(at_once).for_each(|permit| permit.charge(Duration::from_secs(600)));
+            assert_eq!([1, 1, 1, 2, 2, 3, 4].map(at_once).map(|permit| permit.is_some()), [true, true, false, true, false, false, true]);
+        }
+    }
 
     #[tokio::test]
     async fn jobs_of_clients_beyond_the_number_of_cores_have_a_low_priority() {
