@@ -69,13 +69,14 @@ impl Manager {
         self.start_attempts(now_ms)
     }
 
-    /// Routes take turns, each with its most overdue group, so that a storm in one delays no other.
+    /// Each sender in each route takes turns with its most overdue group, so that a storm of one delays no other.
     fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
-        let mut due = Vec::from_iter(due.map(|(id, group)| (group.node, group.next_ms(), id)));
-        due.sort_by_key(|(node, due_ms, _)| (*node, *due_ms));
-        let mut turns = Vec::from_iter(due.chunk_by(|one, other| one.0 == other.0).flat_map(|of_route| of_route.iter().enumerate()));
+        let sender = |group: &Group| Some(self.current.alerts.get(group.members.iter().next()?)?.sender);
+        let mut due = Vec::from_iter(due.map(|(id, group)| ((group.node, sender(group)), group.next_ms(), id)));
+        due.sort_by_key(|(queue, due_ms, _)| (*queue, *due_ms));
+        let mut turns = Vec::from_iter(due.chunk_by(|one, other| one.0 == other.0).flat_map(|queue| queue.iter().enumerate()));
         turns.sort_by_key(|(turn, (_, due_ms, _))| (*turn, *due_ms));
         turns.into_iter().map(|(_, (_, _, id))| String::clone(id)).collect()
     }

@@ -48,6 +48,16 @@ fn a_storm_of_groups_is_flushed_in_parts_and_another_route_in_the_first() {
 }
 
 #[test]
+fn another_sender_in_the_route_of_a_storm_is_flushed_in_the_first_part() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..7000, |number| json!({"labels": {"n": number}}));
+    world.now_ms += 1;
+    assert_eq!(world.call("another", "POST", "/alerts", &json!([{"labels": {"n": "of another"}}])).0, 200);
+    let senders = std::collections::BTreeSet::from_iter(world.manager.tick(START_MS + 2000).iter().map(|notification| notification.sender));
+    assert_eq!(senders.len(), 2);
+}
+
+#[test]
 fn resolved_alerts_leave_a_large_group_in_parts() {
     let mut world = World::new(CONFIG);
     post(&mut world, 0..12_000, |number| json!({"labels": {"a": number}, "endsAt": "2027-01-15T08:00:00Z"}));
