@@ -140,8 +140,8 @@ impl OutgoingQuota {
         turn
     }
 
-    /// The turns of a namespace and of its cluster. Namespaces sit out their rounds one after the other, and only those in which the
-    /// cluster may run: otherwise a costly one would be ready again as soon as the cluster is, and cheap ones would get a poll for each of its.
+    /// The turns of a namespace and of its cluster. Only a few namespaces pay off their time in each round, and only while the cluster
+    /// has time left. Otherwise a costly namespace would be ready as soon as its cluster, and others would get one poll per costly poll.
     async fn next_turn_in<'a>(&'a self, whole: &'a OutgoingQuota) -> [Option<SemaphorePermit<'a>>; 2] {
         let turn = self.turns.acquire().await.ok();
         while *self.used.lock() > QUANTUM {

@@ -70,6 +70,7 @@ impl Manager {
     }
 
     /// Each sender in each route takes turns with its most overdue group, so that a storm of one delays no other.
+    /// A group counts for the sender of its first alert.
     fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
