@@ -45,6 +45,12 @@ impl SampleColumns {
         self.check_refusals()
     }
 
+    /// Counts a refusal that is reported with others, by one later [`Self::refuse`].
+    pub(crate) fn count_refusal(&mut self) -> Result<(), DecodeError> {
+        self.refusal_count += 1;
+        self.check_refusals()
+    }
+
     /// Fails if series and refusals together are more than a request may have series: refusals take no memory, but time. Also fails if
     /// what looked malformed was a lack of memory.
     pub(crate) fn check_refusals(&self) -> Result<(), DecodeError> {

@@ -5,8 +5,8 @@
 //! snake_case; unknown fields are ignored; `null` is an absent field. The bytes are read once, in any order of keys, and what is written is
 //! at most a few times as long as what was read.
 //!
-//! A wrong value does not fail the request. The exemplar, data point, metric, scope or resource that it is in gets the field `PROBLEM`;
-//! the first two lose all others. Text that is not Unicode is repaired, as by Go's decoder.
+//! A wrong value does not fail the request, unless it has a million. The exemplar, data point, metric, scope or resource that it is in
+//! gets the field `PROBLEM`; the first two lose all others. Text that is not Unicode is repaired, as by Go's decoder.
 
 use std::fmt;
 
@@ -24,6 +24,7 @@ use crate::line_blocks::without_byte_order_mark;
 #[cfg(test)]
 pub use crate::otlp::schema::KEY_VALUE;
 use crate::otlp::schema::{Field, Kind, METRICS_REQUEST, Message};
+use crate::request_limits::SERIES_MAX;
 use crate::sample_text::quote_non_finite;
 
 /// A message's length is written after its content, so it always takes this many bytes; a padded varint is still valid.
@@ -94,6 +95,8 @@ struct Output {
     /// The first wrong value of the innermost message that is read alone.
     problem: Option<String>,
     problems: usize,
+    /// Each costs a text of an error, so they are limited like the refusals of other formats.
+    wrong_values: usize,
     /// The first unknown key that looks as if it held points.
     first_skipped: Option<String>,
 }
@@ -218,11 +221,15 @@ impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
 struct Lenient<'o>(FieldValue<'o>);
 
 impl Lenient<'_> {
-    fn note(self, visit: impl FnOnce(FieldValue<'_>) -> Result<(), serde::de::value::Error>) {
+    fn note<E: Error>(self, visit: impl FnOnce(FieldValue<'_>) -> Result<(), serde::de::value::Error>) -> Result<(), E> {
         let FieldValue { field, out, in_list } = self.0;
-        if let Err(error) = visit(FieldValue { field, out: &mut *out, in_list }) {
-            out.problem.get_or_insert_with(|| excerpt(error.to_string().as_bytes()));
+        let Err(error) = visit(FieldValue { field, out: &mut *out, in_list }) else { return Ok(()) };
+        let problem = out.problem.get_or_insert_with(|| excerpt(error.to_string().as_bytes()));
+        out.wrong_values += 1;
+        if out.wrong_values > SERIES_MAX {
+            return Err(E::custom(format_args!("more than {SERIES_MAX} wrong values, such as {problem}")));
         }
+        Ok(())
     }
 }
 
@@ -241,7 +248,7 @@ impl<'de> Visitor<'de> for Lenient<'_> {
         if self.0.wants_list() {
             return self.0.visit_seq(list);
         }
-        self.note(|value| Err(Error::invalid_type(serde::de::Unexpected::Seq, &value)));
+        self.note::<A::Error>(|value| Err(Error::invalid_type(serde::de::Unexpected::Seq, &value)))?;
         IgnoredAny.visit_seq(list).map(drop)
     }
 
@@ -249,33 +256,28 @@ impl<'de> Visitor<'de> for Lenient<'_> {
         if !self.0.wants_list() && matches!(self.0.field.kind, Kind::Message(_)) {
             return self.0.visit_map(map);
         }
-        self.note(|value| Err(Error::invalid_type(serde::de::Unexpected::Map, &value)));
+        self.note::<A::Error>(|value| Err(Error::invalid_type(serde::de::Unexpected::Map, &value)))?;
         IgnoredAny.visit_map(map).map(drop)
     }
 
     fn visit_bool<E: Error>(self, truth: bool) -> Result<(), E> {
-        self.note(|value| value.visit_bool(truth));
-        Ok(())
+        self.note(|value| value.visit_bool(truth))
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<(), E> {
-        self.note(|value| value.visit_u64(number));
-        Ok(())
+        self.note(|value| value.visit_u64(number))
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<(), E> {
-        self.note(|value| value.visit_i64(number));
-        Ok(())
+        self.note(|value| value.visit_i64(number))
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
-        self.note(|value| value.visit_f64(number));
-        Ok(())
+        self.note(|value| value.visit_f64(number))
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.note(|value| value.visit_str(text));
-        Ok(())
+        self.note(|value| value.visit_str(text))
     }
 }
 
@@ -497,6 +499,14 @@ mod tests {
         let nested = format!("{}null{}", r#"{"arrayValue":{"values":["#.repeat(1000), "]}}".repeat(1000));
         let error = refused(&with_points(&format!(r#"[{{"attributes":[{{"value":{nested}}}]}}]"#)));
         assert!(error.contains("recursion limit"), "{error}");
+    }
+
+    #[test]
+    fn a_request_may_have_no_more_wrong_values_than_series() {
+        for points in [format!("[{}1]", "1,".repeat(SERIES_MAX)), format!(r#"[{{{}"flags":[]}}]"#, r#""flags":{},"#.repeat(SERIES_MAX))] {
+            let error = refused(&with_points(&points));
+            assert!(error.contains("more than 1048576 wrong values") && error.contains("invalid type"), "{error}");
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use crate::decode_error::DecodeError;
 use crate::label_forms::{LabelProblem, sort_and_validate};
 use crate::remote_write::histogram::messages::{histograms, meant};
 use crate::remote_write::{v1, v2};
+use crate::request_limits::SERIES_MAX;
 
 /// Labels and samples of one series as both sides are compared: values by their bits.
 type Plain = (Vec<(String, String)>, Vec<(i64, u64)>);
@@ -437,6 +438,22 @@ fn v2_refuses_a_series_of_endless_labels_alone() {
     assert_eq!((columns.series_count(), columns.sample_count()), (0, 0));
     assert!(columns.refused[0].reason.ends_with("labels longer than 65536 bytes together"));
     assert!(columns.capacity_bytes() < 1 << 20, "{} bytes", columns.capacity_bytes());
+}
+
+/// What is refused takes no memory, but time.
+#[test]
+fn a_request_may_have_no_more_refusals_than_series() {
+    let (count, histogram) = (SERIES_MAX + 1, Histogram { schema: 100, ..Histogram::default() }.encode_to_vec());
+    let field = |number, content: &[u8]| {
+        let mut field = Vec::new();
+        prost::encoding::bytes::encode(number, &content.to_vec(), &mut field);
+        field
+    };
+    let too_many = Err(DecodeError::TooManySeries(SERIES_MAX));
+    assert_eq!(v1::decode(&field(1, &field(4, &histogram).repeat(count)), &mut SampleColumns::new()), too_many);
+    for body in [field(5, &field(3, &histogram).repeat(count / 4)).repeat(5), field(5, &[]).repeat(count)] {
+        assert_eq!(v2::decode(&body, &mut SampleColumns::new()), too_many);
+    }
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
             },
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
-                Err(reason) => refuse_histogram(whole, &reason, columns),
+                Err(reason) => refuse_histogram(whole, &reason, columns)?,
             },
             other => series.skip(other)?,
         }
@@ -177,7 +177,7 @@ fn parse_series(mut series: Cursor, columns: &mut SampleColumns) -> Result<(), D
 
 /// Rejects one histogram of the last series. `series` is positioned at the start of that series.
 #[cold]
-fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumns) {
+fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumns) -> Result<(), DecodeError> {
     columns.refuse(RefusalCause::InvalidValue, 1, || {
         // The labels are not validated yet, and may fill the request.
         let (mut name, end) = (&[][..], series.at() + SERIES_BYTES_MAX);
@@ -191,6 +191,7 @@ fn refuse_histogram(mut series: Cursor, reason: &str, columns: &mut SampleColumn
         }
         format!("a histogram of {}: {reason}", excerpt(name))
     });
+    columns.check_refusals()
 }
 
 /// Fields that are absent are zero; the last of a repeated field counts. Remote write 2.0 has the same two fields.

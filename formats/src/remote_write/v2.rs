@@ -62,6 +62,7 @@ pub fn decode(body: &[u8], columns: &mut SampleColumns) -> Result<(), DecodeErro
         match request.tag()? {
             SERIES => {
                 parse_series(body, request.message()?, position, &mut staged, columns)?;
+                columns.check_refusals()?;
                 position += 1;
             }
             other => {
@@ -124,7 +125,10 @@ fn parse_series(
             }
             HISTOGRAM => match histogram::parse(series.message()?)? {
                 Ok((timestamp_ms, histogram)) => columns.push_histogram(timestamp_ms, &histogram),
-                Err(reason) => invalid_histograms.get_or_insert((0, reason)).0 += 1,
+                Err(reason) => {
+                    invalid_histograms.get_or_insert((0, reason)).0 += 1;
+                    columns.count_refusal()?;
+                }
             },
             EXEMPLAR if attached.exemplars.len() < SIDE_ENTRIES_MAX => attached.exemplars.push(series.message()?),
             EXEMPLAR => attached.exemplars_left_out += series.message().map(|_| 1)?,
