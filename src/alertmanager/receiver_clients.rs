@@ -101,7 +101,8 @@ fn secrets(request: &exchange::Request, response: &Response) -> Secrets {
     if request.is_url_templated || is_redirected(response) {
         return Secrets::UNKNOWN;
     }
-    let (target, headers) = (request.url.splitn(4, '/').nth(3).unwrap_or_default(), answer::secrets(response));
+    let sent = request.url.split('#').next().unwrap_or_default();
+    let (target, headers) = (sent.splitn(4, '/').nth(3).unwrap_or_default(), answer::secrets(response));
     let values = target.split(['?', '&']).skip(1).filter_map(|parameter| Some(parameter.split_once('=')?.1));
     Secrets::new(target.split('?').chain(values).chain(request.secrets.iter().chain(&headers).map(String::as_str)))
 }
@@ -224,6 +225,15 @@ mod tests {
             };
             assert!((shown == "log in to /xxxxx" || shown.contains("not valid HTTP")) && !shown.contains("hook"), "{shown}");
         }
+    }
+
+    /// A label in the template of a rule's `__notify__` can add one.
+    #[tokio::test]
+    async fn a_fragment_is_not_sent_and_so_no_part_of_the_secret() {
+        let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 13\r\n\r\nno /hook/abc/").await;
+        let request = Request::new("POST", format!("http://{address}/hook/abc/#"));
+        let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+        assert_eq!(answer.shown(), "no /xxxxx");
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use alerting::manager::receivers::secrets::{SECRET_BYTES_MIN, Secrets};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -17,11 +18,6 @@ use super::destinations::is_guarded;
 use super::read_ahead::Exchange;
 use super::tasks::Tasks;
 use crate::fairness::{BudgetExceeded, Lease};
-
-/// The most characters that a quotation has.
-const QUOTED_CHARACTERS: usize = 200;
-/// Shorter header values are not treated as secrets: they would be found in any text.
-const SECRET_BYTES_MIN: usize = 6;
 
 /// A response whose body has not been read.
 pub type Response = hyper::Response<ResponseBody>;
@@ -145,12 +141,12 @@ pub async fn read_beginning(response: &mut Response, bytes_max: usize) -> Result
     Ok(body)
 }
 
-/// The credentials that the request had in its headers, longest first.
+/// The credentials that the request had in its headers.
 pub fn secrets(response: &Response) -> Vec<String> {
     let headers = response.extensions().get::<Provenance>().into_iter().flat_map(|provenance| &provenance.secrets);
     let mut secrets = Vec::from_iter(headers.flat_map(|header| secrets_in(&String::from_utf8_lossy(header.as_bytes()))));
     secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
-    secrets.sort_by(|one, other| (other.len(), other).cmp(&(one.len(), one)));
+    secrets.sort();
     secrets.dedup();
     secrets
 }
@@ -174,8 +170,7 @@ pub fn quote(response: &Response, body: &[u8]) -> String {
     if is_private(response) {
         return String::new();
     }
-    let text = secrets(response).iter().fold(String::from_utf8_lossy(body).into_owned(), |text, secret| text.replace(secret, "<secret>"));
-    text.split_whitespace().flat_map(|word| " ".chars().chain(word.chars())).skip(1).take(QUOTED_CHARACTERS).collect()
+    Secrets::new(secrets(response).iter().map(String::as_str)).quote(body)
 }
 
 /// An error with its causes, but without the debug data of an HTTP/2 `GOAWAY` frame: a server chooses that, and it is not redacted.

@@ -160,7 +160,7 @@ async fn an_error_does_not_quote_credentials() {
     let address = serve(|mut stream| async move { answer(&mut stream, "HTTP/1.0 401 No\r\n\r\nthe token\n hunter2 is unknown").await });
     let url = format!("http://{}/", address.await);
     let error = client("bearer_token: hunter2").get_list(&url, None, HeaderMap::new(), 10).await.expect_err("refused");
-    assert_eq!(error, "the server answered with status 401: the token <secret> is unknown");
+    assert_eq!(error, "the server answered with status 401: the token xxxxx is unknown");
 }
 
 #[tokio::test]

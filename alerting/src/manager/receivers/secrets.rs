@@ -1,9 +1,10 @@
-//! Redacts what an error quotes of a service's answer. Services repeat parts of their requests, and readers see errors in the history.
+//! Redacts what an error quotes of the answer of a receiver, a target or a discovery source. Servers repeat parts of their requests, and
+//! readers see errors.
 //!
 //! Only whole secrets are searched. If a beginning were redacted too, whoever chooses the text of an alert could guess the next character.
 
 /// A shorter secret is not redacted, because it would match ordinary words.
-const SECRET_BYTES_MIN: usize = 6;
+pub const SECRET_BYTES_MIN: usize = 6;
 /// The same for a part of one.
 const PART_BYTES_MIN: usize = 16;
 const SECRETS_MAX: usize = 64;
@@ -30,7 +31,7 @@ impl Secrets {
         Secrets(Some(Vec::from_iter(all.take(SECRETS_MAX + 1).map(str::to_owned))).filter(|all| all.len() <= SECRETS_MAX))
     }
 
-    /// The beginning of `answer`, with `xxxxx` for secrets. `answer` may be cut short, but not before [`SEARCHED_BYTES`].
+    /// The beginning of `answer` on one line, with `xxxxx` for secrets. `answer` may be cut short, but not before [`SEARCHED_BYTES`].
     pub fn quote(&self, answer: &[u8]) -> String {
         let Some(secrets) = &self.0 else { return String::new() };
         let text = String::from_utf8_lossy(&answer[..answer.len().min(SEARCHED_BYTES)]);
@@ -45,7 +46,8 @@ impl Secrets {
         }
         bytes.dedup_by(|byte, before| byte.is_none() && before.is_none());
         let redacted = Vec::from_iter(bytes.iter().flat_map(|byte| byte.as_ref().map_or(&b"xxxxx"[..], std::slice::from_ref)).copied());
-        String::from_utf8_lossy(&redacted).chars().take(SHOWN_CHARACTERS).collect::<String>().trim().to_owned()
+        let redacted = String::from_utf8_lossy(&redacted);
+        redacted.split_whitespace().flat_map(|word| " ".chars().chain(word.chars())).skip(1).take(SHOWN_CHARACTERS).collect()
     }
 }
 
