@@ -260,7 +260,7 @@ impl Manager {
     /// Starts the attempts that are due, the most urgent first.
     fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
         let mut due = Vec::new();
-        for (id, group) in &self.groups {
+        for (position, (id, group)) in self.groups.iter().enumerate() {
             for (name, entry) in &group.log {
                 let pending = entry.pending.as_ref().filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms);
                 let Some(pending) = pending else { continue };
@@ -269,25 +269,25 @@ impl Manager {
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
                 let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
                 let queue = SendQueue { sender, receiver: receiver.to_owned(), integration: name.clone(), is_large };
-                due.push((pending.deadline_ms, id.clone(), queue));
+                due.push((pending.deadline_ms, position, queue, id.clone()));
             }
         }
-        due.sort();
+        due.sort_unstable();
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
         let (mut total, mut by_receiver) = (held.values().sum::<usize>(), BTreeMap::<String, usize>::new());
         for (queue, bytes) in &held {
             *by_receiver.entry(queue.receiver.clone()).or_default() += *bytes;
         }
-        for (_, id, queue) in due {
+        let mut is_postponing = false;
+        for (_, _, queue, id) in due {
+            // First, because in a storm tens of thousands are postponed at every tick.
+            if !may_start(*held.get(&queue).unwrap_or(&0), *by_receiver.get(&queue.receiver).unwrap_or(&0), total) {
+                is_postponing = true;
+                continue;
+            }
             let Some(pending) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.pending.as_mut()) else {
                 continue;
             };
-            let (bytes, of_receiver) = (held.entry(queue.clone()).or_default(), by_receiver.entry(queue.receiver.clone()).or_default());
-            if !may_start(*bytes, *of_receiver, total) {
-                // Rounded, so that all postponed attempts are due together and keep their order.
-                pending.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
-                continue;
-            }
             pending.in_flight = true;
             pending.attempts += 1;
             let Some(notification) = self.notification(&id, &queue, now_ms) else { continue };
@@ -295,13 +295,24 @@ impl Manager {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
                 continue;
             }
-            *bytes += *notification.held_bytes;
-            *of_receiver += *notification.held_bytes;
+            *held.entry(queue.clone()).or_default() += *notification.held_bytes;
+            *by_receiver.entry(queue.receiver.clone()).or_default() += *notification.held_bytes;
             total += *notification.held_bytes;
             self.in_flight.entry(queue).or_default().push(Arc::downgrade(&notification.held_bytes));
             notifications.push(notification);
         }
+        if is_postponing {
+            self.postpone_attempts(now_ms);
+        }
         notifications
+    }
+
+    /// The time is rounded, so that all postponed attempts are due together and keep their order.
+    fn postpone_attempts(&mut self, now_ms: i64) {
+        let attempts = self.groups.values_mut().flat_map(|group| group.log.values_mut()).filter_map(|entry| entry.pending.as_mut());
+        for pending in attempts.filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms) {
+            pending.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
+        }
     }
 
     /// The memory held by notifications in flight, by queue.
