@@ -13,6 +13,7 @@ mod secret_files;
 mod receiver_clients;
 mod mail_session;
 mod mail_client;
+mod receiver_semaphore;
 mod sender;
 mod configuration;
 mod history;

@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::mail_client;
 use super::receiver_clients::ReceiverClients;
+use super::receiver_semaphore::ReceiverSemaphore;
 use super::secret_files::SecretFiles;
 use crate::clock;
 use crate::config::AlertmanagerSettings;
@@ -47,27 +48,21 @@ pub struct Sender {
     timeout: Duration,
     concurrency: usize,
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
-    slots: Mutex<HashMap<&'static str, Slots>>,
-    /// See [`Self::take_place`].
-    places: Mutex<HashMap<PlaceKey, Weak<Semaphore>>>,
+    slots: Mutex<HashMap<&'static str, Arc<Slots>>>,
     memory_kib: Arc<Semaphore>,
     holders: Mutex<Vec<MemoryHolder>>,
     /// Large notifications are rendered one at a time for a receiver and two in all, which bounds their memory and CPU time.
-    large_rendering: Arc<FairSemaphore<String>>,
+    large_rendering: ReceiverSemaphore,
     /// One for each core. Hundreds of notifications may be under way, and their threads would outweigh those of queries.
-    small_rendering: Arc<FairSemaphore<String>>,
+    small_rendering: ReceiverSemaphore,
     tokens: Mutex<Vec<Token>>,
 }
 
-/// The kind of integration, the receiver, the sender of the alerts, and whether the notification is large.
-type PlaceKey = (&'static str, String, manager::Sender, bool);
-
 /// Shared fairly among receivers, so that one that hangs does not delay the others.
-#[derive(Clone)]
 struct Slots {
-    all: Arc<FairSemaphore<String>>,
+    all: ReceiverSemaphore,
     /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
-    large: Arc<FairSemaphore<String>>,
+    large: ReceiverSemaphore,
 }
 
 /// A large notification's part of `memory_kib`.
@@ -92,11 +87,10 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
-            places: Mutex::default(),
             memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
             holders: Mutex::default(),
-            large_rendering: FairSemaphore::new(1, usize::MAX),
-            small_rendering: FairSemaphore::new(std::thread::available_parallelism().map_or(2, usize::from), usize::MAX),
+            large_rendering: rendering(1),
+            small_rendering: rendering(std::thread::available_parallelism().map_or(2, usize::from)),
             tokens: Mutex::default(),
         }
     }
@@ -105,19 +99,18 @@ impl Sender {
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
-        let (kind, mut waited) = (notification.settings.kind(), Duration::ZERO);
-        let mut place = self.take_place(notification, is_large).await;
-        let mut slots = self.take_slots(kind, &notification.receiver, is_large).await?;
+        let (kind, sender, mut waited) = (notification.settings.kind(), notification.sender, Duration::ZERO);
+        let mut slots = self.take_slots(kind, sender, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if is_large { self.rendering_turn(kind, &notification.receiver, !answers.is_empty()).await } else { None };
+            let turn = if is_large { self.rendering_turn(kind, sender, &notification.receiver, !answers.is_empty()).await } else { None };
             let rendering = next_step(notification, &answers, &files, is_large);
-            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(&notification.receiver, rendering).await }) else {
+            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(sender, &notification.receiver, rendering).await })
+            else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
-                drop((slots, place));
+                drop(slots);
                 is_large = true;
-                place = self.take_place(notification, is_large).await;
-                slots = self.take_slots(kind, &notification.receiver, is_large).await?;
+                slots = self.take_slots(kind, sender, &notification.receiver, is_large).await?;
                 continue;
             };
             // Reserved while holding `large_rendering`, so that at most two rendered messages are uncounted. This cannot deadlock: no
@@ -150,8 +143,8 @@ impl Sender {
     }
 
     /// Starts `rendering` once `small_rendering` allows it.
-    async fn in_small_turn<T>(&self, receiver: &str, rendering: impl Future<Output = T>) -> T {
-        let (turn, mut rendering) = (self.small_rendering.acquire(host_or_name(receiver).to_owned()).await, pin!(rendering));
+    async fn in_small_turn<T>(&self, sender: manager::Sender, receiver: &str, rendering: impl Future<Output = T>) -> T {
+        let (turn, mut rendering) = (self.small_rendering.acquire(sender, receiver).await, pin!(rendering));
         let in_time = tokio::time::timeout(SMALL_RENDERING_TIME_MAX, &mut rendering).await;
         drop(turn);
         match in_time {
@@ -162,9 +155,9 @@ impl Sender {
 
     /// Waits for `large_rendering`, and until the receiver is within its share of the memory.
     /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
-    async fn rendering_turn(&self, kind: &str, receiver: &str, has_begun: bool) -> Option<Permit<String>> {
+    async fn rendering_turn(&self, kind: &str, sender: manager::Sender, receiver: &str, has_begun: bool) -> Option<[Permit<String>; 2]> {
         loop {
-            let turn = self.large_rendering.acquire(host_or_name(receiver).to_owned()).await.ok();
+            let turn = self.large_rendering.acquire(sender, receiver).await;
             if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
                 return turn;
             }
@@ -192,41 +185,13 @@ impl Sender {
         Some(memory)
     }
 
-    /// A receiver's notifications get their slots in order of arrival. So each sender may queue only as many as can be sent at once, or
-    /// thousands of its alert groups would hold up those of others.
-    async fn take_place(&self, notification: &Notification, is_large: bool) -> Option<OwnedSemaphorePermit> {
-        let key = (notification.settings.kind(), host_or_name(&notification.receiver).to_owned(), notification.sender, is_large);
-        let Slots { all, large } = self.slots_of(key.0);
-        let at_once = if is_large { large } else { all }.permits_of_one();
-        let of_sender = {
-            let mut places = self.places.lock();
-            if places.len() == places.capacity() {
-                places.retain(|_, of_sender| of_sender.strong_count() > 0);
-            }
-            let known = places.entry(key).or_default();
-            let of_sender = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(at_once)));
-            *known = Arc::downgrade(&of_sender);
-            of_sender
-        };
-        of_sender.acquire_owned().await.ok()
-    }
-
-    fn slots_of(&self, kind: &'static str) -> Slots {
-        let of = FairSemaphore::leaving_room;
-        self.slots
-            .lock()
-            .entry(kind)
-            .or_insert_with(|| Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) })
-            .clone()
-    }
-
-    async fn take_slots(&self, kind: &'static str, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
-        let Slots { all, large } = self.slots_of(kind);
-        // Rules may name a thousand addresses of one host, which hang together.
-        let receiver = host_or_name(receiver);
-        let large_slot = if is_large { large.acquire(receiver.to_owned()).await.ok() } else { None };
-        let slot = all.acquire(receiver.to_owned()).await.ok()?;
-        Some(large_slot.into_iter().chain([slot]).collect())
+    async fn take_slots(&self, kind: &'static str, sender: manager::Sender, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
+        let of = |permits| ReceiverSemaphore::new(move || FairSemaphore::leaving_room(permits));
+        let create = || Arc::new(Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) });
+        let slots = Arc::clone(self.slots.lock().entry(kind).or_insert_with(create));
+        let large_slot = if is_large { slots.large.acquire(sender, receiver).await } else { None };
+        let slot = slots.all.acquire(sender, receiver).await?;
+        Some(large_slot.into_iter().flatten().chain(slot).collect())
     }
 
     async fn request(
@@ -271,6 +236,10 @@ impl Sender {
     }
 }
 
+fn rendering(at_once: usize) -> ReceiverSemaphore {
+    ReceiverSemaphore::new(move || FairSemaphore::new(at_once, usize::MAX))
+}
+
 /// A receiver that hangs gets no reserved slots until it works again, so these stay free however many hang. `waited` is the time for its
 /// last response.
 fn release(slots: Vec<Permit<String>>, outcome: &Outcome, waited: Duration) {
@@ -298,12 +267,14 @@ async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse
 mod tests {
     use super::*;
 
+    const RULES: manager::Sender = manager::Sender::RULES;
+
     #[tokio::test]
     async fn a_receiver_that_hangs_leaves_a_slot_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
         for is_large in [false, true] {
-            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", receiver, is_large));
+            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", RULES, receiver, is_large));
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
@@ -316,7 +287,7 @@ mod tests {
         for (is_large, hanging, expected) in [(false, 1, 12), (true, 1, 6), (false, 3, 5)] {
             let sender =
                 Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-            let take = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", receiver, is_large)).flatten();
+            let take = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", RULES, receiver, is_large)).flatten();
             let _hanging = Vec::from_iter((0..300).filter_map(|at| take(&(at % hanging).to_string())));
             release(take("other").expect("free"), &Outcome::Retry { cause: String::new(), after_ms: None }, 2 * HANGS_AFTER);
             assert_eq!(Vec::from_iter((0..300).filter_map(|_| take("other"))).len(), expected);
@@ -327,12 +298,12 @@ mod tests {
     async fn few_notifications_are_rendered_at_once_unless_they_block() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
-        let (sender, begun) = (Sender { small_rendering: FairSemaphore::new(2, usize::MAX), ..sender }, std::cell::Cell::new(0));
+        let (sender, begun) = (Sender { small_rendering: rendering(2), ..sender }, std::cell::Cell::new(0));
         let blocking = || async {
             begun.set(begun.get() + 1);
             std::future::pending::<()>().await;
         };
-        let mut all = pin!(futures::future::join_all((0..10).map(|_| sender.in_small_turn("team", blocking()))));
+        let mut all = pin!(futures::future::join_all((0..10).map(|_| sender.in_small_turn(RULES, "team", blocking()))));
         for (waited, expected) in [(SMALL_RENDERING_TIME_MAX / 2, 2), (SMALL_RENDERING_TIME_MAX, 4)] {
             assert!(tokio::time::timeout(waited, &mut all).await.is_err());
             assert_eq!(begun.get(), expected);
@@ -343,7 +314,8 @@ mod tests {
     async fn hundreds_of_receivers_that_hang_leave_slots_to_others() {
         let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-        let take = |kind, team: usize| futures::FutureExt::now_or_never(sender.take_slots(kind, &format!("team {team}"), false)).flatten();
+        let take =
+            |kind, team: usize| futures::FutureExt::now_or_never(sender.take_slots(kind, RULES, &format!("team {team}"), false)).flatten();
         let take_all = |kind| Vec::from_iter((0..300).filter_map(|team| take(kind, team)));
         let hanging = ["slack", "email"].map(take_all);
         assert_eq!(take_all("pagerduty").len(), 80, "another kind of integration has all its slots");
@@ -359,7 +331,7 @@ mod tests {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
         let begin = async |kind: &'static str, team: usize| {
-            let _turn = sender.rendering_turn(kind, &team.to_string(), false).await;
+            let _turn = sender.rendering_turn(kind, RULES, &team.to_string(), false).await;
             sender.reserve(kind, &team.to_string(), 8 << 20).await
         };
         for (teams, other_kind) in [(1, "email"), (20, "pagerduty")] {

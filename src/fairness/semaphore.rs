@@ -116,11 +116,6 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         Self::with_policy(permits, usize::MAX, Policy::HasSpare)
     }
 
-    /// How many permits a client can hold if no other has any.
-    pub fn permits_of_one(&self) -> usize {
-        if self.policy == Policy::LeavesRoom { (self.permits * HELD_MULTIPLE).div_ceil(HELD_MULTIPLE + 1) } else { self.permits }
-    }
-
     fn with_policy(permits: usize, queue_max: usize, policy: Policy) -> Arc<Self> {
         let state = State { held: 0, waiting: 0, sequence: 0, clients: HashMap::new(), giving_way: HashMap::new() };
         Arc::new(FairSemaphore { permits, queue_max, policy, state: Mutex::new(state) })
