@@ -142,6 +142,13 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
         self.state.lock().clients.values().any(|queue| queue.held == 0)
     }
 
+    /// Whether it is fair to take a permit from `holder`: it waits for another one itself, or a client with fewer waits.
+    pub fn is_wanted_from(&self, holder: &K) -> bool {
+        let clients = &self.state.lock().clients;
+        let held = clients.get(holder).map_or(0, |queue| queue.held);
+        clients.iter().any(|(client, queue)| !queue.waiters.is_empty() && (client == holder || queue.held < held))
+    }
+
     /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
     fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();
@@ -313,6 +320,18 @@ mod tests {
         let mut waiter = ask(semaphore, client);
         assert!((&mut waiter).now_or_never().is_none(), "it has to wait");
         waiter
+    }
+
+    #[test]
+    fn a_permit_is_not_wanted_for_a_client_that_has_more() {
+        let semaphore = FairSemaphore::new(2, 100);
+        let _held = [1, 1, 2].map(|client| take(&semaphore, client));
+        let wanted = || [1, 2].map(|holder| semaphore.is_wanted_from(&holder));
+        assert_eq!(wanted(), [false, false]);
+        let _backlog = queue(&semaphore, 1);
+        assert_eq!(wanted(), [true, false]);
+        let _third = queue(&semaphore, 3);
+        assert_eq!(wanted(), [true, true]);
     }
 
     #[test]

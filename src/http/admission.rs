@@ -242,7 +242,8 @@ async fn try_admit(app: &App, lane: Lane, delivery: &Delivery, request: Request,
 }
 
 async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admitted, Failure> {
-    Ok(admission.enter_evicting(client, || app.read_budget.give_up_stalled_writer(admission.name())).await?)
+    let evict = || app.read_budget.give_up_stalled_writer(admission.name(), |holder| admission.is_wanted_from(holder));
+    Ok(admission.enter_evicting(client, evict).await?)
 }
 
 /// Charges a request to its client's share of the budget.

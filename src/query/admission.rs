@@ -136,6 +136,11 @@ impl Admission {
         }
     }
 
+    /// See [`FairSemaphore::is_wanted_from`].
+    pub fn is_wanted_from(&self, holder: &Client) -> bool {
+        self.slots.is_wanted_from(holder)
+    }
+
     /// Like [`Self::enter`]. Meanwhile one of the queued reads calls its `evict` at intervals, which may free a slot, and
     /// triggers [`Self::preemption`] when that is due.
     pub async fn enter_evicting(&self, client: &Client, evict: impl Fn()) -> Result<Admitted, QueryFailure> {

@@ -152,9 +152,11 @@ impl ReadBudget {
         (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
     }
 
-    /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one.
-    pub fn give_up_stalled_writer(&self, slot_pool: &'static str) {
-        let _removed = self.state.lock().give_up_stalled(|answer, _| answer.end.is_none() && answer.slot_pool == slot_pool);
+    /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one whose client
+    /// `may_lose` a slot.
+    pub fn give_up_stalled_writer(&self, slot_pool: &'static str, may_lose: impl Fn(&Client) -> bool) {
+        let holds_slot = |answer: &Unsent| answer.end.is_none() && answer.slot_pool == slot_pool;
+        let _removed = self.state.lock().give_up_stalled(|answer, _| holds_slot(answer) && may_lose(&answer.client));
     }
 
     fn sent(&self, id: u64, client: &Client, bytes: usize) {
@@ -405,7 +407,8 @@ mod tests {
     #[test]
     fn the_reader_of_a_dropped_response_is_woken_after_unlocking() {
         let (budget, client) = (ReadBudget::new(100), Client::Node);
-        let evictions: [&dyn Fn(); 2] = [&|| budget.give_up_stalled_writer("queries"), &|| assert!(budget.held(&client).grow(50).is_err())];
+        let evictions: [&dyn Fn(); 2] =
+            [&|| budget.give_up_stalled_writer("queries", |_| true), &|| assert!(budget.held(&client).grow(50).is_err())];
         for evict in evictions {
             let (watched, (sender, mut receiver)) = (Arc::clone(&budget), budget.answer(&client, "queries"));
             let (waker, was_locked) = crate::system::mutex::watching_waker(move || watched.state.is_locked());
@@ -463,9 +466,10 @@ mod tests {
         let mut greedy = budget.held(&Client::numbered(2));
         greedy.grow(600_000).expect("fits");
         assert!(greedy.grow(300_000).is_err());
-        budget.give_up_stalled_writer("queries");
+        budget.give_up_stalled_writer("queries", |_| true);
+        budget.give_up_stalled_writer("exports", |client| *client != Client::numbered(1));
         assert_eq!(budget.used(), 700_000);
-        budget.give_up_stalled_writer("exports");
+        budget.give_up_stalled_writer("exports", |_| true);
         assert_eq!(budget.used(), 600_000);
     }
 
