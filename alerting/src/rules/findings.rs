@@ -34,8 +34,10 @@ const PAIR_BYTES: usize = 16;
 const ALERT_COPIES: usize = 4;
 /// The memory of a label or annotation beside its text, in all copies together: it is two strings in a map.
 const PAIR_MEMORY_BYTES: usize = 256;
-/// Targets with up to so many series in the result get their new alerts first.
-const FEW_SERIES: usize = 100;
+/// Targets whose series and alerts have up to so many bytes get their new alerts first. The next ones have four times as many, and so on.
+const SMALL_TARGET_BYTES: usize = (16 << 10) - 1;
+/// The largest targets get new alerts only while there is room for this fraction more, which is left to the others.
+const SPARE_DIVISOR: usize = 8;
 const QUERIES_SKIPPED: &str = "the queries in the templates of this rule took too long, and further ones were skipped; simplify them";
 
 /// The query's result for one label set.
@@ -110,11 +112,13 @@ pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<
 
 /// Expands the templates for each sample. `known` are the rule's alerts, sorted by their labels.
 ///
-/// If not all new alerts fit, those of targets with many series are left out, or else all of them: taking as many as fit would leave no
+/// Small targets go first. Of targets of about the same size all new alerts are taken, or none: taking as many as fit would leave no
 /// memory for the other rules of the group.
 pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Findings, String> {
     let (mut expansion, mut has_skipped_series) = (Expansion::new(rule, known, iteration)?, false);
-    for samples in split_by_target_size(vector) {
+    let mut sizes = split_by_target_size(known, vector, expansion.base).into_values().peekable();
+    while let Some(samples) = sizes.next() {
+        expansion.leaves_spare = sizes.peek().is_none();
         let (mut new, mut new_size, mut is_full) = (BTreeMap::new(), Size::default(), false);
         for sample in samples {
             let (data, value) = (expansion.template_data(&sample), sample.value.float().unwrap_or_default());
@@ -164,18 +168,26 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
     Ok(expansion.found)
 }
 
-/// The samples of targets that have few, and the rest.
-fn split_by_target_size(vector: Vec<Sample>) -> [Vec<Sample>; 2] {
-    fn target(sample: &Sample) -> (&str, &str) {
-        (sample.labels.get("job"), sample.labels.get("instance"))
+/// The values of `job` and `instance`, by which alerts share their limits. Where an aggregation has removed both, `namespace` counts.
+pub(crate) fn target_of<'a>(label: impl Fn(&str) -> &'a str) -> (&'a str, &'a str) {
+    match (label("job"), label("instance")) {
+        ("", "") => ("", label("namespace")),
+        target => target,
     }
-    if vector.len() <= FEW_SERIES {
-        return [vector, Vec::new()];
+}
+
+/// The samples by the magnitude of their target's series and known alerts. A target with alerts but no series has an empty entry.
+fn split_by_target_size(known: &[Alert], vector: Vec<Sample>, base: Size) -> BTreeMap<u32, Vec<Sample>> {
+    let series = vector.iter().map(|sample| (&sample.labels, base + Size::of(sample.labels.pairs())));
+    let mut bytes = HashMap::<_, usize>::new();
+    for (labels, size) in series.chain(known.iter().map(|alert| (&alert.labels, base.of_alert(alert)))) {
+        *bytes.entry(target_of(|name| labels.get(name))).or_default() += size.bytes;
     }
-    let mut counts: HashMap<_, usize> = HashMap::new();
-    vector.iter().for_each(|sample| *counts.entry(target(sample)).or_default() += 1);
-    let mut are_few = Vec::from_iter(vector.iter().map(|sample| counts[&target(sample)] <= FEW_SERIES)).into_iter();
-    vector.into_iter().partition::<Vec<_>, _>(|_| are_few.next() == Some(true)).into()
+    let magnitude = |bytes: &usize| bytes.max(&SMALL_TARGET_BYTES).ilog(4);
+    let magnitudes = Vec::from_iter(vector.iter().map(|sample| magnitude(&bytes[&target_of(|name| sample.labels.get(name))])));
+    let mut split = BTreeMap::from_iter(bytes.values().map(|bytes| (magnitude(bytes), Vec::new())));
+    magnitudes.into_iter().zip(vector).for_each(|(magnitude, sample)| split.entry(magnitude).or_default().push(sample));
+    split
 }
 
 /// Expands templates, and accounts for their results. An error of a method fails the evaluation; what only does not fit is `None`.
@@ -192,6 +204,8 @@ struct Expansion<'a> {
     reserved_bytes: usize,
     /// The labels of a known alert have at most so many bytes.
     known_label_bytes_max: usize,
+    /// See [`SPARE_DIVISOR`].
+    leaves_spare: bool,
     found: Findings,
 }
 
@@ -211,6 +225,7 @@ impl<'a> Expansion<'a> {
             used,
             reserved_bytes: if is_reserved { used.memory_bytes() } else { 0 },
             known_label_bytes_max: known.iter().map(|alert| Size::of(alert.labels.pairs()).bytes).max().unwrap_or(0),
+            leaves_spare: false,
             found: Findings { is_reserved, ..Findings::default() },
         })
     }
@@ -294,12 +309,15 @@ impl<'a> Expansion<'a> {
 
     /// Whether there is room for `more`. If so it is reserved, but not counted as used.
     fn fits(&mut self, more: Size) -> bool {
-        let all = self.used + more;
+        let mut all = self.used + more;
+        if self.leaves_spare {
+            all = all + Size { pairs: all.pairs / SPARE_DIVISOR, bytes: all.bytes / SPARE_DIVISOR };
+        }
         let granted = match all.memory_bytes().saturating_sub(self.reserved_bytes) {
             _ if more.memory_bytes() == 0 => Ok(()),
             _ if all.bytes > ALERTS_BYTES_MAX => {
                 let advice = "let the expression give fewer series, or shorten labels and annotations";
-                Err(format!("the alerts of this rule have more than {} MiB; {advice}", ALERTS_BYTES_MAX >> 20))
+                Err(format!("the alerts of this rule are near their limit of {} MiB; {advice}", ALERTS_BYTES_MAX >> 20))
             }
             missing => self.iteration.take_memory(missing).map(|()| self.reserved_bytes += missing),
         };

@@ -54,6 +54,29 @@ fn a_target_with_too_many_alerts_leaves_those_of_others_as_they_would_be() {
 }
 
 #[test]
+fn a_target_with_few_large_alerts_or_a_namespace_with_many_leaves_room_for_others() {
+    for (name, count, length) in [("instance", 50, 10_000), ("namespace", 5000, 1)] {
+        let heavy = (0..count).map(|number| Labels::from_pairs([(name, "heavy"), ("n", &format!("{number:0length$}"))]));
+        let series = heavy.chain([Labels::from_pairs([(name, "light")])]);
+        let (step, _) = evaluate_series("{alert: A, expr: m}", RuleState::default(), series, 1 << 20);
+        assert_eq!(Vec::from_iter(step.state.alerts.iter().map(|alert| alert.labels.get(name))), ["light"]);
+    }
+}
+
+#[test]
+fn a_target_that_adds_alerts_one_by_one_leaves_room_for_others() {
+    let labels = |instance: &str, number: usize| Labels::from_pairs([("instance", instance), ("n", &format!("{number:01000}"))]);
+    let mut state = RuleState::default();
+    for count in 1..300 {
+        state = evaluate_series("{alert: A, expr: m}", state, (0..count).map(|number| labels("heavy", number)), 1 << 20).0.state;
+    }
+    assert!(state.error.is_some());
+    // Its resolved alerts are kept for a while, and count too.
+    let (step, _) = evaluate_series("{alert: A, expr: m}", state, [labels("light", 0)].into_iter(), 1 << 20);
+    assert!(step.state.alerts.iter().any(|alert| alert.labels.get("instance") == "light"));
+}
+
+#[test]
 fn alerts_last_and_resolve_without_any_memory() {
     let rule = "{alert: A, expr: m, labels: {of: '{{ $labels.n }}'}, annotations: {a: b}}";
     let (first, _) = evaluate(rule, RuleState::default(), 0..2, usize::MAX);
@@ -98,14 +121,14 @@ fn alerts_that_are_over_count_while_they_are_kept() {
     let (first, _) = evaluate(&rule, RuleState::default(), 0..400, usize::MAX);
     assert_eq!(first.state.error, None);
     let (second, _) = evaluate(&rule, first.state, 400..800, usize::MAX);
-    assert!(second.state.error.is_some_and(|error| error.contains("more than 64 MiB")));
+    assert!(second.state.error.is_some_and(|error| error.contains("limit of 64 MiB")));
 }
 
 #[test]
 fn labels_count_as_they_are_stored() {
     let series = (0..12).map(|number| Labels::from_pairs([("n", number.to_string()), ("escaped", "\u{1}".repeat(1 << 20))]));
     let (step, _) = evaluate_series("{alert: A, expr: m}", RuleState::default(), series, usize::MAX);
-    assert!(step.state.error.is_some_and(|error| error.contains("more than 64 MiB")));
+    assert!(step.state.error.is_some_and(|error| error.contains("limit of 64 MiB")));
 }
 
 #[test]

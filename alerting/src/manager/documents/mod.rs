@@ -22,6 +22,7 @@ use super::matcher::UNUSABLE;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
+use crate::rules::target_of;
 
 /// The key prefix of silences.
 pub const SILENCES: &str = "silence/";
@@ -138,8 +139,9 @@ impl AlertRecord {
         let (alert, bytes) = (&self.alert, self.bytes + self.member_bytes + paid_bytes + ROLE_BYTES * self.roles.len());
         let bytes = bytes + self.silences.as_ref().map_or(0, SilenceSet::bytes).saturating_sub(FREE_SILENCES_BYTES);
         let bytes = bytes.max((self.routing_steps / ROUTING_STEPS_PER_BYTE) as usize);
+        let (job, instance) = target_of(|name| alert.labels.get(name));
         Claim::new(self.sender, alert.labels.get("alertname"), bytes, alert.updated_ms, alert.ends_ms)
-            .of_target(alert.labels.get("job"), alert.labels.get("instance"))
+            .of_target(job, instance)
             .starting_at(alert.starts_ms)
     }
 }
