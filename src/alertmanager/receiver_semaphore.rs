@@ -1,12 +1,13 @@
-//! A semaphore for notifications that is fair both to receivers and to the senders of alerts.
+//! A semaphore for notifications that is fair both to receivers and to the sources of alerts.
 //!
-//! A [`FairSemaphore`] of receivers serves the notifications of one receiver in order of arrival, so thousands of one sender would hold up
-//! those of others. Therefore each sender first passes its own copy of it, and so queues only as many as can have a permit at once.
+//! A [`FairSemaphore`] of receivers serves the notifications of one receiver in order of arrival, so thousands of one source would hold up
+//! those of others. Therefore a notification first passes a copy of it for each level of its [`AlertSource`]: target, alert name and sender.
+//! Each of these so queues only as many at the next level as can have a permit at once.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use alerting::manager::Sender;
+use alerting::manager::AlertSource;
 use alerting::manager::config::host_or_name;
 
 use crate::fairness::{FairSemaphore, Permit};
@@ -17,29 +18,32 @@ type ByReceiver = FairSemaphore<String>;
 pub struct ReceiverSemaphore {
     create: Box<dyn Fn() -> Arc<ByReceiver> + Send + Sync>,
     shared: Arc<ByReceiver>,
-    of_senders: Mutex<HashMap<Sender, Weak<ByReceiver>>>,
+    /// By level and source.
+    copies: Mutex<HashMap<(usize, AlertSource), Weak<ByReceiver>>>,
 }
 
 impl ReceiverSemaphore {
     /// `create` makes the semaphore and each of its copies.
     pub fn new(create: impl Fn() -> Arc<ByReceiver> + Send + Sync + 'static) -> ReceiverSemaphore {
-        ReceiverSemaphore { shared: create(), create: Box::new(create), of_senders: Mutex::default() }
+        ReceiverSemaphore { shared: create(), create: Box::new(create), copies: Mutex::default() }
     }
 
-    /// Waits for the permit of the sender's copy, and then for the shared one. `None` if a queue is full.
-    pub async fn acquire(&self, sender: Sender, receiver: &str) -> Option<[Permit<String>; 2]> {
+    /// Waits for a permit of each copy, and then for the shared one. `None` if a queue is full.
+    pub async fn acquire(&self, source: AlertSource, receiver: &str) -> Option<Vec<Permit<String>>> {
         // Rules may name a thousand addresses of one host, which hang together.
-        let receiver = host_or_name(receiver);
-        let own = self.copy_of(sender).acquire(receiver.to_owned()).await.ok()?;
-        Some([own, self.shared.acquire(receiver.to_owned()).await.ok()?])
+        let (receiver, mut permits) = (host_or_name(receiver), Vec::with_capacity(AlertSource::LEVELS + 1));
+        for semaphore in source.levels().into_iter().enumerate().map(|key| self.copy_for(key)).chain([Arc::clone(&self.shared)]) {
+            permits.push(semaphore.acquire(receiver.to_owned()).await.ok()?);
+        }
+        Some(permits)
     }
 
-    fn copy_of(&self, sender: Sender) -> Arc<ByReceiver> {
-        let mut copies = self.of_senders.lock();
+    fn copy_for(&self, key: (usize, AlertSource)) -> Arc<ByReceiver> {
+        let mut copies = self.copies.lock();
         if copies.len() == copies.capacity() {
             copies.retain(|_, copy| copy.strong_count() > 0);
         }
-        let known = copies.entry(sender).or_default();
+        let known = copies.entry(key).or_default();
         let copy = known.upgrade().unwrap_or_else(&self.create);
         *known = Arc::downgrade(&copy);
         copy
@@ -48,24 +52,36 @@ impl ReceiverSemaphore {
 
 #[cfg(test)]
 mod tests {
+    use alerting::manager::Sender;
     use futures::FutureExt;
+    use model::labels::LabelSet;
 
     use super::*;
 
+    fn source(sender: &str, name: usize, instance: usize) -> AlertSource {
+        let labels =
+            LabelSet::from([("alertname", name), ("instance", instance)].map(|(name, value)| (name.to_owned(), value.to_string())));
+        AlertSource::new(Sender::client(sender), &labels)
+    }
+
     #[test]
-    fn a_backlog_of_one_sender_does_not_go_before_another_sender() {
-        for receivers in [1, 30] {
+    fn a_backlog_does_not_go_before_another_sender_name_or_target() {
+        let floods: [(fn(usize) -> AlertSource, _); 3] = [
+            (|number| source("a", number, number), source("b", 0, 0)),
+            (|number| source("a", 0, number), source("a", 1, 0)),
+            (|_| source("a", 0, 0), source("a", 0, 1)),
+        ];
+        for ((flood, other), receivers) in floods.into_iter().flat_map(|case| [(case, 1), (case, 30)]) {
             let semaphore = ReceiverSemaphore::new(|| FairSemaphore::new(1, usize::MAX));
             let names = Vec::from_iter((0..receivers).map(|receiver| receiver.to_string()));
-            let flood = names.iter().cycle().take(300).map(|receiver| (Sender::default(), receiver));
-            let all = flood.chain([(Sender::RULES, &names[0])]);
+            let all = (0..300).map(flood).zip(names.iter().cycle()).chain([(other, &names[0])]);
             let mut waiting =
-                Vec::from_iter(all.map(|(sender, name)| semaphore.acquire(sender, name).map(move |held| (sender, held)).boxed()));
+                Vec::from_iter(all.map(|(source, name)| semaphore.acquire(source, name).map(move |held| (source, held)).boxed()));
             let mut served = Vec::new();
-            while !served.contains(&Sender::RULES) {
+            while !served.contains(&other) {
                 let mut holders = Vec::new();
                 waiting.retain_mut(|waiter| waiter.now_or_never().map(|holder| holders.push(holder)).is_none());
-                served.extend(holders.iter().map(|(sender, _)| *sender));
+                served.extend(holders.iter().map(|(source, _)| *source));
             }
             assert!(served.len() <= 4, "{} with {receivers} receivers", served.len());
         }

@@ -11,7 +11,7 @@ use alerting::manager::notification::Notification;
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
 use alerting::manager::receivers::{small_step, step};
-use alerting::manager::{self, Outcome};
+use alerting::manager::{AlertSource, Outcome};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::mail_client;
@@ -99,18 +99,18 @@ impl Sender {
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
-        let (kind, sender, mut waited) = (notification.settings.kind(), notification.sender, Duration::ZERO);
-        let mut slots = self.take_slots(kind, sender, &notification.receiver, is_large).await?;
+        let (kind, source, mut waited) = (notification.settings.kind(), notification.source, Duration::ZERO);
+        let mut slots = self.take_slots(kind, source, &notification.receiver, is_large).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if is_large { self.rendering_turn(kind, sender, &notification.receiver, !answers.is_empty()).await } else { None };
+            let turn = if is_large { self.rendering_turn(kind, source, &notification.receiver, !answers.is_empty()).await } else { None };
             let rendering = next_step(notification, &answers, &files, is_large);
-            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(sender, &notification.receiver, rendering).await })
+            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(source, &notification.receiver, rendering).await })
             else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
                 is_large = true;
-                slots = self.take_slots(kind, sender, &notification.receiver, is_large).await?;
+                slots = self.take_slots(kind, source, &notification.receiver, is_large).await?;
                 continue;
             };
             // Reserved while holding `large_rendering`, so that at most two rendered messages are uncounted. This cannot deadlock: no
@@ -143,8 +143,8 @@ impl Sender {
     }
 
     /// Starts `rendering` once `small_rendering` allows it.
-    async fn in_small_turn<T>(&self, sender: manager::Sender, receiver: &str, rendering: impl Future<Output = T>) -> T {
-        let (turn, mut rendering) = (self.small_rendering.acquire(sender, receiver).await, pin!(rendering));
+    async fn in_small_turn<T>(&self, source: AlertSource, receiver: &str, rendering: impl Future<Output = T>) -> T {
+        let (turn, mut rendering) = (self.small_rendering.acquire(source, receiver).await, pin!(rendering));
         let in_time = tokio::time::timeout(SMALL_RENDERING_TIME_MAX, &mut rendering).await;
         drop(turn);
         match in_time {
@@ -155,9 +155,9 @@ impl Sender {
 
     /// Waits for `large_rendering`, and until the receiver is within its share of the memory.
     /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
-    async fn rendering_turn(&self, kind: &str, sender: manager::Sender, receiver: &str, has_begun: bool) -> Option<[Permit<String>; 2]> {
+    async fn rendering_turn(&self, kind: &str, source: AlertSource, receiver: &str, has_begun: bool) -> Option<Vec<Permit<String>>> {
         loop {
-            let turn = self.large_rendering.acquire(sender, receiver).await;
+            let turn = self.large_rendering.acquire(source, receiver).await;
             if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
                 return turn;
             }
@@ -185,12 +185,12 @@ impl Sender {
         Some(memory)
     }
 
-    async fn take_slots(&self, kind: &'static str, sender: manager::Sender, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
+    async fn take_slots(&self, kind: &'static str, source: AlertSource, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
         let of = |permits| ReceiverSemaphore::new(move || FairSemaphore::leaving_room(permits));
         let create = || Arc::new(Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) });
         let slots = Arc::clone(self.slots.lock().entry(kind).or_insert_with(create));
-        let large_slot = if is_large { slots.large.acquire(sender, receiver).await } else { None };
-        let slot = slots.all.acquire(sender, receiver).await?;
+        let large_slot = if is_large { slots.large.acquire(source, receiver).await } else { None };
+        let slot = slots.all.acquire(source, receiver).await?;
         Some(large_slot.into_iter().flatten().chain(slot).collect())
     }
 
@@ -267,14 +267,13 @@ async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse
 mod tests {
     use super::*;
 
-    const RULES: manager::Sender = manager::Sender::RULES;
-
     #[tokio::test]
     async fn a_receiver_that_hangs_leaves_a_slot_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
         for is_large in [false, true] {
-            let slot = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", RULES, receiver, is_large));
+            let slot =
+                |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, is_large));
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
@@ -287,7 +286,9 @@ mod tests {
         for (is_large, hanging, expected) in [(false, 1, 12), (true, 1, 6), (false, 3, 5)] {
             let sender =
                 Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-            let take = |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", RULES, receiver, is_large)).flatten();
+            let take = |receiver: &str| {
+                futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, is_large)).flatten()
+            };
             let _hanging = Vec::from_iter((0..300).filter_map(|at| take(&(at % hanging).to_string())));
             release(take("other").expect("free"), &Outcome::Retry { cause: String::new(), after_ms: None }, 2 * HANGS_AFTER);
             assert_eq!(Vec::from_iter((0..300).filter_map(|_| take("other"))).len(), expected);
@@ -303,7 +304,7 @@ mod tests {
             begun.set(begun.get() + 1);
             std::future::pending::<()>().await;
         };
-        let mut all = pin!(futures::future::join_all((0..10).map(|_| sender.in_small_turn(RULES, "team", blocking()))));
+        let mut all = pin!(futures::future::join_all((0..10).map(|_| sender.in_small_turn(AlertSource::default(), "team", blocking()))));
         for (waited, expected) in [(SMALL_RENDERING_TIME_MAX / 2, 2), (SMALL_RENDERING_TIME_MAX, 4)] {
             assert!(tokio::time::timeout(waited, &mut all).await.is_err());
             assert_eq!(begun.get(), expected);
@@ -314,8 +315,9 @@ mod tests {
     async fn hundreds_of_receivers_that_hang_leave_slots_to_others() {
         let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-        let take =
-            |kind, team: usize| futures::FutureExt::now_or_never(sender.take_slots(kind, RULES, &format!("team {team}"), false)).flatten();
+        let take = |kind, team: usize| {
+            futures::FutureExt::now_or_never(sender.take_slots(kind, AlertSource::default(), &format!("team {team}"), false)).flatten()
+        };
         let take_all = |kind| Vec::from_iter((0..300).filter_map(|team| take(kind, team)));
         let hanging = ["slack", "email"].map(take_all);
         assert_eq!(take_all("pagerduty").len(), 80, "another kind of integration has all its slots");
@@ -331,7 +333,7 @@ mod tests {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
         let begin = async |kind: &'static str, team: usize| {
-            let _turn = sender.rendering_turn(kind, RULES, &team.to_string(), false).await;
+            let _turn = sender.rendering_turn(kind, AlertSource::default(), &team.to_string(), false).await;
             sender.reserve(kind, &team.to_string(), 8 << 20).await
         };
         for (teams, other_kind) in [(1, "email"), (20, "pagerduty")] {

@@ -12,6 +12,7 @@ use super::notification::{FALLBACK_REASON, Notification, NotificationId, Templat
 use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts};
 use super::recipient::{DueNotification, FlushTrigger, Recipient, recipient, recipients};
 use super::silence::SilenceSet;
+use super::source::{AlertSource, Queued, take_turns};
 use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
@@ -21,8 +22,8 @@ const PAUSE_MS_MAX: f64 = 60_000.0;
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
-/// An attempt counts for the sender of one of its first so many alerts.
-const SENDERS_COMPARED: usize = 16;
+/// A group counts for the source of one of its first so many alerts; the cluster's own rules are preferred.
+const SOURCES_COMPARED: usize = 16;
 /// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
@@ -69,17 +70,20 @@ impl Manager {
         self.start_attempts(now_ms)
     }
 
-    /// Each sender in each route takes turns with its most overdue group, so that a storm of one delays no other.
-    /// A group counts for the sender of its first alert.
+    /// Sources take turns with their most overdue group.
     fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
-        let sender = |group: &Group| Some(self.current.alerts.get(group.members.iter().next()?)?.sender);
-        let mut due = Vec::from_iter(due.map(|(id, group)| ((group.node, sender(group)), group.next_ms(), id)));
-        due.sort_by_key(|(queue, due_ms, _)| (*queue, *due_ms));
-        let mut turns = Vec::from_iter(due.chunk_by(|one, other| one.0 == other.0).flat_map(|queue| queue.iter().enumerate()));
-        turns.sort_by_key(|(turn, (_, due_ms, _))| (*turn, *due_ms));
-        turns.into_iter().map(|(_, (_, _, id))| String::clone(id)).collect()
+        let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, (group.next_ms(), id))));
+        due.sort_by_key(|queued| queued.work.0);
+        take_turns(&mut due);
+        due.into_iter().map(|queued| queued.work.1.clone()).collect()
+    }
+
+    fn queued<T>(&self, group: &Group, work: T) -> Queued<T> {
+        let records = group.members.iter().chain(&group.former).take(SOURCES_COMPARED).filter_map(|alert| self.current.alerts.get(alert));
+        let source = records.min_by_key(|record| record.sender).map(|record| AlertSource::new(record.sender, &record.alert.labels));
+        Queued { route: group.node, source: source.unwrap_or_default(), work }
     }
 
     /// Removes alerts that resolved long ago, and records that a leader is active.
@@ -257,29 +261,36 @@ impl Manager {
         }
     }
 
-    /// Starts the attempts that are due, the most urgent first.
-    fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
+    /// Sources take turns with their most urgent attempt.
+    fn due_attempts(&self, now_ms: i64) -> Vec<(AlertGroupId, SendQueue, AlertSource)> {
         let mut due = Vec::new();
         for (position, (id, group)) in self.groups.iter().enumerate() {
             for (name, entry) in &group.log {
                 let pending = entry.pending.as_ref().filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms);
                 let Some(pending) = pending else { continue };
                 let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
-                let sender = records.clone().take(SENDERS_COMPARED).map(|record| record.sender).min().unwrap_or_default();
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
                 let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
-                let queue = SendQueue { sender, receiver: receiver.to_owned(), integration: name.clone(), is_large };
-                due.push((pending.deadline_ms, position, queue, id.clone()));
+                due.push(self.queued(group, ((pending.deadline_ms, position, receiver), id, name, is_large)));
             }
         }
-        due.sort_unstable();
+        due.sort_by_key(|queued| queued.work.0);
+        take_turns(&mut due);
+        let owned = |Queued { source, work: ((_, _, receiver), id, name, is_large), .. }| {
+            let queue = SendQueue { sender: source.sender, receiver: str::to_owned(receiver), integration: String::clone(name), is_large };
+            (String::clone(id), queue, source)
+        };
+        due.into_iter().map(owned).collect()
+    }
+
+    fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
         let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
         let (mut total, mut by_receiver) = (held.values().sum::<usize>(), BTreeMap::<String, usize>::new());
         for (queue, bytes) in &held {
             *by_receiver.entry(queue.receiver.clone()).or_default() += *bytes;
         }
         let mut is_postponing = false;
-        for (_, _, queue, id) in due {
+        for (id, queue, source) in self.due_attempts(now_ms) {
             // First, because in a storm tens of thousands are postponed at every tick.
             if !may_start(*held.get(&queue).unwrap_or(&0), *by_receiver.get(&queue.receiver).unwrap_or(&0), total) {
                 is_postponing = true;
@@ -290,7 +301,7 @@ impl Manager {
             };
             pending.in_flight = true;
             pending.attempts += 1;
-            let Some(notification) = self.notification(&id, &queue, now_ms) else { continue };
+            let Some(notification) = self.notification(&id, &queue.integration, source, now_ms) else { continue };
             if notification.alerts.is_empty() {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
                 continue;
@@ -323,8 +334,8 @@ impl Manager {
         self.in_flight.iter().map(|(queue, sizes)| (queue.clone(), sum(sizes))).collect()
     }
 
-    fn notification(&self, id: &str, queue: &SendQueue, now_ms: i64) -> Option<Notification> {
-        let (group, name) = (self.groups.get(id)?, queue.integration.as_str());
+    fn notification(&self, id: &str, name: &str, source: AlertSource, now_ms: i64) -> Option<Notification> {
+        let group = self.groups.get(id)?;
         let entry = group.log.get(name)?;
         let pending = entry.pending.as_ref()?;
         let Recipient { receiver, integration, fallback_reason, .. } = recipient(self.config(), group, name)?;
@@ -347,7 +358,7 @@ impl Manager {
             held_bytes: Arc::new(held_bytes),
             id: NotificationId { group: id.to_owned(), integration: name.to_owned(), key: pending.key.clone() },
             receiver: receiver.name.clone(),
-            sender: queue.sender,
+            source,
             settings: settings.clone(),
             reason: pending.reason,
             group_key: group.key(),

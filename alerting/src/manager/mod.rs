@@ -44,6 +44,7 @@
 mod hash;
 pub mod labels;
 mod quota;
+mod source;
 pub mod matcher;
 pub mod time_interval;
 pub mod config;
@@ -73,4 +74,5 @@ pub use intake::Batch;
 pub use quota::Sender;
 pub use silencing::PostedSilence;
 pub use snapshot::{AlertCounts, Setup, Snapshot};
+pub use source::AlertSource;
 pub use state::{CounterIncrements, Manager, STORED_BYTES_MAX};

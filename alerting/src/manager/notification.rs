@@ -13,8 +13,8 @@ use super::group::AlertGroupId;
 use super::hash::sha256;
 use super::labels::notification_order;
 use super::notification_log::Reason;
-use super::quota::Sender;
 use super::routing::{NOTIFY_LABEL, shown};
+use super::source::AlertSource;
 
 /// Limit on the total [`Alert::bytes`] of one notification: about 60 000 typical alerts.
 const ALERTS_BYTES_MAX: usize = 32 << 20;
@@ -38,8 +38,8 @@ pub struct NotificationId {
 pub struct Notification {
     pub id: NotificationId,
     pub receiver: String,
-    /// Who has sent one of its alerts. Senders take turns at a receiver.
-    pub sender: Sender,
+    /// That of one of its alerts. Sources take turns at a receiver.
+    pub source: AlertSource,
     pub settings: Settings,
     pub reason: Reason,
     pub group_key: String,

@@ -47,14 +47,37 @@ fn a_storm_of_groups_is_flushed_in_parts_and_another_route_in_the_first() {
     assert_eq!(first.len() + world.manager.tick(START_MS + 2000).len(), 7050);
 }
 
-#[test]
-fn another_sender_in_the_route_of_a_storm_is_flushed_in_the_first_part() {
+/// A storm with a new value of `varied` in each alert, and then one alert that differs from it in `label`, or else in its sender.
+fn storm_and_another(varied: &str, label: Option<&str>) -> (World, impl FnOnce(&mut World)) {
     let mut world = World::new(CONFIG);
-    post(&mut world, 0..7000, |number| json!({"labels": {"n": number}}));
-    world.now_ms += 1;
-    assert_eq!(world.call("another", "POST", "/alerts", &json!([{"labels": {"n": "of another"}}])).0, 200);
-    let senders = std::collections::BTreeSet::from_iter(world.manager.tick(START_MS + 2000).iter().map(|notification| notification.sender));
-    assert_eq!(senders.len(), 2);
+    post(&mut world, 0..20_000, |number| json!({"labels": {"n": number, varied: number}}));
+    let (sender, alerts) = (if label.is_some() { "a" } else { "another" }, json!([{"labels": {"n": "other", label.unwrap_or("b"): "b"}}]));
+    (world, move |world: &mut World| assert_eq!(world.call(sender, "POST", "/alerts", &alerts).0, 200))
+}
+
+const STORMS: [(&str, Option<&str>); 3] = [("alertname", None), ("instance", Some("alertname")), ("n", Some("instance"))];
+
+#[test]
+fn another_sender_name_or_target_in_the_route_of_a_storm_is_flushed_in_the_first_part() {
+    for (varied, label) in STORMS {
+        let (mut world, post_another) = storm_and_another(varied, label);
+        world.now_ms += 1;
+        post_another(&mut world);
+        assert!(world.manager.tick(START_MS + 2000).iter().any(|sent| sent.group_labels.get("n") == "other"), "{label:?}");
+    }
+}
+
+#[test]
+fn another_sender_name_or_target_gets_the_first_memory_that_a_storm_frees() {
+    for (varied, label) in STORMS {
+        let (mut world, post_another) = storm_and_another(varied, label);
+        let mut in_flight = Vec::from_iter((0..5).flat_map(|_| world.manager.tick(START_MS + 2000)));
+        assert!(in_flight.len() < 10_000, "most wait for memory");
+        world.now_ms = START_MS + 2000;
+        post_another(&mut world);
+        in_flight.truncate(in_flight.len() - 2);
+        assert!(world.manager.tick(START_MS + 4000).iter().any(|sent| sent.group_labels.get("n") == "other"), "{label:?}");
+    }
 }
 
 #[test]

@@ -199,7 +199,7 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Gettab
         held_bytes: Default::default(),
         id: NotificationId { group: String::new(), integration: String::new(), key: String::new() },
         receiver: node.receiver.clone(),
-        sender: Default::default(),
+        source: Default::default(),
         settings: Settings::Webhook(Box::default()),
         reason: Reason::FirstNotification,
         group_key: node.group_key(&group_labels),

@@ -1,0 +1,56 @@
+//! Where the alerts of a notification come from, and the order in which such sources are served.
+//!
+//! Senders take turns. Within a sender the alert names do, and within a name the targets. So a storm of one rule delays no other rule, and
+//! a sender gains nothing by inventing names.
+
+use std::collections::HashMap;
+
+use model::labels::LabelSet;
+
+use super::hash::fnv;
+use super::quota::Sender;
+use crate::rules::{ALERT_NAME, target_of};
+
+/// The sender of an alert, its `alertname`, and its target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AlertSource {
+    pub(super) sender: Sender,
+    name: u64,
+    target: u64,
+}
+
+impl AlertSource {
+    /// The length of [`Self::levels`].
+    pub const LEVELS: usize = 3;
+
+    pub fn new(sender: Sender, labels: &LabelSet) -> AlertSource {
+        let (job, instance) = target_of(|name| labels.get(name));
+        AlertSource { sender, name: fnv([labels.get(ALERT_NAME).as_bytes()]), target: fnv([job.as_bytes(), instance.as_bytes()]) }
+    }
+
+    /// Itself, what it shares with all targets of its name, and what it shares with all names of its sender.
+    pub fn levels(self) -> [AlertSource; Self::LEVELS] {
+        [self, AlertSource { target: 0, ..self }, AlertSource { name: 0, target: 0, ..self }]
+    }
+}
+
+/// A flush or an attempt that is due.
+pub(super) struct Queued<T> {
+    /// The node of the routing tree.
+    pub route: Option<usize>,
+    pub source: AlertSource,
+    pub work: T,
+}
+
+/// Reorders `items` so that their sources take turns at every level, in each route apart. The items of one source keep their order.
+/// In each round those with the fewest items go first, so that they are served even if there is room for only one item at a time.
+pub(super) fn take_turns<T>(items: &mut Vec<Queued<T>>) {
+    for level in 0..AlertSource::LEVELS {
+        let queue = |item: &Queued<T>| (item.route, item.source.levels()[level]);
+        let mut lengths = HashMap::<_, usize>::new();
+        let mut numbered =
+            Vec::from_iter(items.drain(..).map(|item| (*lengths.entry(queue(&item)).and_modify(|it| *it += 1).or_insert(1), item)));
+        numbered.sort_by_cached_key(|(round, item)| (*round, lengths[&queue(item)]));
+        items.extend(numbered.into_iter().map(|(_, item)| item));
+    }
+}
