@@ -109,6 +109,10 @@ const LEFT_OUT: &str = "left_out";
 /// The annotation with [`Notification::fallback_reason`]. It is set on the first alert and in the common annotations.
 pub const FALLBACK_REASON: &str = "fallback_reason";
 
+/// With the default text a webhook gets only alerts that fit into so many bytes, or else the smallest. The body repeats common labels, and
+/// Express accepts 100 KB by default.
+pub(super) const DEFAULT_TEXT_ALERTS_BYTES_MAX: usize = 32 << 10;
+
 impl Notification {
     /// A copy that uses the default text, which reports the error of the configured one.
     pub fn with_default_text(&self, fault: String) -> Notification {
@@ -117,7 +121,15 @@ impl Notification {
         if matches!(self.settings, Settings::Webhook(_) | Settings::IncidentIo(_)) {
             alerts.sort_by_key(|one| (!one.firing, std::cmp::Reverse(one.alert.starts_ms)));
         }
-        Notification { alerts, text_fault: Some(fault), ..self.clone() }
+        if matches!(self.settings, Settings::IncidentIo(_)) || matches!(&self.settings, Settings::Webhook(hook) if hook.payload.is_none()) {
+            let mut room = DEFAULT_TEXT_ALERTS_BYTES_MAX;
+            alerts.retain(|alert| room.checked_sub(alert.bytes).map(|left| room = left).is_some());
+        }
+        if alerts.is_empty() {
+            alerts.extend(self.alerts.iter().min_by_key(|alert| (!alert.firing, alert.bytes)).cloned());
+        }
+        let left_out = self.left_out + self.alerts.len() - alerts.len();
+        Notification { alerts, left_out, text_fault: Some(fault), ..self.clone() }
     }
 
     /// The idempotency key of its requests. The default text has its own key, because a service may cache its response to the original.

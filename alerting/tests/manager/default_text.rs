@@ -133,6 +133,20 @@ fn the_newest_alert_is_among_the_few_that_a_webhook_gets() {
 }
 
 #[test]
+fn a_few_large_alerts_do_not_keep_the_others_from_a_webhook() {
+    for count in [3, 30] {
+        let mut fires = notification("webhook_configs", "{url: 'http://a.test'}", false);
+        let (small, mut large) = (fires.alerts[0].clone(), fires.alerts[0].clone());
+        Arc::make_mut(&mut large.alert).labels.put("long", "x".repeat(60_000));
+        large.bytes = large.alert.bytes();
+        fires.alerts = [vec![large; count], vec![small]].concat();
+        let body = last_body(&send(fires, vec![answer(413, &json!({}))]).0);
+        assert_eq!((body["alerts"].as_array().unwrap().len(), &body["truncatedAlerts"]), (1, &json!(count)));
+        assert!(body.to_string().len() < 10_000);
+    }
+}
+
+#[test]
 fn very_many_alerts_make_a_short_text_that_counts_them() {
     let many = |list: &str, settings: &str| {
         let mut fires = notification(list, settings, false);

@@ -13,7 +13,7 @@ use crate::manager::config::chat::{Mattermost, RocketChat, Slack};
 use crate::manager::config::integration::Settings;
 use crate::manager::config::kinds::{Email, Pushover};
 use crate::manager::config::services::{Jira, OpsGenie, PagerDuty};
-use crate::manager::notification::{FALLBACK_REASON, Notification, NotifiedAlert};
+use crate::manager::notification::{DEFAULT_TEXT_ALERTS_BYTES_MAX, FALLBACK_REASON, Notification, NotifiedAlert};
 
 use super::exchange::{HttpResponse, ReceiverResponse, cut_bytes};
 use super::texts::Texts;
@@ -40,7 +40,8 @@ pub fn refused_content(notification: &Notification, answers: &[ReceiverResponse]
         ReceiverResponse::MailRefused(cause) => return Some(cause.clone()),
         ReceiverResponse::NoAnswer(_) | ReceiverResponse::MailTaken => return None,
     };
-    let is_too_large = answer.status == 413 && notification.alerts.len() > WEBHOOK_ALERTS;
+    let (count, bytes) = (notification.alerts.len(), notification.alerts.iter().map(|alert| alert.bytes).sum::<usize>());
+    let is_too_large = answer.status == 413 && (count > WEBHOOK_ALERTS || (count > 1 && bytes > DEFAULT_TEXT_ALERTS_BYTES_MAX));
     let is_about_content = match &notification.settings {
         // A program reads these, and would not understand a body of another shape.
         Settings::Webhook(webhook) => webhook.payload.is_none() && is_too_large,
