@@ -54,19 +54,16 @@ impl ReceiverSemaphore {
 mod tests {
     use alerting::manager::Sender;
     use futures::FutureExt;
-    use model::labels::LabelSet;
 
     use super::*;
 
-    fn source(sender: &str, name: usize, instance: usize) -> AlertSource {
-        let labels =
-            LabelSet::from([("alertname", name), ("instance", instance)].map(|(name, value)| (name.to_owned(), value.to_string())));
-        AlertSource::new(Sender::client(sender), &labels)
+    fn source(sender: &str, name: u64, target: u64) -> AlertSource {
+        AlertSource::new(Sender::client(sender), name, target)
     }
 
     #[test]
     fn a_backlog_does_not_go_before_another_sender_name_or_target() {
-        let floods: [(fn(usize) -> AlertSource, _); 3] = [
+        let floods: [(fn(u64) -> AlertSource, _); 3] = [
             (|number| source("a", number, number), source("b", 0, 0)),
             (|number| source("a", 0, number), source("a", 1, 0)),
             (|_| source("a", 0, 0), source("a", 0, 1)),

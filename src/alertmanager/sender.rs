@@ -51,7 +51,7 @@ pub struct Sender {
     slots: Mutex<HashMap<&'static str, Arc<Slots>>>,
     memory_kib: Arc<Semaphore>,
     holders: Mutex<Vec<MemoryHolder>>,
-    /// Large notifications are rendered one at a time for a receiver and two in all, which bounds their memory and CPU time.
+    /// Large notifications are rendered one at a time for a [`rendering_queue`] and two in all, which bounds their memory and CPU time.
     large_rendering: ReceiverSemaphore,
     /// One for each core. Hundreds of notifications may be under way, and their threads would outweigh those of queries.
     small_rendering: ReceiverSemaphore,
@@ -104,9 +104,9 @@ impl Sender {
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let turn = if is_large { self.rendering_turn(kind, source, &notification.receiver, !answers.is_empty()).await } else { None };
+            let queue = rendering_queue(&notification.receiver, !answers.is_empty());
             let rendering = next_step(notification, &answers, &files, is_large);
-            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(source, &notification.receiver, rendering).await })
-            else {
+            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(source, &queue, rendering).await }) else {
                 // Release the slots first, so that small notifications can use them while this one waits as a large one.
                 drop(slots);
                 is_large = true;
@@ -157,7 +157,7 @@ impl Sender {
     /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
     async fn rendering_turn(&self, kind: &str, source: AlertSource, receiver: &str, has_begun: bool) -> Option<Vec<Permit<String>>> {
         loop {
-            let turn = self.large_rendering.acquire(source, receiver).await;
+            let turn = self.large_rendering.acquire(source, &rendering_queue(receiver, has_begun)).await;
             if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
                 return turn;
             }
@@ -234,6 +234,11 @@ impl Sender {
         };
         mail_client::send(mail, &tls, files, self.destinations, self.timeout.min(left)).await
     }
+}
+
+/// Notifications that have begun wait apart. Otherwise none would end and free its slot before all others with a slot are rendered.
+fn rendering_queue(receiver: &str, has_begun: bool) -> String {
+    format!("{}{}", if has_begun { "begun " } else { "" }, host_or_name(receiver))
 }
 
 fn rendering(at_once: usize) -> ReceiverSemaphore {
@@ -326,6 +331,14 @@ mod tests {
         (0..300).for_each(|team| release(take("slack", team).expect("free"), &failure, timeout));
         let retries = take_all("slack");
         assert_eq!((retries.len(), take("slack", 300).is_some()), (64, true));
+    }
+
+    #[tokio::test]
+    async fn a_notification_that_has_begun_does_not_wait_for_those_that_have_not() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let turn = |has_begun| futures::FutureExt::now_or_never(sender.rendering_turn("email", AlertSource::default(), "team", has_begun));
+        assert_eq!([false, false, true].map(turn).map(|turn| turn.is_some()), [true, false, true]);
     }
 
     #[tokio::test]

@@ -28,6 +28,9 @@ const SOURCES_COMPARED: usize = 16;
 const ATTEMPT_BYTES: usize = 8 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
 const POSTPONED_MS: i64 = 100;
+/// Beyond so many, postponed attempts wait longer: to order tens of thousands at every tick would delay all other work.
+const POSTPONED_SHORT_MAX: usize = 1000;
+const POSTPONED_LONG_MS: i64 = 2000;
 /// About how many documents one tick may change. All notifications and callers wait for their commit.
 const TICK_CHANGES: usize = 5000;
 /// So many resolved alerts leave a group at once, however much else has changed.
@@ -81,8 +84,8 @@ impl Manager {
     }
 
     fn queued<T>(&self, group: &Group, work: T) -> Queued<T> {
-        let records = group.members.iter().chain(&group.former).take(SOURCES_COMPARED).filter_map(|alert| self.current.alerts.get(alert));
-        let source = records.min_by_key(|record| record.sender).map(|record| AlertSource::new(record.sender, &record.alert.labels));
+        let claims = group.members.iter().chain(&group.former).take(SOURCES_COMPARED).filter_map(|alert| self.alert_quota.claim(alert));
+        let source = claims.map(AlertSource::from).min();
         Queued { route: group.node, source: source.unwrap_or_default(), work }
     }
 
@@ -289,16 +292,18 @@ impl Manager {
         for (queue, bytes) in &held {
             *by_receiver.entry(queue.receiver.clone()).or_default() += *bytes;
         }
-        let mut is_postponing = false;
+        let mut postponed = 0;
         for (id, queue, source) in self.due_attempts(now_ms) {
-            // First, because in a storm tens of thousands are postponed at every tick.
-            if !may_start(*held.get(&queue).unwrap_or(&0), *by_receiver.get(&queue.receiver).unwrap_or(&0), total) {
-                is_postponing = true;
+            let starts = may_start(*held.get(&queue).unwrap_or(&0), *by_receiver.get(&queue.receiver).unwrap_or(&0), total);
+            postponed += usize::from(!starts);
+            if !starts && postponed > POSTPONED_SHORT_MAX {
                 continue;
             }
-            let Some(pending) = self.groups.get_mut(&id).and_then(|group| group.log.get_mut(&queue.integration)?.pending.as_mut()) else {
+            let Some(pending) = self.pending_mut(&id, &queue.integration) else { continue };
+            if !starts {
+                pending.next_attempt_ms = next_multiple(now_ms, POSTPONED_MS);
                 continue;
-            };
+            }
             pending.in_flight = true;
             pending.attempts += 1;
             let Some(notification) = self.notification(&id, &queue.integration, source, now_ms) else { continue };
@@ -312,17 +317,21 @@ impl Manager {
             self.in_flight.entry(queue).or_default().push(Arc::downgrade(&notification.held_bytes));
             notifications.push(notification);
         }
-        if is_postponing {
+        if postponed > POSTPONED_SHORT_MAX {
             self.postpone_attempts(now_ms);
         }
         notifications
     }
 
-    /// The time is rounded, so that all postponed attempts are due together and keep their order.
+    fn pending_mut(&mut self, id: &str, integration: &str) -> Option<&mut PendingNotification> {
+        self.groups.get_mut(id)?.log.get_mut(integration)?.pending.as_mut()
+    }
+
+    /// Postpones all attempts that are still due.
     fn postpone_attempts(&mut self, now_ms: i64) {
         let attempts = self.groups.values_mut().flat_map(|group| group.log.values_mut()).filter_map(|entry| entry.pending.as_mut());
         for pending in attempts.filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms) {
-            pending.next_attempt_ms = (now_ms / POSTPONED_MS + 1) * POSTPONED_MS;
+            pending.next_attempt_ms = next_multiple(now_ms, POSTPONED_LONG_MS);
         }
     }
 
@@ -436,6 +445,11 @@ impl Manager {
         }
         self.groups.insert(id.to_owned(), group);
     }
+}
+
+/// Postponed attempts are due at such a time, so that they are due together and keep their order.
+fn next_multiple(now_ms: i64, interval_ms: i64) -> i64 {
+    (now_ms / interval_ms + 1) * interval_ms
 }
 
 /// Whether an attempt may start, given the bytes held by its queue, its receiver and all attempts. So that a receiver that hangs cannot

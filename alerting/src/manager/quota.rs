@@ -71,6 +71,12 @@ impl Claim {
         self
     }
 
+    /// The sender, and the hashes of the name and the target.
+    pub fn source(&self) -> (Sender, u64, u64) {
+        let [_, sender, _, name, target] = self.share;
+        (Sender(sender), name, target)
+    }
+
     pub fn plus(self, bytes: usize) -> Claim {
         Claim { bytes: self.bytes + bytes, ..self }
     }
@@ -131,6 +137,10 @@ impl<Id: Clone + Ord> Quota<Id> {
     /// The item that would be evicted for a sender that holds nothing.
     pub fn next_victim(&self, now_ms: i64) -> Option<Id> {
         self.victim(Claim { share: [u64::MAX; LEVELS], bytes: 0, starts_ms: now_ms, ends_ms: now_ms }, now_ms)
+    }
+
+    pub fn claim(&self, id: &Id) -> Option<&Claim> {
+        self.claims.get(id)
     }
 
     /// The size of all items.

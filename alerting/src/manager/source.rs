@@ -5,11 +5,7 @@
 
 use std::collections::HashMap;
 
-use model::labels::LabelSet;
-
-use super::hash::fnv;
-use super::quota::Sender;
-use crate::rules::{ALERT_NAME, target_of};
+use super::quota::{Claim, Sender};
 
 /// The sender of an alert, its `alertname`, and its target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,14 +19,21 @@ impl AlertSource {
     /// The length of [`Self::levels`].
     pub const LEVELS: usize = 3;
 
-    pub fn new(sender: Sender, labels: &LabelSet) -> AlertSource {
-        let (job, instance) = target_of(|name| labels.get(name));
-        AlertSource { sender, name: fnv([labels.get(ALERT_NAME).as_bytes()]), target: fnv([job.as_bytes(), instance.as_bytes()]) }
+    /// `name` and `target` are hashes.
+    pub fn new(sender: Sender, name: u64, target: u64) -> AlertSource {
+        AlertSource { sender, name, target }
     }
 
     /// Itself, what it shares with all targets of its name, and what it shares with all names of its sender.
     pub fn levels(self) -> [AlertSource; Self::LEVELS] {
         [self, AlertSource { target: 0, ..self }, AlertSource { name: 0, target: 0, ..self }]
+    }
+}
+
+impl From<&Claim> for AlertSource {
+    fn from(claim: &Claim) -> AlertSource {
+        let (sender, name, target) = claim.source();
+        AlertSource { sender, name, target }
     }
 }
 
