@@ -17,6 +17,7 @@ use super::evaluation::Evaluator;
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::loading::LastEvalTime;
+use super::memory::RulesMemory;
 use super::metrics::RuleMetrics;
 use super::owner;
 use super::samples::SampleWriter;
@@ -30,7 +31,7 @@ use crate::coordination::members::Members;
 use crate::coordination::ownership::Epoch;
 use crate::coordination::publish::{Publisher, Reload};
 use crate::coordination::store::BatchWriter;
-use crate::fairness::{FairBudget, VirtualTimeQueue};
+use crate::fairness::VirtualTimeQueue;
 use crate::ingest::writer::Writer;
 use crate::query::admission::Admission;
 use crate::query::runner::Runner;
@@ -114,7 +115,7 @@ impl RuleDriver {
             query_slots,
             template_slots: Slots::for_templates(),
             compilations: Semaphore::new(rules.concurrency + 1),
-            memory: FairBudget::new(rules.memory_bytes, "rules.memory_bytes"),
+            memory: RulesMemory::new(rules.memory_bytes),
             configured_labels,
             own_labels: settings.bulk_read.external_labels.pairs().collect(),
             external_url: settings.external_url(),

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::catalog::{Catalog, RuleGroup};
-use super::memory::{EvaluationBudget, GroupMemory};
+use super::memory::{EvaluationBudget, GroupMemory, RulesMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::running_step::{
     INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_result, size_in_samples,
@@ -27,7 +27,7 @@ use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
-use crate::fairness::{Client, FairBudget, VirtualTimeQueue};
+use crate::fairness::{Client, VirtualTimeQueue};
 use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
@@ -55,7 +55,7 @@ pub struct Evaluator {
     /// See [`GroupUsage::write`].
     pub write_slots: VirtualTimeQueue,
     /// Limits the states of all groups.
-    pub memory: Arc<FairBudget>,
+    pub memory: RulesMemory,
     pub barrier: SharedBarrier,
     pub states: BatchWriter,
     /// Limits how many states are encoded and committed at once.

@@ -121,7 +121,7 @@ impl Committed {
         }
         match evaluator.catalog.group_of_state(&group.id, &definition) {
             Ok(before) => {
-                let mut lease = evaluator.memory.share().lease();
+                let mut lease = evaluator.memory.budget.share().lease();
                 if restores_series
                     && lease.grow(before.memory_bytes()).is_ok()
                     && let Ok(memory) = GroupMemory::of_state(&evaluator.memory, &mut stored.state)

@@ -23,6 +23,21 @@ const ENDED_SERIES: usize = usize::MAX;
 const ALERT_BYTES: usize = 512;
 const PAIR_BYTES: usize = 128;
 
+/// The memory of all groups of a node.
+pub struct RulesMemory {
+    pub budget: Arc<FairBudget>,
+    /// As much again, only for stored alerts that do not fit into `budget`. A storm fills that on all nodes, and the groups of one that then
+    /// fails would not be evaluated.
+    failover: Arc<FairBudget>,
+}
+
+impl RulesMemory {
+    pub fn new(bytes_max: usize) -> RulesMemory {
+        let budget = || FairBudget::sharing_reserve(bytes_max, "rules.memory_bytes");
+        RulesMemory { budget: budget(), failover: budget() }
+    }
+}
+
 /// The memory of one group's state.
 pub struct GroupMemory {
     share: Arc<Share>,
@@ -30,6 +45,8 @@ pub struct GroupMemory {
     rules: HashMap<usize, Lease>,
     /// By rule index too.
     errors: HashMap<usize, Lease>,
+    /// Of [`RulesMemory::failover`], by rule index, until the rule's state fits into `rules`.
+    taken_over: HashMap<usize, Lease>,
 }
 
 /// A stored state does not fit.
@@ -42,8 +59,8 @@ pub struct StateTooLarge {
 
 impl StateTooLarge {
     /// Whether it still does not fit. This is much cheaper than to decode it again.
-    pub fn persists(&self, budget: &Arc<FairBudget>) -> bool {
-        GroupMemory::of_sizes(budget, &self.sizes).is_err()
+    pub fn persists(&self, all: &RulesMemory) -> bool {
+        GroupMemory::of_sizes(all, &self.sizes).is_err()
     }
 }
 
@@ -59,26 +76,31 @@ pub struct EvaluationBudget {
 }
 
 impl GroupMemory {
-    pub fn new(budget: &Arc<FairBudget>) -> GroupMemory {
-        GroupMemory { share: budget.share(), rules: HashMap::new(), errors: HashMap::new() }
+    pub fn new(all: &RulesMemory) -> GroupMemory {
+        GroupMemory { share: all.budget.share(), rules: HashMap::new(), errors: HashMap::new(), taken_over: HashMap::new() }
     }
 
     /// Charges a state that was read from the store. Each rule's part is held until its next successful evaluation.
-    pub fn of_state(budget: &Arc<FairBudget>, state: &mut GroupState) -> Result<GroupMemory, StateTooLarge> {
+    pub fn of_state(all: &RulesMemory, state: &mut GroupState) -> Result<GroupMemory, StateTooLarge> {
         let sizes = state_sizes(state);
-        let mut memory = GroupMemory::of_sizes(budget, &sizes).map_err(|refusal| StateTooLarge { refusal, sizes })?;
+        let mut memory = GroupMemory::of_sizes(all, &sizes).map_err(|refusal| StateTooLarge { refusal, sizes })?;
         for (index, rule) in state.rules.iter_mut().enumerate() {
             memory.keep_error(index, &mut rule.error);
         }
         Ok(memory)
     }
 
-    fn of_sizes(budget: &Arc<FairBudget>, sizes: &[(usize, usize)]) -> Result<GroupMemory, BudgetExceeded> {
-        let mut memory = GroupMemory::new(budget);
+    fn of_sizes(all: &RulesMemory, sizes: &[(usize, usize)]) -> Result<GroupMemory, BudgetExceeded> {
+        let (mut memory, failover) = (GroupMemory::new(all), all.failover.share());
         for &(rule, bytes) in sizes {
-            let mut lease = memory.share.lease();
-            lease.grow(bytes)?;
-            memory.rules.insert(rule, lease);
+            let lease = |share: &Arc<Share>| {
+                let mut lease = share.lease();
+                lease.grow(bytes).map(|()| lease)
+            };
+            match lease(&memory.share) {
+                Ok(lease) => memory.rules.insert(rule, lease),
+                Err(_) => memory.taken_over.insert(rule, lease(&failover)?),
+            };
         }
         Ok(memory)
     }
@@ -98,6 +120,7 @@ impl GroupMemory {
     /// Call it when the series of removed rules have their stale markers.
     pub fn release_ended_series(&mut self) {
         self.rules.remove(&ENDED_SERIES);
+        self.taken_over.remove(&ENDED_SERIES);
     }
 
     /// Starts the budget of an evaluation; end it with [`Self::keep`] or [`Self::restore`]. The timeout is at least [`TIMEOUT_MIN`].
@@ -115,16 +138,22 @@ impl GroupMemory {
 
     /// Keeps the memory of the rule's new state; see [`alerting::rules::Step::state_bytes`].
     pub fn keep(&mut self, rule: usize, allowance: &mut EvaluationBudget, state_bytes: Option<usize>) {
+        if self.hold(rule, allowance, state_bytes.unwrap_or(allowance.reserved_bytes.get())) {
+            self.taken_over.remove(&rule);
+        }
+    }
+
+    /// Returns whether `bytes` are charged. If not, the lease stays as it is: the state exists anyway.
+    fn hold(&mut self, rule: usize, allowance: &EvaluationBudget, bytes: usize) -> bool {
         let mut lease = allowance.lease.replace(self.share.lease());
-        // It can only fail to grow, and the state exists anyway.
-        _ = lease.resize(state_bytes.unwrap_or(allowance.reserved_bytes.get()));
+        let fits = lease.resize(bytes).is_ok();
         self.rules.insert(rule, lease);
+        fits
     }
 
     /// Keeps the memory of the rule's previous state, after an evaluation has failed.
     pub fn restore(&mut self, rule: usize, allowance: &mut EvaluationBudget) {
-        let bytes = allowance.previous_bytes;
-        self.keep(rule, allowance, Some(bytes));
+        self.hold(rule, allowance, allowance.previous_bytes);
     }
 }
 
@@ -201,13 +230,13 @@ mod tests {
     fn evaluated(rule: &str, value: SampleValue) -> (GroupState, usize) {
         let definition = read_group(&format!("{{name: g, rules: [{rule}]}}"), &ReadOptions::default()).expect("valid");
         let group = Group::new("file", &definition, &GroupDefaults::default()).expect("a group");
-        let (budget, no_labels) = (FairBudget::new(1 << 20, "setting"), LabelSet::new());
-        let allowance = GroupMemory::new(&budget).allow(0, TIMEOUT_MIN);
+        let (all, no_labels) = (RulesMemory::new(1 << 20), LabelSet::new());
+        let allowance = GroupMemory::new(&all).allow(0, TIMEOUT_MIN);
         let reserve = |bytes| allowance.reserve(bytes);
         let iteration = Iteration { reserve: Some(&reserve), ..Iteration::of(&group, 0, &no_labels, "") };
         let result = Value::Vector(vec![Sample { labels: Labels::empty(), time_ms: 0, value }]);
         let step = group.rules[0].step(RuleState::default(), Ok(result), &iteration);
-        (GroupState { rules: vec![step.state], ..GroupState::default() }, budget.used())
+        (GroupState { rules: vec![step.state], ..GroupState::default() }, all.budget.used())
     }
 
     #[test]
@@ -220,23 +249,28 @@ mod tests {
     fn a_loaded_state_is_charged_no_more_than_its_evaluation_and_waits_for_room() {
         let rule = format!("{{alert: A, expr: up, annotations: {{a: {}}}}}", "x".repeat(1000));
         let (mut state, charged) = evaluated(&rule, SampleValue::Float(1.0));
-        let budget = FairBudget::new(3000, "setting");
-        let memory = GroupMemory::of_state(&budget, &mut state).expect("fits");
-        assert!((1000..=charged).contains(&budget.used()));
-        let refused = GroupMemory::of_state(&budget, &mut state).err().expect("no room for two");
-        assert!(refused.persists(&budget));
-        drop(memory);
-        assert!(!refused.persists(&budget));
+        let all = RulesMemory::new(3000);
+        let first = GroupMemory::of_state(&all, &mut state).expect("fits");
+        assert!((1000..=charged).contains(&all.budget.used()));
+        let mut second = GroupMemory::of_state(&all, &mut state).expect("fits into the memory for a failover");
+        let mut allowance = second.allow(0, TIMEOUT_MIN);
+        second.restore(0, &mut allowance);
+        second.keep(0, &mut allowance, Some(2000));
+        let refused = GroupMemory::of_state(&all, &mut state).err().expect("no room for three");
+        assert!(refused.persists(&all));
+        drop(first);
+        second.keep(0, &mut allowance, Some(2000));
+        assert!(all.failover.used() == 0 && !refused.persists(&all));
     }
 
     #[test]
     fn long_errors_are_charged_or_truncated() {
-        let budget = FairBudget::new(1 << 20, "setting");
-        let mut memory = GroupMemory::new(&budget);
+        let all = RulesMemory::new(1 << 20);
+        let mut memory = GroupMemory::new(&all);
         let mut errors = vec![Some("x".repeat(1000)); LONG_ERRORS_MAX + 1];
         errors.iter_mut().enumerate().for_each(|(rule, error)| memory.keep_error(rule, error));
         assert_eq!(errors[LONG_ERRORS_MAX].as_ref().map(String::len), Some(SHORT_ERROR_BYTES));
         memory.keep_error(0, &mut None);
-        assert_eq!(budget.used(), 1000 * (LONG_ERRORS_MAX - 1));
+        assert_eq!(all.budget.used(), 1000 * (LONG_ERRORS_MAX - 1));
     }
 }

@@ -176,8 +176,7 @@ mod tests {
     use model::sample::SampleValue;
 
     use super::*;
-    use crate::fairness::FairBudget;
-    use crate::rules::memory::GroupMemory;
+    use crate::rules::memory::{GroupMemory, RulesMemory};
 
     fn result_of(bytes: usize) -> Value {
         let labels = Labels::from_pairs([("long", "x".repeat(bytes))]);
@@ -186,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_step_holds_its_result_and_ends_with_its_group() {
-        let (memory, compilations, canceled) = (FairBudget::new(1 << 20, "setting"), Semaphore::new(1), CancellationToken::new());
+        let (memory, compilations, canceled) = (RulesMemory::new(1 << 20), Semaphore::new(1), CancellationToken::new());
         let mut budget = GroupMemory::new(&memory).allow(0, Duration::ZERO);
         let held = [(); 2].map(|()| hold_result(&budget, &result_of(500_000)).ok());
         assert_eq!(held.each_ref().map(Option::is_some), [true, false]);
@@ -196,12 +195,12 @@ mod tests {
         assert_eq!(step.reserve(0), Err(CANCELED.to_owned()));
         drop((step, held));
         budget.roll_back();
-        assert_eq!(memory.used(), 0);
+        assert_eq!(memory.budget.used(), 0);
     }
 
     #[test]
     fn a_rule_that_has_all_the_memory_of_its_group_can_be_evaluated_again() {
-        let mut memory = GroupMemory::new(&FairBudget::new(1 << 20, "setting"));
+        let mut memory = GroupMemory::new(&RulesMemory::new(1 << 20));
         let mut first = memory.allow(0, Duration::ZERO);
         while first.reserve(1000).is_ok() {}
         memory.keep(0, &mut first, None);

@@ -38,6 +38,30 @@ async fn an_alert_fires_although_its_series_are_refused_beyond_the_reserve() -> 
     cluster.finish()
 }
 
+/// A restart with less memory stands for a node that takes over the groups of another while its own fill `rules.memory_bytes`.
+#[tokio::test]
+async fn groups_are_taken_over_and_evaluated_although_the_memory_for_rules_is_full() -> TestResult {
+    let mut cluster = one_node().await?;
+    let large = r#"{alert: Large, expr: vector(1), annotations: {a: '{{ range 20 }}{{ printf "%10000s" "" }}{{ end }}'}}"#;
+    for number in 0..5 {
+        let group = format!("{{name: g{number}, interval: 1s, rules: [{large}, {{record: ran, expr: time(), labels: {{g: g{number}}}}}]}}");
+        expect_status(&cluster.client(1).post("/config/v1/rules/n", &YAML, group).await?, 202);
+    }
+    let all_have_run = async |client: Client| {
+        let query = format!("ran > {}", now_ms() / 1000 + 2);
+        let count = || async {
+            let answer = client.get("/api/v1/query", &[("query", &query)]).await.map_err(|error| error.to_string())?;
+            let result = answer.data().map_err(|error| error.to_string())?["result"].clone();
+            if result.as_array().is_some_and(|groups| groups.len() == 5) { Ok(()) } else { Err(result.to_string()) }
+        };
+        wait::until("an evaluation of all groups", LIMIT, count).await
+    };
+    all_have_run(cluster.client(1)).await?;
+    restart(&mut cluster, "768KiB").await?;
+    all_have_run(cluster.client(1)).await?;
+    cluster.finish()
+}
+
 #[tokio::test]
 async fn stored_alerts_that_do_not_fit_are_kept_until_there_is_room() -> TestResult {
     let mut cluster = one_node().await?;
