@@ -358,7 +358,8 @@ rules:
   concurrency: 0
   # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
   # of it. A rule that does not fit reports an error, and leaves out new alerts. The API refuses more rules once the parsed rules take
-  # as much again. The alerts that the API shows may take as much a third time. 0: an eighth of memory_limit, at most 1GiB.
+  # as much again. So may the alerts that the API shows, and those that are taken over from another node while this memory is full.
+  # 0: an eighth of memory_limit, at most 1GiB.
   memory_bytes: 0
 
 # ---- Alerts ----

@@ -43,6 +43,8 @@ pub struct FairBudget {
     used: AtomicUsize,
     /// See [`Self::lasting`].
     is_lasting: bool,
+    /// See [`Self::sharing_reserve`].
+    shares_reserve: bool,
     /// By the address of their group.
     idle: Mutex<HashMap<usize, IdleLeases>>,
 }
@@ -114,6 +116,12 @@ impl FairBudget {
     /// `memory_limit` instead.
     pub fn lasting(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
         Arc::new(FairBudget { bytes_max: memory_limiter::capped(bytes_max, 4), setting, is_lasting: true, ..FairBudget::default() })
+    }
+
+    /// For senders that keep their bytes for hours, so that a refused one cannot wait for others to end. A sender that is not small gets
+    /// up to a quarter of what is free of the last eighth.
+    pub fn sharing_reserve(bytes_max: usize, setting: &'static str) -> Arc<FairBudget> {
+        Arc::new(FairBudget { bytes_max, setting, shares_reserve: true, ..FairBudget::default() })
     }
 
     /// Releases the largest idle lease of the heaviest group that weighs more than `bytes`. False if there is none.
@@ -202,7 +210,7 @@ impl Lease {
     }
 
     fn grow_if_free(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
-        let FairBudget { bytes_max, setting, ref used, is_lasting, .. } = *self.share.budget;
+        let FairBudget { bytes_max, setting, ref used, is_lasting, shares_reserve, .. } = *self.share.budget;
         let wanted = self.sender_bytes().saturating_add(bytes);
         let (is_report, is_large) = (self.bytes.saturating_add(bytes) <= REPORT_BYTES, wanted > bytes_max / 256);
         if !is_lasting && !is_report && !heap::may_hold(self.share.of_group().weight(0), bytes) {
@@ -211,7 +219,10 @@ impl Lease {
         let of_group = self.share.group.as_ref().map_or(0, |group| group.used.weight(bytes));
         // Another group may hold nearly all but the last eighth.
         let is_lighter_group = self.share.group.is_some() && of_group < used.load(Ordering::Relaxed) / 2;
-        let reserve = bytes_max / if is_lighter_group { 32 } else { 8 };
+        let reserve = match shares_reserve {
+            true => wanted.saturating_mul(MULTIPLE).clamp(bytes_max / 32, bytes_max / 8),
+            false => bytes_max / if is_lighter_group { 32 } else { 8 },
+        };
         let refusal = BudgetExceeded { wanted, bytes_max, setting, is_large: is_large && !is_lighter_group };
         let left_free = match is_report {
             true => of_group / GROUP_MULTIPLE_FOR_REPORTS,
@@ -284,6 +295,13 @@ mod tests {
         assert!(greedy.lease().grow(100).is_ok(), "it can still report");
         drop(held);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn heavy_senders_leave_room_for_a_lighter_one() {
+        let budget = FairBudget::sharing_reserve(256 * MIB, "setting");
+        let _held = [(); 2].map(|()| filled(&budget.share()));
+        assert_eq!((budget.used(), filled(&budget.share()).bytes()), (224 * MIB, 8 * MIB));
     }
 
     #[test]

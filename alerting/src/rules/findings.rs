@@ -38,6 +38,8 @@ const PAIR_MEMORY_BYTES: usize = 256;
 const SMALL_TARGET_BYTES: usize = (16 << 10) - 1;
 /// The largest targets get new alerts only while there is room for this fraction more, which is left to the others.
 const SPARE_DIVISOR: usize = 8;
+/// A rule without alerts gets up to so many, even if the others do not fit, so that somebody is notified.
+const FIRST_ALERTS: usize = 10;
 const QUERIES_SKIPPED: &str = "the queries in the templates of this rule took too long, and further ones were skipped; simplify them";
 
 /// The query's result for one label set.
@@ -113,13 +115,14 @@ pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<
 /// Expands the templates for each sample. `known` are the rule's alerts, sorted by their labels.
 ///
 /// Small targets go first. Of targets of about the same size all new alerts are taken, or none: taking as many as fit would leave no
-/// memory for the other rules of the group.
+/// memory for the other rules of the group. But see [`FIRST_ALERTS`].
 pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Findings, String> {
     let (mut expansion, mut has_skipped_series) = (Expansion::new(rule, known, iteration)?, false);
     let mut sizes = split_by_target_size(known, vector, expansion.base).into_values().peekable();
     while let Some(samples) = sizes.next() {
         expansion.leaves_spare = sizes.peek().is_none();
         let (mut new, mut new_size, mut is_full) = (BTreeMap::new(), Size::default(), false);
+        let has_none = expansion.found.by_labels.is_empty() && !known.iter().any(Alert::is_active);
         for sample in samples {
             let (data, value) = (expansion.template_data(&sample), sample.value.float().unwrap_or_default());
             let mut is_skipped = false;
@@ -143,6 +146,9 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
                 }
                 _ if is_full => {}
                 (Some(labels), None) => match expansion.annotations(&labels, &data, Size::default())? {
+                    Some((annotations, _)) if has_none && expansion.found.by_labels.len() < FIRST_ALERTS => {
+                        expansion.found.by_labels.insert(labels, Finding { value, annotations });
+                    }
                     Some((annotations, size)) => {
                         new_size = new_size + size;
                         new.insert(labels, Finding { value, annotations });

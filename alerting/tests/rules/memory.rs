@@ -77,6 +77,15 @@ fn a_target_that_adds_alerts_one_by_one_leaves_room_for_others() {
 }
 
 #[test]
+fn an_outage_that_is_too_large_for_the_memory_gives_some_alerts() {
+    let mut state = RuleState::default();
+    for _ in 0..3 {
+        state = evaluate("{alert: A, expr: m}", state, 0..5000, 1 << 20).0.state;
+        assert_eq!((state.alerts.len(), state.error.as_deref()), (10, Some("new alerts are left out: no room")));
+    }
+}
+
+#[test]
 fn alerts_last_and_resolve_without_any_memory() {
     let rule = "{alert: A, expr: m, labels: {of: '{{ $labels.n }}'}, annotations: {a: b}}";
     let (first, _) = evaluate(rule, RuleState::default(), 0..2, usize::MAX);
