@@ -255,6 +255,10 @@ impl Lease {
         self.bytes
     }
 
+    pub fn share(&self) -> &Arc<Share> {
+        &self.share
+    }
+
     /// What all leases of its sender hold.
     pub fn sender_bytes(&self) -> usize {
         self.share.used.bytes()

@@ -1,9 +1,13 @@
-//! A queue of alerts that is bounded in number and bytes. When it is full, the rule that fills most of it loses its oldest alerts.
+//! A queue of alerts that is bounded in number and bytes. When it is full, the rule that fills most of it loses the oldest alerts of its
+//! largest target.
 
+use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 use alerting::manager::alert::PostedAlert;
 use alerting::manager::labels::pairs_bytes;
+use alerting::rules::target_of;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Alerts that wait for one Alertmanager.
 pub const QUEUE_MAX: usize = 10_000;
@@ -17,13 +21,17 @@ pub struct Queued<T> {
     pub alert: T,
     /// A hash of its `alertname`.
     rule: u64,
+    /// A hash of that and of its target.
+    target: u64,
     bytes: usize,
 }
 
 impl<T> Queued<T> {
     pub fn new(posted: &PostedAlert, alert: T) -> Self {
         let bytes = pairs_bytes(posted.labels.iter().chain(posted.annotations.iter())) + posted.generator_url.len();
-        Queued { alert, rule: xxhash_rust::xxh3::xxh3_64(posted.labels.get("alertname").as_bytes()), bytes: bytes.max(ALERT_BYTES_MIN) }
+        let (rule, (job, instance)) = (xxh3_64(posted.labels.get("alertname").as_bytes()), target_of(|name| posted.labels.get(name)));
+        let target = [job, instance].iter().fold(rule, |hash, text| xxh3_64_with_seed(text.as_bytes(), hash));
+        Queued { alert, rule, target, bytes: bytes.max(ALERT_BYTES_MIN) }
     }
 }
 
@@ -75,7 +83,10 @@ impl<T> Queue<T> {
             return 0;
         }
         let mut by_rule: HashMap<u64, (usize, VecDeque<usize>)> = HashMap::new();
-        for (position, queued) in self.alerts.iter().enumerate() {
+        let (mut by_target, mut order) = (HashMap::<u64, usize>::new(), Vec::from_iter(self.alerts.iter().enumerate()));
+        self.alerts.iter().for_each(|queued| *by_target.entry(queued.target).or_default() += queued.bytes);
+        order.sort_by_cached_key(|(_, queued)| Reverse(by_target[&queued.target]));
+        for (position, queued) in order {
             let (bytes, positions) = by_rule.entry(queued.rule).or_default();
             *bytes += queued.bytes;
             positions.push_back(position);
@@ -117,6 +128,14 @@ mod tests {
         assert_eq!(queue.push(alerts("A", 0, 0..1)), 0);
         assert_eq!(queue.put_back(batch), 1);
         assert_eq!((first(&queue), queue.iter().len()), (vec![6, 7, 8], QUEUE_MAX));
+    }
+
+    #[test]
+    fn a_target_with_many_alerts_pushes_out_no_other_of_its_rule() {
+        let (mut queue, labels) = (Queue::default(), [("alertname".into(), "A".into()), ("instance".into(), "other".into())].into());
+        queue.push([Queued::new(&PostedAlert { labels, ..PostedAlert::default() }, 7)]);
+        assert_eq!(queue.push(alerts("A", 0, 0..QUEUE_MAX)), 1);
+        assert_eq!(first(&queue), [7, 1, 2]);
     }
 
     #[test]

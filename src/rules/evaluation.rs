@@ -18,7 +18,7 @@ use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory, RulesMemory};
 use super::metrics::{GroupMetrics, RuleMetrics};
 use super::running_step::{
-    INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_result, size_in_samples,
+    INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_what_fits, size_in_samples,
 };
 use super::samples::{SampleWriter, WrittenSeries, staged_bytes};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
@@ -275,25 +275,25 @@ impl Evaluator {
         let (state, queries) = (Arc::new(state), &usage.queries);
         let lock = || Arc::clone(allowance).lock_owned();
         let prepare = async || (lock().await, WaitingThread::acquire().await);
-        let attempt =
-            |result, prepared| self.step_on_thread((group, index), &state, result, (eval_ms, is_settling, queries.resume()), prepared);
+        let attempt = |result, left_out, prepared| {
+            self.step_on_thread((group, index), &state, (result, left_out), (eval_ms, is_settling, queries.resume()), prepared)
+        };
         if result.is_err() || !rule.definition.is_alert() {
             // No template runs. The result of a recording rule becomes its series at once, and counts as those.
-            return attempt(result, (lock().await, WaitingThread::NEVER_WAITS)).await;
+            return attempt(result, None, (lock().await, WaitingThread::NEVER_WAITS)).await;
         }
         let (key, timeout) = (xxh3_64_with_seed(group.id.path().as_bytes(), index as u64), allowance.lock().await.timeout);
         let step = async {
-            let value = result?;
-            let _held = hold_result(&*allowance.lock().await, &value)?;
+            let (value, _held, left_out) = hold_what_fits(&*allowance.lock().await, result?)?;
             let step = self
                 .template_slots
-                .run((key, &mut usage.templates), timeout, prepare, |prepared, _| attempt(Ok(value.clone()), prepared))
+                .run((key, &mut usage.templates), timeout, prepare, |prepared, _| attempt(Ok(value.clone()), left_out.clone(), prepared))
                 .await;
             step.ok_or_else(|| TOO_MANY_SLOW.to_owned())
         };
         match step.await {
             Ok(step) => step,
-            Err(error) => attempt(Err(error), (lock().await, WaitingThread::NEVER_WAITS)).await,
+            Err(error) => attempt(Err(error), None, (lock().await, WaitingThread::NEVER_WAITS)).await,
         }
     }
 
@@ -302,7 +302,7 @@ impl Evaluator {
         self: &Arc<Self>,
         (group, index): (&Arc<RuleGroup>, usize),
         state: &Arc<RuleState>,
-        result: Result<Value, String>,
+        (result, left_out): (Result<Value, String>, Option<String>),
         (eval_ms, is_settling, queries): (i64, bool, Flows),
         (mut allowance, thread): (OwnedMutexGuard<EvaluationBudget>, WaitingThread),
     ) -> Step {
@@ -315,6 +315,7 @@ impl Evaluator {
             let query = |text: &str| template_samples(evaluator.template_query(&running, &mut queries.borrow_mut(), text, eval_ms)?);
             let external_labels = evaluator.external_labels();
             let iteration = Iteration {
+                series_left_out: left_out.as_deref(),
                 query: Some(&query),
                 has_no_time_for_queries: Some(&|| running.has_no_time_for_queries(query_timeout(&group.group))),
                 checkpoint: Some(&|more| running.checkpoint(more)),

@@ -22,12 +22,14 @@ const ENDED_SERIES: usize = usize::MAX;
 /// on its previous owner fits on a new one with as much free memory.
 const ALERT_BYTES: usize = 512;
 const PAIR_BYTES: usize = 128;
+/// An evaluation charges up to about this many times as much.
+const EVALUATION_FACTOR: usize = 4;
 
 /// The memory of all groups of a node.
 pub struct RulesMemory {
     pub budget: Arc<FairBudget>,
-    /// As much again, only for stored alerts that do not fit into `budget`. A storm fills that on all nodes, and the groups of one that then
-    /// fails would not be evaluated.
+    /// As much again, only for rules whose stored alerts leave too little of `budget` to evaluate them. A storm fills that on all nodes, and
+    /// the groups of one that then fails would not be evaluated.
     failover: Arc<FairBudget>,
 }
 
@@ -41,12 +43,10 @@ impl RulesMemory {
 /// The memory of one group's state.
 pub struct GroupMemory {
     share: Arc<Share>,
-    /// By rule index.
+    /// By rule index. One of [`RulesMemory::failover`] is used until the rule has no alerts.
     rules: HashMap<usize, Lease>,
     /// By rule index too.
     errors: HashMap<usize, Lease>,
-    /// Of [`RulesMemory::failover`], by rule index, until the rule's state fits into `rules`.
-    taken_over: HashMap<usize, Lease>,
 }
 
 /// A stored state does not fit.
@@ -77,7 +77,7 @@ pub struct EvaluationBudget {
 
 impl GroupMemory {
     pub fn new(all: &RulesMemory) -> GroupMemory {
-        GroupMemory { share: all.budget.share(), rules: HashMap::new(), errors: HashMap::new(), taken_over: HashMap::new() }
+        GroupMemory { share: all.budget.share(), rules: HashMap::new(), errors: HashMap::new() }
     }
 
     /// Charges a state that was read from the store. Each rule's part is held until its next successful evaluation.
@@ -93,14 +93,12 @@ impl GroupMemory {
     fn of_sizes(all: &RulesMemory, sizes: &[(usize, usize)]) -> Result<GroupMemory, BudgetExceeded> {
         let (mut memory, failover) = (GroupMemory::new(all), all.failover.share());
         for &(rule, bytes) in sizes {
-            let lease = |share: &Arc<Share>| {
+            let lease = |share: &Arc<Share>, room: usize| {
                 let mut lease = share.lease();
-                lease.grow(bytes).map(|()| lease)
+                lease.grow(room).and_then(|()| lease.resize(bytes)).map(|()| lease)
             };
-            match lease(&memory.share) {
-                Ok(lease) => memory.rules.insert(rule, lease),
-                Err(_) => memory.taken_over.insert(rule, lease(&failover)?),
-            };
+            let preferred = lease(&memory.share, EVALUATION_FACTOR * bytes).or_else(|_| lease(&failover, bytes));
+            memory.rules.insert(rule, preferred.or_else(|_| lease(&memory.share, bytes))?);
         }
         Ok(memory)
     }
@@ -120,14 +118,13 @@ impl GroupMemory {
     /// Call it when the series of removed rules have their stale markers.
     pub fn release_ended_series(&mut self) {
         self.rules.remove(&ENDED_SERIES);
-        self.taken_over.remove(&ENDED_SERIES);
     }
 
     /// Starts the budget of an evaluation; end it with [`Self::keep`] or [`Self::restore`]. The timeout is at least [`TIMEOUT_MIN`].
     pub fn allow(&mut self, rule: usize, timeout: Duration) -> EvaluationBudget {
         let lease = self.rules.remove(&rule).unwrap_or_else(|| self.share.lease());
         EvaluationBudget {
-            share: Arc::clone(&self.share),
+            share: Arc::clone(lease.share()),
             previous_bytes: lease.bytes(),
             lease: RefCell::new(lease),
             reserved_bytes: Cell::new(0),
@@ -138,22 +135,16 @@ impl GroupMemory {
 
     /// Keeps the memory of the rule's new state; see [`alerting::rules::Step::state_bytes`].
     pub fn keep(&mut self, rule: usize, allowance: &mut EvaluationBudget, state_bytes: Option<usize>) {
-        if self.hold(rule, allowance, state_bytes.unwrap_or(allowance.reserved_bytes.get())) {
-            self.taken_over.remove(&rule);
-        }
-    }
-
-    /// Returns whether `bytes` are charged. If not, the lease stays as it is: the state exists anyway.
-    fn hold(&mut self, rule: usize, allowance: &EvaluationBudget, bytes: usize) -> bool {
         let mut lease = allowance.lease.replace(self.share.lease());
-        let fits = lease.resize(bytes).is_ok();
-        self.rules.insert(rule, lease);
-        fits
+        // It can only fail to grow, and the state exists anyway.
+        _ = lease.resize(state_bytes.unwrap_or(allowance.reserved_bytes.get()));
+        self.rules.extend((lease.bytes() > 0).then_some((rule, lease)));
     }
 
     /// Keeps the memory of the rule's previous state, after an evaluation has failed.
     pub fn restore(&mut self, rule: usize, allowance: &mut EvaluationBudget) {
-        self.hold(rule, allowance, allowance.previous_bytes);
+        let bytes = allowance.previous_bytes;
+        self.keep(rule, allowance, Some(bytes));
     }
 }
 
@@ -205,7 +196,8 @@ pub fn state_sizes(state: &GroupState) -> Vec<(usize, usize)> {
     rules.enumerate().chain([(ENDED_SERIES, ended)]).filter(|(_, bytes)| *bytes > 0).collect()
 }
 
-fn alert_bytes(alert: &Alert) -> usize {
+/// The memory of a loaded alert.
+pub fn alert_bytes(alert: &Alert) -> usize {
     let labels = alert.labels.iter().map(|label| label.name.len() + label.value.len());
     let annotations = alert.annotations.iter().map(|(name, text)| name.len() + text.len());
     ALERT_BYTES + labels.chain(annotations).map(|bytes| PAIR_BYTES + bytes).sum::<usize>()
@@ -250,17 +242,25 @@ mod tests {
         let rule = format!("{{alert: A, expr: up, annotations: {{a: {}}}}}", "x".repeat(1000));
         let (mut state, charged) = evaluated(&rule, SampleValue::Float(1.0));
         let all = RulesMemory::new(3000);
-        let first = GroupMemory::of_state(&all, &mut state).expect("fits");
-        assert!((1000..=charged).contains(&all.budget.used()));
-        let mut second = GroupMemory::of_state(&all, &mut state).expect("fits into the memory for a failover");
-        let mut allowance = second.allow(0, TIMEOUT_MIN);
-        second.restore(0, &mut allowance);
-        second.keep(0, &mut allowance, Some(2000));
+        let held = [(); 2].map(|()| GroupMemory::of_state(&all, &mut state).expect("fits"));
+        assert!([&all.budget, &all.failover].iter().all(|budget| (1000..=charged).contains(&budget.used())));
         let refused = GroupMemory::of_state(&all, &mut state).err().expect("no room for three");
         assert!(refused.persists(&all));
-        drop(first);
-        second.keep(0, &mut allowance, Some(2000));
-        assert!(all.failover.used() == 0 && !refused.persists(&all));
+        drop(held);
+        assert!(!refused.persists(&all));
+    }
+
+    #[test]
+    fn a_rule_that_was_taken_over_has_room_for_new_alerts_until_it_has_none() {
+        let (all, (mut state, _)) = (RulesMemory::new(1 << 20), evaluated("{alert: A, expr: up}", SampleValue::Float(1.0)));
+        let _storm = Vec::from_iter(
+            std::iter::repeat_with(|| all.budget.share().lease()).map_while(|mut lease| lease.grow(1000).ok().map(|()| lease)),
+        );
+        let mut memory = GroupMemory::of_state(&all, &mut state).expect("fits");
+        let mut allowance = memory.allow(0, TIMEOUT_MIN);
+        assert!(allowance.reserve(100_000).is_ok() && allowance.lease().grow(100_000).is_ok());
+        memory.keep(0, &mut allowance, Some(0));
+        assert!(memory.allow(0, TIMEOUT_MIN).reserve(100_000).is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::time::{Duration, Instant};
 
-use alerting::rules::{Rule, RuleKind, RuleState};
+use alerting::rules::{Rule, RuleKind, RuleState, without_largest_targets};
 use model::heap;
 use promql::value::{Sample, Value};
 use tokio::runtime::Handle;
@@ -131,10 +131,25 @@ impl<'a> RunningStep<'a> {
 }
 
 /// Charges the result of an alerting rule's query, which stays in memory while its templates wait and run.
-pub fn hold_result(budget: &EvaluationBudget, result: &Value) -> Result<Lease, String> {
+fn hold_result(budget: &EvaluationBudget, result: &Value) -> Result<Lease, String> {
     let mut lease = budget.lease();
     lease.grow(copied_bytes(result).saturating_sub(budget.result_bytes_paid())).map_err(out_of_memory)?;
     Ok(lease)
+}
+
+/// The same for as much of the result as fits. Also returns why the rest does not.
+pub fn hold_what_fits(budget: &EvaluationBudget, mut result: Value) -> Result<(Value, Lease, Option<String>), String> {
+    let mut refusal = None;
+    loop {
+        match (hold_result(budget, &result), result) {
+            (Ok(lease), result) => return Ok((result, lease, refusal)),
+            (Err(error), Value::Vector(samples)) if samples.len() > 1 => {
+                refusal.get_or_insert(error);
+                result = Value::Vector(tokio::task::block_in_place(|| without_largest_targets(samples)));
+            }
+            (Err(error), _) => return Err(refusal.unwrap_or(error)),
+        }
+    }
 }
 
 /// The labels and annotations that a rule copies for each series of its result.
@@ -196,6 +211,18 @@ mod tests {
         drop((step, held));
         budget.roll_back();
         assert_eq!(memory.budget.used(), 0);
+    }
+
+    #[test]
+    fn of_a_result_that_does_not_fit_the_small_targets_are_held() {
+        let sample = |instance: &str, bytes| {
+            let labels = Labels::from_pairs([("instance", instance), ("long", "x".repeat(bytes).as_str())]);
+            Sample { labels, time_ms: 0, value: SampleValue::Float(1.0) }
+        };
+        let budget = GroupMemory::new(&RulesMemory::new(1 << 20)).allow(0, Duration::ZERO);
+        let result = Value::Vector([vec![sample("large", 10_000); 200], vec![sample("small", 1)]].concat());
+        let Ok((Value::Vector(held), _, Some(_))) = hold_what_fits(&budget, result) else { panic!("a part fits") };
+        assert_eq!(Vec::from_iter(held.iter().map(|sample| sample.labels.get("instance"))), ["small"]);
     }
 
     #[test]

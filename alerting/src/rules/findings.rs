@@ -117,7 +117,8 @@ pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<
 /// Small targets go first. Of targets of about the same size all new alerts are taken, or none: taking as many as fit would leave no
 /// memory for the other rules of the group. But see [`FIRST_ALERTS`].
 pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iteration: &Iteration<'_>) -> Result<Findings, String> {
-    let (mut expansion, mut has_skipped_series) = (Expansion::new(rule, known, iteration)?, false);
+    let (mut expansion, mut has_skipped_series) = (Expansion::new(rule, known, iteration)?, iteration.series_left_out.is_some());
+    expansion.found.refusal = iteration.series_left_out.map(|cause| format!("series are left out, and no alert resolves: {cause}"));
     let mut sizes = split_by_target_size(known, vector, expansion.base).into_values().peekable();
     while let Some(samples) = sizes.next() {
         expansion.leaves_spare = sizes.peek().is_none();
@@ -175,11 +176,19 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
 }
 
 /// The values of `job` and `instance`, by which alerts share their limits. Where an aggregation has removed both, `namespace` counts.
-pub(crate) fn target_of<'a>(label: impl Fn(&str) -> &'a str) -> (&'a str, &'a str) {
+pub fn target_of<'a>(label: impl Fn(&str) -> &'a str) -> (&'a str, &'a str) {
     match (label("job"), label("instance")) {
         ("", "") => ("", label("namespace")),
         target => target,
     }
+}
+
+/// Shortens a result that does not fit into memory: by the largest targets, or by half if all are about as large.
+pub fn without_largest_targets(vector: Vec<Sample>) -> Vec<Sample> {
+    let mut sizes = split_by_target_size(&[], vector, Size::default());
+    let mut largest = sizes.pop_last().unwrap_or_default().1;
+    largest.truncate(if sizes.is_empty() { largest.len() / 2 } else { 0 });
+    sizes.into_values().flatten().chain(largest).collect()
 }
 
 /// The samples by the magnitude of their target's series and known alerts. A target with alerts but no series has an empty entry.

@@ -46,8 +46,7 @@ pub mod testing;
 
 pub use definition::{GroupDefinition, RuleDefinition, RuleKind};
 pub use file::{ReadOptions, RuleFile, read_file, read_group, read_usable};
-pub(crate) use findings::target_of;
-pub use findings::{ALERT_NAME, NOTIFY_LABEL};
+pub use findings::{ALERT_NAME, NOTIFY_LABEL, target_of, without_largest_targets};
 pub use group::{Group, GroupDefaults, Rule};
 pub use left_out::{LeftOut, Part};
 pub use problem::{Problem, RuleLocation};

@@ -28,6 +28,8 @@ pub struct Iteration<'a> {
     pub resend_delay_ms: i64,
     /// Set after an outage, while recent samples may still be missing: alerts that the query does not return stay unchanged.
     pub is_settling: bool,
+    /// Why the result lacks series, if it does. No firing alert resolves then.
+    pub series_left_out: Option<&'a str>,
     /// For `query` in templates, at `time_ms`. The offset does not apply there.
     pub query: Option<&'a Query<'a>>,
     /// Whether the queries of templates have used up their time. Known alerts then keep their annotations, and in those of new ones `query`
@@ -56,6 +58,7 @@ impl<'a> Iteration<'a> {
             external_url,
             resend_delay_ms: 60_000,
             is_settling: false,
+            series_left_out: None,
             query: None,
             has_no_time_for_queries: None,
             checkpoint: None,

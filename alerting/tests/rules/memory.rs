@@ -86,6 +86,17 @@ fn an_outage_that_is_too_large_for_the_memory_gives_some_alerts() {
 }
 
 #[test]
+fn no_alert_resolves_while_series_are_left_out() {
+    let (first, _) = evaluate("{alert: A, expr: m}", RuleState::default(), 0..1, usize::MAX);
+    let (group, external_labels) = (groups("groups: [{name: g, rules: [{alert: A, expr: m}]}]").remove(0), Default::default());
+    let iteration = Iteration { series_left_out: Some("no room"), ..Iteration::of(&group, 1000, &external_labels, "") };
+    let new = Sample { labels: Labels::default(), time_ms: 0, value: SampleValue::Float(1.0) };
+    let state = group.rules[0].step(first.state, Ok(Value::Vector(vec![new])), &iteration).state;
+    assert_eq!(Vec::from_iter(state.alerts.iter().map(|alert| alert.state.name())), ["firing"; 2]);
+    assert!(state.error.is_some_and(|error| error.ends_with("no room")));
+}
+
+#[test]
 fn alerts_last_and_resolve_without_any_memory() {
     let rule = "{alert: A, expr: m, labels: {of: '{{ $labels.n }}'}, annotations: {a: b}}";
     let (first, _) = evaluate(rule, RuleState::default(), 0..2, usize::MAX);
