@@ -41,7 +41,7 @@ impl Site {
         let lan = Arc::new(Lan::create(claim.run_name())?);
         let sink = Sink::start_on(lan.receiver_address()).await?;
         let ground = Ground { lan: Some(Arc::clone(&lan)), ..Ground::loopback() };
-        let cluster = Cluster::start_on(ground, TERN, 3, &["--alerting-alertmanagers", &sink.address]).await?;
+        let cluster = Cluster::start_on(ground, TERN, 3, &["--alerting-alertmanagers", &sink.address, "--web-admin", "any"]).await?;
         wait_for_evaluators(&cluster).await?;
         Ok(Some(Site { cluster, sink, lan, _claim: claim }))
     }
@@ -103,7 +103,10 @@ async fn wait_for_messages(sink: &Sink, name: &str, are_enough: impl Fn(&[bool])
 
 async fn evaluations(client: &Client) -> anyhow::Result<f64> {
     let page = client.get("/metrics", &[]).await?.text();
-    let line = page.lines().find(|line| line.starts_with("prometheus_rule_evaluations_total{")).context("it has no group")?;
+    let line = page
+        .lines()
+        .find(|line| line.starts_with("prometheus_rule_evaluations_total{") && line.contains(";g\""))
+        .context("it has no group")?;
     Ok(line.rsplit(' ').next().unwrap_or_default().parse()?)
 }
 
@@ -124,18 +127,35 @@ async fn an_owner_that_is_cut_off_does_not_resend_what_the_next_one_has_resolved
 }
 
 #[tokio::test]
-async fn an_owner_that_is_cut_off_sends_nothing_although_its_state_is_too_large_to_commit() -> TestResult {
+async fn an_owner_that_is_cut_off_sends_nothing_although_the_store_has_no_room_for_its_state() -> TestResult {
     let Some(site) = Site::start().await? else { return Ok(()) };
     let client = site.cluster.client(1);
     set_level(&client, 1).await?;
     put_group(&client, "1s", &format!("{FAILING}, {RESENT}, {{alert: High, expr: level > 0}}, {{alert: Large, expr: large, for: 1h}}"))
         .await?;
     wait_for_messages(&site.sink, "High", |firing| !firing.is_empty()).await?;
-    // 1.3 MB that no compression removes.
+    for number in 0..30 {
+        let group =
+            format!("{{name: f{number}, interval: 2s, rules: [{{alert: Filling, expr: filling, for: 1h, labels: {{f: f{number}}}}}]}}");
+        expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+    }
+    // Documents take all but 16 MiB, and the states of those groups the rest.
+    for number in 0..96 {
+        client.send("PUT", &format!("/api/v1/kv/{number}"), &[], "x".repeat(1 << 20)).await?;
+    }
+    // Each has 4 KB that no compression removes.
     let noise = || (0..500).map(|_| format!("{:016x}", rand::random::<u64>())).collect::<Vec<_>>().concat();
-    let large = (0..320).map(|_| element("large", &[("noise", &noise())], now_ms(), 1)).collect();
-    expect_status(&client.ingest(&Value::Array(large)).await?, 204);
-    site.wait_for_log("failed to store the state of a rule group").await?;
+    for (metric, count, group) in [("filling", 160, ""), ("large", 220, "g")] {
+        let series = (0..count).map(|_| element(metric, &[("noise", &noise())], now_ms(), 1)).collect();
+        expect_status(&client.ingest(&Value::Array(series)).await?, 204);
+        wait::until("the pending alerts", LIMIT, || async {
+            let query = format!("count(ALERTS{{alertname=~'(?i){metric}'}})");
+            let answer = client.get("/api/v1/query", &[("query", &query)]).await.map_err(|error| error.to_string())?;
+            if answer.data().is_ok_and(|data| data["result"][0].is_object()) { Ok(()) } else { Err(answer.text()) }
+        })
+        .await?;
+        site.wait_for_log(&format!("failed to store the state of a rule group; its alerts are sent anyway group=\"{group}")).await?;
+    }
     site.resolve_without_the_owner().await
 }
 

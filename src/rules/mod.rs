@@ -9,9 +9,9 @@
 
 pub mod keys;
 pub mod native_rule;
+mod memory;
 mod state;
 pub mod catalog;
-mod memory;
 mod views;
 mod files;
 mod metrics;

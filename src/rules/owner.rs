@@ -1,6 +1,6 @@
 //! The loop of a group's owner. For each iteration: evaluate, commit the state, send the alerts.
 //!
-//! Alerts are sent after a commit, which fails on a former owner; if the state is too large to store, after a check of the ownership. If
+//! Alerts are sent after a commit, which fails on a former owner; if the store has no room for the state, after a check of the ownership. If
 //! the node dies in between, the next owner sends them. An unchanged state with nothing to send is committed only once a minute; after a
 //! failover, the iterations since then are evaluated again, unless the rules have changed.
 //!
@@ -253,9 +253,9 @@ impl Owner {
                 (self.has_uncommitted_changes, self.written_ms) = (false, Some(eval_ms));
                 Ok(())
             }
-            // The state is too large for the store. The owner sends the alerts anyway: a duplicate is better than a missed one.
+            // The store is full. The owner sends the alerts anyway: a duplicate is better than a missed one.
             Err(StoreError::Refused(error)) => {
-                tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; set the group's limit");
+                tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; its alerts are sent anyway");
                 confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await
             }
             Err(error) => Err(error),

@@ -1,12 +1,19 @@
 //! The stored state of a rule group.
 
+use std::collections::{HashMap, HashSet};
 use std::io::{BufWriter, Error, Read, Write};
 
-use alerting::rules::GroupState;
+use alerting::rules::{GroupState, RuleState, target_of};
+use raft::meta::kv::VALUE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+
+use super::memory::alert_bytes;
 
 /// The limit of the uncompressed state. Alerts compress well, so one value of the store holds tens of thousands.
 const BYTES_MAX: u64 = 64 << 20;
+
+const NOT_STORED: &str = "alerts are sent, but are too large to be stored: they are not listed, and start again after a failover; let the \
+                          expression give fewer series, or split the group";
 
 /// A group's state and the definition that produced it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -34,7 +41,8 @@ impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let too_large = || Error::other(format!("it has more than {BYTES_MAX} bytes before compression"));
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
-        self.encoder.write_all(bytes).map(|()| bytes.len())
+        self.encoder.write_all(bytes)?;
+        check_compressed(self.encoder.get_ref()).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -42,12 +50,58 @@ impl Write for Bounded {
     }
 }
 
+fn check_compressed(value: &[u8]) -> std::io::Result<()> {
+    if value.len() <= VALUE_BYTES_MAX { Ok(()) } else { Err(Error::other(format!("it has more than {VALUE_BYTES_MAX} bytes"))) }
+}
+
 impl StoredState {
-    /// Fails if the state is too large to be decoded.
+    /// If it is too large for a value of the store, alerts are left out, and their rules get an error. Fails if that does not help.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
+        self.encode_whole().or_else(|error| {
+            let (alerts, mut encoded) = (self.alerts_by_priority(), Err(error));
+            let mut count = alerts.len();
+            while encoded.is_err() && count > 0 {
+                count /= 2;
+                encoded = self.with_only(&alerts[..count]).encode_whole();
+            }
+            encoded
+        })
+    }
+
+    /// The indexes of all rules and alerts: those of small targets first, and among them the oldest.
+    fn alerts_by_priority(&self) -> Vec<(usize, usize)> {
+        let (mut alerts, mut bytes) = (Vec::new(), HashMap::<_, usize>::new());
+        for (rule, state) in self.state.rules.iter().enumerate() {
+            for (index, alert) in state.alerts.iter().enumerate() {
+                let target = (rule, target_of(|name| alert.labels.get(name)));
+                *bytes.entry(target).or_default() += alert_bytes(alert);
+                alerts.push((target, alert.active_ms, index));
+            }
+        }
+        alerts.sort_by_cached_key(|(target, active_ms, _)| (bytes[target].ilog2(), *active_ms));
+        alerts.into_iter().map(|((rule, _), _, index)| (rule, index)).collect()
+    }
+
+    /// A copy with only the alerts that have these indexes.
+    fn with_only(&self, alerts: &[(usize, usize)]) -> StoredState {
+        let kept = HashSet::<_>::from_iter(alerts);
+        let copy = |(rule, state): (usize, &RuleState)| {
+            let alerts = state.alerts.iter().enumerate().filter(|(index, _)| kept.contains(&(rule, *index)));
+            let alerts = Vec::from_iter(alerts.map(|(_, alert)| alert.clone()));
+            let missing = state.alerts.len() - alerts.len();
+            let error = state.error.clone().or_else(|| (missing > 0).then(|| format!("{missing} {NOT_STORED}")));
+            RuleState { alerts, error, series: None, ..*state }
+        };
+        let (rules, ended_series) = (self.state.rules.iter().enumerate().map(copy).collect(), self.state.ended_series.clone());
+        let (definition, rule_seconds, error) = (self.definition.clone(), self.rule_seconds.clone(), self.error.clone());
+        StoredState { state: GroupState { rules, ended_series, ..self.state }, definition, rule_seconds, error, ..*self }
+    }
+
+    fn encode_whole(&self) -> std::io::Result<Vec<u8>> {
         let mut out = BufWriter::new(Bounded { encoder: zstd::Encoder::new(Vec::new(), 1)?, left: BYTES_MAX });
         serde_json::to_writer(&mut out, self)?;
-        out.into_inner().map_err(|error| error.into_error())?.encoder.finish()
+        let value = out.into_inner().map_err(|error| error.into_error())?.encoder.finish()?;
+        check_compressed(&value).map(|()| value)
     }
 
     /// Marks all alerts as unsent, because the previous owner may have died between committing and sending. The alert manager deduplicates.
@@ -67,10 +121,29 @@ impl StoredState {
 
 #[cfg(test)]
 mod tests {
+    use alerting::rules::{Alert, AlertState};
     use model::labels::Labels;
 
     use super::*;
-    use alerting::rules::{Alert, AlertState, RuleState};
+
+    #[test]
+    fn the_alerts_of_other_targets_are_stored_beside_those_that_are_too_large() {
+        let alert = |instance: &str, text: String| {
+            let stored =
+                serde_json::json!({"labels": {"instance": instance, "text": text}, "value": "1", "state": "firing", "active_ms": 0});
+            serde_json::from_value::<Alert>(stored).expect("an alert")
+        };
+        let noise = |number: u64| {
+            (0..4000).map(|at| format!("{:x}", crate::coordination::ownership::hash(&(number << 32 | at).to_le_bytes()))).collect()
+        };
+        let mut alerts = Vec::from_iter((0..100).map(|number| alert("large", noise(number))));
+        alerts.push(alert("small", String::new()));
+        let state = GroupState { rules: vec![RuleState { alerts, ..RuleState::default() }], ..GroupState::default() };
+        let value = StoredState { state, ..StoredState::default() }.encode().expect("it fits");
+        let rule = StoredState::decode(&value).expect("valid").state.rules.remove(0);
+        assert!(value.len() <= VALUE_BYTES_MAX && rule.alerts.last().is_some_and(|alert| alert.labels.get("instance") == "small"));
+        assert_eq!(rule.error, Some(format!("{} {NOT_STORED}", 101 - rule.alerts.len())));
+    }
 
     #[test]
     fn alerts_come_back_but_for_what_was_told() {
