@@ -125,8 +125,9 @@ impl Notification {
             let mut room = DEFAULT_TEXT_ALERTS_BYTES_MAX;
             alerts.retain(|alert| room.checked_sub(alert.bytes).map(|left| room = left).is_some());
         }
-        if alerts.is_empty() {
-            alerts.extend(self.alerts.iter().min_by_key(|alert| (!alert.firing, alert.bytes)).cloned());
+        // The status of a message is that of its alerts.
+        if !alerts.iter().any(|alert| alert.firing == self.is_firing()) {
+            alerts.splice(..0, self.alerts.iter().min_by_key(|alert| (!alert.firing, alert.bytes)).cloned());
         }
         let left_out = self.left_out + self.alerts.len() - alerts.len();
         Notification { alerts, left_out, text_fault: Some(fault), ..self.clone() }

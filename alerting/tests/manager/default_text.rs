@@ -147,6 +147,15 @@ fn a_few_large_alerts_do_not_keep_the_others_from_a_webhook() {
 }
 
 #[test]
+fn a_group_whose_firing_alerts_are_all_large_is_not_reported_as_resolved() {
+    let mut fires = notification("webhook_configs", "{url: 'http://a.test'}", false);
+    fires.alerts = vec![fires.alerts[0].clone(); 3];
+    (fires.alerts[0].bytes, fires.alerts[1].bytes, fires.alerts[2].firing) = (60_000, 60_000, false);
+    let body = last_body(&send(fires, vec![answer(413, &json!({}))]).0);
+    assert_eq!((&body["status"], &body["truncatedAlerts"]), (&json!("firing"), &json!(1)));
+}
+
+#[test]
 fn very_many_alerts_make_a_short_text_that_counts_them() {
     let many = |list: &str, settings: &str| {
         let mut fires = notification(list, settings, false);
