@@ -2,7 +2,7 @@
 //!
 //! A [`FairSemaphore`] of receivers serves the notifications of one receiver in order of arrival, so thousands of one source would hold up
 //! those of others. Therefore a notification first passes a copy of it for each level of its [`AlertSource`]: target, alert name and sender.
-//! Each of these so queues only as many at the next level as can have a permit at once.
+//! Each of these so queues only as many at the next level as can have a permit at once, and there those with fewer go first.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -33,7 +33,8 @@ impl ReceiverSemaphore {
         // Rules may name a thousand addresses of one host, which hang together.
         let (receiver, mut permits) = (host_or_name(receiver), Vec::with_capacity(AlertSource::LEVELS + 1));
         for semaphore in source.levels().into_iter().enumerate().map(|key| self.copy_for(key)).chain([Arc::clone(&self.shared)]) {
-            permits.push(semaphore.acquire(receiver.to_owned()).await.ok()?);
+            let rank = permits.last().and_then(|below: &Permit<_>| below.held_by_client().checked_ilog2()).unwrap_or(0);
+            permits.push(semaphore.acquire_with_rank(receiver.to_owned(), rank as u8).await.ok()?);
         }
         Some(permits)
     }
@@ -59,6 +60,19 @@ mod tests {
 
     fn source(sender: &str, name: u64, target: u64) -> AlertSource {
         AlertSource::new(Sender::client(sender), name, target)
+    }
+
+    #[test]
+    fn a_name_with_one_notification_overtakes_the_backlogs_of_many_names() {
+        let semaphore = ReceiverSemaphore::new(|| FairSemaphore::new(8, usize::MAX));
+        let ask = |name| Box::pin(semaphore.acquire(source("a", name, 0), "team").map(move |held| (name, held)));
+        let mut waiting = Vec::from_iter((1..=20).flat_map(|name| [name; 50]).map(ask));
+        for round in 0..=6 {
+            waiting.extend((round == 5).then(|| ask(0)));
+            let mut holders = Vec::new();
+            waiting.retain_mut(|waiter| waiter.now_or_never().map(|holder| holders.push(holder)).is_none());
+            assert_eq!(holders.iter().any(|(name, _)| *name == 0), round == 6);
+        }
     }
 
     #[test]

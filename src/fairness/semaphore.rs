@@ -28,6 +28,7 @@ const HELD_MULTIPLE: usize = 3;
 const TURN: Duration = Duration::from_millis(100);
 /// The priority stays lower for this multiple of the work's duration.
 const GIVE_WAY_FACTOR: u32 = 20;
+const SEQUENCE_BITS: u32 = 56;
 
 /// How many can hold one of this many `permits` at once. A semaphore behind that one needs as many, so that it is not what they wait for.
 pub const fn with_reserved(permits: usize) -> usize {
@@ -78,7 +79,7 @@ struct Queue {
     aside: Option<u64>,
     /// When the client arrived or was last served, as [`State::sequence`].
     turn: u64,
-    /// By the sequence number of their arrival.
+    /// By their arrival: a rank above a sequence number.
     waiters: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -123,7 +124,12 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
 
     /// Waits for a permit. Dropping the future leaves the queue.
     pub async fn acquire(self: &Arc<Self>, client: K) -> Result<Permit<K>, QueueFull> {
-        let (arrival, granted) = self.arrive(&client)?;
+        self.acquire_with_rank(client, 0).await
+    }
+
+    /// The same, but among the client's own requests it counts as newer than all with a lower `rank`.
+    pub async fn acquire_with_rank(self: &Arc<Self>, client: K, rank: u8) -> Result<Permit<K>, QueueFull> {
+        let (arrival, granted) = self.arrive(&client, rank)?;
         let permit = Permit { semaphore: Arc::clone(self), client, arrival };
         if let Some(granted) = granted {
             // Cannot fail: the sender is dropped only by a grant, or by the permit.
@@ -150,7 +156,7 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
     }
 
     /// Takes a permit or joins the queue. It overtakes no waiter, because `release` has served all that could take a permit.
-    fn arrive(&self, client: &K) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
+    fn arrive(&self, client: &K, rank: u8) -> Result<(u64, Option<oneshot::Receiver<()>>), QueueFull> {
         let state = &mut *self.state.lock();
         state.forget_past();
         let (own_held, own_waiting) = state.clients.get(client).map_or((0, 0), |queue| (queue.held, queue.waiters.len()));
@@ -160,8 +166,8 @@ impl<K: Hash + Eq + Clone> FairSemaphore<K> {
             return Err(QueueFull);
         }
         state.sequence += 1;
-        let arrival = state.sequence;
-        let queue = state.clients.entry(client.clone()).or_insert_with(|| Queue { turn: arrival, ..Queue::default() });
+        let (turn, arrival) = (state.sequence, u64::from(rank) << SEQUENCE_BITS | state.sequence);
+        let queue = state.clients.entry(client.clone()).or_insert_with(|| Queue { turn, ..Queue::default() });
         if is_free {
             queue.held += 1;
             state.held += 1;
@@ -273,6 +279,11 @@ impl<K: Hash + Eq> Permit<K> {
     /// Whether some client holds one of the reserved permits.
     pub fn is_reserve_used(&self) -> bool {
         self.semaphore.state.lock().held > self.semaphore.permits
+    }
+
+    /// How many permits its client holds, including this one.
+    pub fn held_by_client(&self) -> usize {
+        self.semaphore.state.lock().clients.get(&self.client).map_or(0, |queue| queue.held)
     }
 
     /// Who holds it.
