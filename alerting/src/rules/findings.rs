@@ -85,6 +85,10 @@ impl Size {
         self + Size::of(alert.labels.pairs()) + Size::of(alert.annotations.iter())
     }
 
+    fn with_spare(self) -> Size {
+        self + Size { pairs: self.pairs / SPARE_DIVISOR, bytes: self.bytes / SPARE_DIVISOR }
+    }
+
     fn memory_bytes(self) -> usize {
         ALERT_COPIES * self.bytes + PAIR_MEMORY_BYTES * self.pairs
     }
@@ -106,10 +110,10 @@ impl Sub for Size {
     }
 }
 
-/// The memory of these alerts of a rule, in all their copies.
+/// The memory of these alerts of a rule, in all their copies, and the room for those of small targets.
 pub(super) fn memory_bytes(rule: &Rule, alerts: &[Alert], iteration: &Iteration<'_>) -> usize {
     let base = Size::of_base(rule, iteration);
-    alerts.iter().map(|alert| base.of_alert(alert).memory_bytes()).sum()
+    alerts.iter().map(|alert| base.of_alert(alert)).fold(Size::default(), Add::add).with_spare().memory_bytes()
 }
 
 /// Expands the templates for each sample. `known` are the rule's alerts, sorted by their labels.
@@ -324,10 +328,7 @@ impl<'a> Expansion<'a> {
 
     /// Whether there is room for `more`. If so it is reserved, but not counted as used.
     fn fits(&mut self, more: Size) -> bool {
-        let mut all = self.used + more;
-        if self.leaves_spare {
-            all = all + Size { pairs: all.pairs / SPARE_DIVISOR, bytes: all.bytes / SPARE_DIVISOR };
-        }
+        let all = if self.leaves_spare { (self.used + more).with_spare() } else { self.used + more };
         let granted = match all.memory_bytes().saturating_sub(self.reserved_bytes) {
             _ if more.memory_bytes() == 0 => Ok(()),
             _ if all.bytes > ALERTS_BYTES_MAX => {

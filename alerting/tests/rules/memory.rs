@@ -77,6 +77,15 @@ fn a_target_that_adds_alerts_one_by_one_leaves_room_for_others() {
 }
 
 #[test]
+fn the_room_for_small_targets_is_kept_between_evaluations() {
+    let heavy = || (0..1000).map(|number| Labels::from_pairs([("instance", "heavy"), ("n", &number.to_string())]));
+    let (first, _) = evaluate_series("{alert: A, expr: m}", RuleState::default(), heavy(), usize::MAX);
+    let series = heavy().chain([Labels::from_pairs([("instance", "light")])]);
+    let (second, _) = evaluate_series("{alert: A, expr: m}", first.state, series, first.state_bytes.unwrap());
+    assert_eq!((second.state.alerts.len(), second.state.error), (1001, None));
+}
+
+#[test]
 fn an_outage_that_is_too_large_for_the_memory_gives_some_alerts() {
     let mut state = RuleState::default();
     for _ in 0..3 {
