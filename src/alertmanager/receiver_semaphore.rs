@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn a_backlog_does_not_go_before_another_sender_name_or_target() {
-        let floods: [(fn(u64) -> AlertSource, _); 3] = [
+        type Flood = fn(u64) -> AlertSource;
+        let floods: [(Flood, _); 3] = [
             (|number| source("a", number, number), source("b", 0, 0)),
             (|number| source("a", 0, number), source("a", 1, 0)),
             (|_| source("a", 0, 0), source("a", 0, 1)),

@@ -294,7 +294,9 @@ impl Manager {
         }
         let mut postponed = 0;
         for (id, queue, source) in self.due_attempts(now_ms) {
-            let starts = may_start(*held.get(&queue).unwrap_or(&0), *by_receiver.get(&queue.receiver).unwrap_or(&0), total);
+            let of_receiver = *by_receiver.get(&queue.receiver).unwrap_or(&0);
+            // Dozens of receivers that hang can take all the memory between them.
+            let starts = (of_receiver == 0 && !queue.is_large) || may_start(*held.get(&queue).unwrap_or(&0), of_receiver, total);
             postponed += usize::from(!starts);
             if !starts && postponed > POSTPONED_SHORT_MAX {
                 continue;

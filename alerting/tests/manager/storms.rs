@@ -81,6 +81,23 @@ fn another_sender_name_or_target_gets_the_first_memory_that_a_storm_frees() {
 }
 
 #[test]
+fn many_receivers_that_hang_leave_memory_to_another() {
+    let routes = Vec::from_iter((0..60).map(|team| json!({"matchers": [format!("team={team}")], "receiver": team.to_string()})));
+    let receivers = Vec::from_iter((0..60).map(|team| json!({"name": team.to_string(), "webhook_configs": [{"url": "${sink}/a"}]})));
+    let route = json!({"receiver": "0", "group_by": ["n"], "group_wait": "0s", "routes": routes});
+    let (mut world, mut in_flight) = (World::new(&json!({"route": route, "receivers": receivers}).to_string()), Vec::new());
+    for team in 0..60 {
+        post(
+            &mut world,
+            0..3 + (8000.0 * 0.76f64.powi(team)) as usize,
+            |number| json!({"labels": {"n": number, "team": team.to_string()}}),
+        );
+        in_flight.extend((0..3).flat_map(|_| world.manager.tick(START_MS)));
+        assert!(in_flight.last().is_some_and(|sent| sent.receiver == team.to_string()), "{team}");
+    }
+}
+
+#[test]
 fn resolved_alerts_leave_a_large_group_in_parts() {
     let mut world = World::new(CONFIG);
     post(&mut world, 0..12_000, |number| json!({"labels": {"a": number}, "endsAt": "2027-01-15T08:00:00Z"}));
