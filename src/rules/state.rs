@@ -1,9 +1,9 @@
 //! The stored state of a rule group.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io::{BufWriter, Error, Read, Write};
 
-use alerting::rules::{GroupState, RuleState, target_of};
+use alerting::rules::{GroupState, RuleState, Selection};
 use raft::meta::kv::VALUE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -58,33 +58,24 @@ impl StoredState {
     /// If it is too large for a value of the store, alerts are left out, and their rules get an error. Fails if that does not help.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         self.encode_whole().or_else(|error| {
-            let (alerts, mut encoded) = (self.alerts_by_priority(), Err(error));
-            let mut count = alerts.len();
-            while encoded.is_err() && count > 0 {
-                count /= 2;
-                encoded = self.with_only(&alerts[..count]).encode_whole();
+            let rules = self.state.rules.iter().enumerate();
+            let mut alerts = Vec::from_iter(
+                rules.flat_map(|(rule, state)| state.alerts.iter().enumerate().map(move |(index, alert)| (rule, index, alert))),
+            );
+            alerts.sort_by_key(|(.., alert)| alert.active_ms);
+            let mut selection = Selection::new(alerts.iter().map(|(rule, _, alert)| (*rule, &alert.labels, alert_bytes(alert))));
+            let mut encoded = Err(error);
+            while encoded.is_err() && selection.shrink() {
+                encoded = self
+                    .with_only(&selection.positions().map(|position| (alerts[position].0, alerts[position].1)).collect())
+                    .encode_whole();
             }
             encoded
         })
     }
 
-    /// The indexes of all rules and alerts: those of small targets first, and among them the oldest.
-    fn alerts_by_priority(&self) -> Vec<(usize, usize)> {
-        let (mut alerts, mut bytes) = (Vec::new(), HashMap::<_, usize>::new());
-        for (rule, state) in self.state.rules.iter().enumerate() {
-            for (index, alert) in state.alerts.iter().enumerate() {
-                let target = (rule, target_of(|name| alert.labels.get(name)));
-                *bytes.entry(target).or_default() += alert_bytes(alert);
-                alerts.push((target, alert.active_ms, index));
-            }
-        }
-        alerts.sort_by_cached_key(|(target, active_ms, _)| (bytes[target].ilog2(), *active_ms));
-        alerts.into_iter().map(|((rule, _), _, index)| (rule, index)).collect()
-    }
-
-    /// A copy with only the alerts that have these indexes.
-    fn with_only(&self, alerts: &[(usize, usize)]) -> StoredState {
-        let kept = HashSet::<_>::from_iter(alerts);
+    /// A copy with only the alerts that have these indexes of rule and alert.
+    fn with_only(&self, kept: &HashSet<(usize, usize)>) -> StoredState {
         let copy = |(rule, state): (usize, &RuleState)| {
             let alerts = state.alerts.iter().enumerate().filter(|(index, _)| kept.contains(&(rule, *index)));
             let alerts = Vec::from_iter(alerts.map(|(_, alert)| alert.clone()));
@@ -137,12 +128,13 @@ mod tests {
             (0..4000).map(|at| format!("{:x}", crate::coordination::ownership::hash(&(number << 32 | at).to_le_bytes()))).collect()
         };
         let mut alerts = Vec::from_iter((0..100).map(|number| alert("large", noise(number))));
-        alerts.push(alert("small", String::new()));
+        alerts.extend((0..1000).map(|number| alert(&number.to_string(), String::new())));
         let state = GroupState { rules: vec![RuleState { alerts, ..RuleState::default() }], ..GroupState::default() };
         let value = StoredState { state, ..StoredState::default() }.encode().expect("it fits");
         let rule = StoredState::decode(&value).expect("valid").state.rules.remove(0);
-        assert!(value.len() <= VALUE_BYTES_MAX && rule.alerts.last().is_some_and(|alert| alert.labels.get("instance") == "small"));
-        assert_eq!(rule.error, Some(format!("{} {NOT_STORED}", 101 - rule.alerts.len())));
+        assert!(value.len() <= VALUE_BYTES_MAX);
+        assert_eq!(rule.alerts.iter().filter(|alert| alert.labels.get("instance") != "large").count(), 1000);
+        assert_eq!(rule.error, Some(format!("{} {NOT_STORED}", 1100 - rule.alerts.len())));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use model::sample::SampleValue;
 use promql::value::Sample;
 
 use super::group::Rule;
+use super::selection::target_of;
 use super::state::{Alert, AlertState};
 use super::step::Iteration;
 use super::templates::templates;
@@ -177,22 +178,6 @@ pub(super) fn findings(rule: &Rule, known: &[Alert], vector: Vec<Sample>, iterat
         expansion.found.by_labels.entry(alert.labels.clone()).or_insert_with(unchanged);
     }
     Ok(expansion.found)
-}
-
-/// The values of `job` and `instance`, by which alerts share their limits. Where an aggregation has removed both, `namespace` counts.
-pub fn target_of<'a>(label: impl Fn(&str) -> &'a str) -> (&'a str, &'a str) {
-    match (label("job"), label("instance")) {
-        ("", "") => ("", label("namespace")),
-        target => target,
-    }
-}
-
-/// Shortens a result that does not fit into memory: by the largest targets, or by half if all are about as large.
-pub fn without_largest_targets(vector: Vec<Sample>) -> Vec<Sample> {
-    let mut sizes = split_by_target_size(&[], vector, Size::default());
-    let mut largest = sizes.pop_last().unwrap_or_default().1;
-    largest.truncate(if sizes.is_empty() { largest.len() / 2 } else { 0 });
-    sizes.into_values().flatten().chain(largest).collect()
 }
 
 /// The samples by the magnitude of their target's series and known alerts. A target with alerts but no series has an empty entry.
