@@ -19,6 +19,9 @@ use super::read_ahead::Exchange;
 use super::tasks::Tasks;
 use crate::fairness::{BudgetExceeded, Lease};
 
+/// How much of an error response is read for [`quote`].
+pub const QUOTED_BYTES: usize = 8 << 10;
+
 /// A response whose body has not been read.
 pub type Response = hyper::Response<ResponseBody>;
 
@@ -170,7 +173,7 @@ pub fn quote(response: &Response, body: &[u8]) -> String {
     if is_private(response) {
         return String::new();
     }
-    Secrets::new(secrets(response).iter().map(String::as_str)).quote(body)
+    Secrets::new(secrets(response).iter().map(String::as_str)).quote_beginning(body, QUOTED_BYTES)
 }
 
 /// An error with its causes, but without the debug data of an HTTP/2 `GOAWAY` frame: a server chooses that, and it is not redacted.

@@ -9,16 +9,13 @@ use hyper::{Method, StatusCode};
 use scraping::prometheus_config::setting::Context;
 use scraping::prometheus_config::{HttpConfig, Setting};
 
-use super::answer::{Response, quote, read_beginning, read_whole};
+use super::answer::{QUOTED_BYTES, Response, quote, read_beginning, read_whole};
 use super::connection::Limits;
 use super::credentials::Credentials;
 use super::redirects::follow;
 use super::request::Request;
 use super::transport::Transport;
 use crate::fairness::without_turns;
-
-/// How much of an error response is read.
-const ERROR_BYTES_MAX: usize = 16 << 10;
 
 /// Reads a file that holds an `http_config`, as promtool takes it (`--http.config.file`). Paths in it are taken from its folder.
 pub fn read_http_config(path: &Path) -> anyhow::Result<HttpConfig> {
@@ -77,7 +74,7 @@ impl WebClient {
         if response.status() == StatusCode::OK {
             return Ok(response);
         }
-        let body = read_beginning(&mut response, ERROR_BYTES_MAX).await.unwrap_or_default();
+        let body = read_beginning(&mut response, QUOTED_BYTES).await.unwrap_or_default();
         let words = quote(&response, &body);
         Err(format!("the server answered with status {}{}{words}", response.status().as_u16(), if words.is_empty() { "" } else { ": " }))
     }

@@ -164,6 +164,15 @@ async fn an_error_does_not_quote_credentials() {
 }
 
 #[tokio::test]
+async fn an_error_does_not_quote_the_beginning_of_a_token_that_is_longer_than_what_is_read() {
+    let token = || "k".repeat(20_000);
+    let address = serve(move |mut stream| async move { answer(&mut stream, &format!("HTTP/1.0 401 No\r\n\r\n{}", token())).await });
+    let url = format!("http://{}/", address.await);
+    let error = client(&format!("bearer_token: {}", token())).get_list(&url, None, HeaderMap::new(), 10).await.expect_err("refused");
+    assert_eq!(error, "the server answered with status 401");
+}
+
+#[tokio::test]
 async fn a_socks_proxy_is_given_password_and_name() {
     let proxy = serve(|mut stream| async move {
         let conversation: [(&[u8], &[u8]); 3] = [

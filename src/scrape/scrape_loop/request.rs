@@ -15,14 +15,13 @@ use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{BudgetExceeded, Lease, OutgoingQuota};
-use crate::web_client::answer::{ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
+use crate::web_client::answer::{QUOTED_BYTES, ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
 use crate::web_client::request::Request;
 use crate::web_client::{HTTP2_KEPT_BYTES, Limits, OUT_OF_MEMORY, WebClient};
 
 /// See [`Job::unpack_if_small`].
 const SMALL_BYTES: usize = 512 << 10;
-/// How much of an error response is read for the message, and the fraction of the timeout that this may take.
-const QUOTED_BYTES: usize = 8 << 10;
+/// The fraction of the timeout that reading an error response for the message may take.
 const QUOTING_SHARE: u32 = 10;
 
 /// A scrape configuration and its HTTP client.

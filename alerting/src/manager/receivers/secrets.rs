@@ -33,14 +33,19 @@ impl Secrets {
 
     /// The beginning of `answer` on one line, with `xxxxx` for secrets. `answer` may be cut short, but not before [`SEARCHED_BYTES`].
     pub fn quote(&self, answer: &[u8]) -> String {
+        self.quote_beginning(answer, SEARCHED_BYTES)
+    }
+
+    /// The same for an answer that may be cut short at `bytes_max`.
+    pub fn quote_beginning(&self, answer: &[u8], bytes_max: usize) -> String {
         let Some(secrets) = &self.0 else { return String::new() };
-        let text = String::from_utf8_lossy(&answer[..answer.len().min(SEARCHED_BYTES)]);
+        let text = String::from_utf8_lossy(&answer[..answer.len().min(bytes_max)]);
         // All are searched in the original text: once one is replaced, another that overlaps it would not be found.
         let mut bytes = Vec::from_iter(text.bytes().map(Some));
         for (start, found) in secrets.iter().flat_map(|secret| text.match_indices(secret.as_str())) {
             bytes[start..start + found.len()].fill(None);
         }
-        if answer.len() >= SEARCHED_BYTES {
+        if answer.len() >= bytes_max {
             // The end may be the beginning of a secret.
             bytes.truncate(text.len().saturating_sub(secrets.iter().map(|secret| secret.len() + 2).max().unwrap_or(0)));
         }
