@@ -24,6 +24,7 @@ use super::keys::{CONFIG, DIRECT, HISTORY, ROOT, STATE};
 use super::metrics::{Fallbacks, ManagerMetrics};
 use super::secret_files::SecretFiles;
 use crate::coordination::{quota, store};
+use crate::system::memory_limiter;
 
 // While the estimates hold, the store is never full. The two values are the configuration and the direct receivers.
 const _: () = assert!(STORED_BYTES_MAX + history::BYTES_MAX + 2 * VALUE_BYTES_MAX <= quota::ALERTMANAGER_BYTES);
@@ -101,7 +102,8 @@ impl ManagerState {
         let updates = format!("{ROOT}{GROUP_UPDATES}");
         let documents = kv.list(STATE).map(|(key, entry)| (&key[STATE.len()..], entry.value.as_slice()));
         let documents = documents.chain(kv.list(&updates).map(|(key, entry)| (&key[ROOT.len()..], entry.value.as_slice())));
-        let manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
+        let mut manager = Manager::load(setup.clone(), documents, now_ms).map_err(|error| error.to_string())?;
+        manager.limit_memory(memory_limiter::limit());
         for dropped in manager.dropped() {
             tracing::warn!(key = dropped.key, cause = dropped.cause, "a stored silence or update of a group can't be used and is removed");
         }

@@ -481,3 +481,18 @@ async fn a_full_node_refuses_large_patterns_in_filters_of_alerts_and_not_small_o
     }
     cluster.finish()
 }
+
+#[tokio::test]
+async fn a_storm_of_alerts_is_refused_before_new_series_are() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB"]).await?;
+    let (client, text) = (cluster.client(1), "x".repeat(50_000));
+    let mut statuses = Vec::new();
+    for batch in 0..16 {
+        let alerts =
+            Vec::from_iter((0..50).map(|number| json!({"labels": {"n": format!("{batch} {number}")}, "annotations": {"a": text}})));
+        statuses.push(client.post("/api/v2/alerts", &[("content-type", "application/json")], json!(alerts).to_string()).await?.status);
+    }
+    assert_eq!(statuses, [[200; 13].as_slice(), &[400; 3]].concat(), "32 MiB fit");
+    expect_status(&client.post("/api/v1/import/prometheus", &[], "m 1\n").await?, 204);
+    cluster.finish()
+}

@@ -18,8 +18,6 @@ use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// The memory limit for all attempts in flight; see [`may_start`]. An attempt keeps its alerts in memory even if they are evicted.
-const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
 /// A group counts for the source of one of its first so many alerts; the cluster's own rules are preferred.
@@ -295,8 +293,9 @@ impl Manager {
         let mut postponed = 0;
         for (id, queue, source) in self.due_attempts(now_ms) {
             let of_receiver = *by_receiver.get(&queue.receiver).unwrap_or(&0);
+            let free = self.limits.in_flight.saturating_sub(total);
             // Dozens of receivers that hang can take all the memory between them.
-            let starts = (of_receiver == 0 && !queue.is_large) || may_start(*held.get(&queue).unwrap_or(&0), of_receiver, total);
+            let starts = (of_receiver == 0 && !queue.is_large) || may_start(*held.get(&queue).unwrap_or(&0), of_receiver, free);
             postponed += usize::from(!starts);
             if !starts && postponed > POSTPONED_SHORT_MAX {
                 continue;
@@ -454,11 +453,10 @@ fn next_multiple(now_ms: i64, interval_ms: i64) -> i64 {
     (now_ms / interval_ms + 1) * interval_ms
 }
 
-/// Whether an attempt may start, given the bytes held by its queue, its receiver and all attempts. So that a receiver that hangs cannot
-/// block others, a queue may use a quarter of the memory that other queues leave, and a receiver half of what other receivers leave (three
-/// quarters if the queue has nothing in flight).
-fn may_start(of_queue: usize, of_receiver: usize, total: usize) -> bool {
-    let free = IN_FLIGHT_BYTES_MAX.saturating_sub(total);
+/// Whether an attempt may start, given the bytes that its queue and its receiver hold, and those that are free. So that a receiver that
+/// hangs cannot block others, a queue may use a quarter of the memory that other queues leave, and a receiver half of what other receivers
+/// leave (three quarters if the queue has nothing in flight).
+fn may_start(of_queue: usize, of_receiver: usize, free: usize) -> bool {
     if of_queue == 0 { of_receiver < 3 * free } else { 3 * of_queue < free && of_receiver < free }
 }
 

@@ -9,7 +9,7 @@ use super::documents::{AlertRecord, Key, ROLE_BYTES, ROUTING_STEPS_PER_BYTE, gro
 use super::group::{Group, RouteName, group_id};
 use super::inhibition::{Role, roles};
 use super::matcher::TooMuchWork;
-use super::quota::Sender;
+use super::quota::{MemoryLimits, Sender};
 use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
 use super::snapshot::Setup;
@@ -99,9 +99,16 @@ impl Manager {
         }
     }
 
+    /// Lowers the limits on new alerts and on notifications in flight, for a process that may take only `bytes`. Alerts that are already
+    /// there stay until another does not fit.
+    pub fn limit_memory(&mut self, bytes: usize) {
+        self.limits = MemoryLimits::within(bytes);
+        self.alert_quota.set_limit(self.limits.alerts);
+    }
+
     /// Limits the quota to what is in use and `free_bytes` more: the free space of the driver's store.
     pub fn limit_growth(&mut self, free_bytes: usize) {
-        self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(ALERTS_BYTES_MAX));
+        self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(self.limits.alerts));
     }
 
     /// For a store that is full: evicts a sixteenth of the alerts by size, from the largest shares. Returns false if there are none.
@@ -344,7 +351,7 @@ impl Manager {
     /// Charges only what is free, so that the reload itself evicts nothing. Later alerts may find the quota full.
     fn charge_routing(&mut self, fingerprint: u64, steps: u64) {
         let Some(record) = self.current.record_mut(fingerprint) else { return };
-        let free_steps = ALERTS_BYTES_MAX.saturating_sub(self.alert_quota.used()) as u64 * ROUTING_STEPS_PER_BYTE;
+        let free_steps = self.limits.alerts.saturating_sub(self.alert_quota.used()) as u64 * ROUTING_STEPS_PER_BYTE;
         record.routing_steps = steps.saturating_sub(self.routing_steps_min).min(free_steps);
         self.alert_quota.set(fingerprint, record.claim());
     }

@@ -25,6 +25,24 @@ const DURATIONS_MS: [i64; 3] = [3_600_000, 86_400_000, 31 * 86_400_000];
 /// duration, and those of one name.
 const MULTIPLES: [(usize, usize); 3] = [(2, 15), (3, 7), (OF_NAME, 3)];
 
+/// The manager's limits that depend on the memory of its process, in bytes.
+#[derive(Clone, Copy)]
+pub struct MemoryLimits {
+    /// For all alerts. With their notifications, documents and log they take up to six times as much.
+    pub alerts: usize,
+    /// For all attempts in flight. An attempt keeps its alerts in memory even if they are evicted.
+    pub in_flight: usize,
+}
+
+impl MemoryLimits {
+    /// About 130 000 typical alerts.
+    pub const LARGEST: MemoryLimits = MemoryLimits { alerts: 96 << 20, in_flight: 256 << 20 };
+
+    pub fn within(process_bytes: usize) -> MemoryLimits {
+        MemoryLimits { alerts: Self::LARGEST.alerts.min(process_bytes / 16), in_flight: Self::LARGEST.in_flight.min(process_bytes / 8) }
+    }
+}
+
 /// The sender of an alert or a silence. The default is for documents from versions that did not record it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sender(u64);

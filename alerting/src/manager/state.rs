@@ -10,15 +10,14 @@ use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::labels::Substitutes;
 use super::notification::{CurrentTemplates, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
-use super::quota::{Quota, Sender};
+use super::quota::{MemoryLimits, Quota, Sender};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
 
-/// The memory limit for all alerts: about 130 000 typical ones.
-pub(super) const ALERTS_BYTES_MAX: usize = 96 << 20;
+pub(super) const ALERTS_BYTES_MAX: usize = MemoryLimits::LARGEST.alerts;
 /// The size of all documents, which the driver's store must have room for.
 pub const STORED_BYTES_MAX: usize = ALERTS_BYTES_MAX + SILENCES_STORED_BYTES_MAX;
 /// How long a resolved alert is kept, in milliseconds. Prometheus resends a resolved alert for 15 minutes, which must not count as new.
@@ -39,6 +38,7 @@ pub struct Manager {
     pub(super) groups: BTreeMap<AlertGroupId, Group>,
     pub(super) pending_reload: Option<PendingReload>,
     pub(super) substitutes: Substitutes,
+    pub(super) limits: MemoryLimits,
     pub(super) alert_quota: Quota<u64>,
     /// Some alerts lack routes or inhibition roles because of the memory limit. They get them when memory is freed.
     pub(super) is_partly_routed: bool,
@@ -74,6 +74,7 @@ impl Manager {
             groups: BTreeMap::new(),
             pending_reload: None,
             substitutes: Substitutes::default(),
+            limits: MemoryLimits::LARGEST,
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
             silence_quota: Quota::new(SILENCES_BYTES_MAX),

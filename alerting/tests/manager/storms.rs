@@ -187,3 +187,17 @@ fn alerts_are_charged_for_the_silences_that_match_them_and_not_for_others() {
     world.manager.tick(START_MS + 31_000);
     assert_eq!(world.manager.alert_bytes(), before, "after they have expired");
 }
+
+#[test]
+fn a_small_node_has_fewer_alerts_and_fewer_notifications_in_flight() {
+    let held = |memory_limit| {
+        let (mut world, alerts) =
+            (World::new(CONFIG), Value::from_iter((0..10_000).map(|number| json!({"labels": {"n": number.to_string()}}))));
+        world.manager.limit_memory(memory_limit);
+        let status = world.call("a", "POST", "/alerts", &alerts).0;
+        (status, world.manager.group_count(), Vec::from_iter((0..5).flat_map(|_| world.manager.tick(START_MS + 2000))).len())
+    };
+    let (small, large) = (held(64 << 20), held(1 << 30));
+    assert!(small.0 == 400 && small.1 < 5000 && small.2 < 250, "{small:?}");
+    assert!(large.0 == 200 && large.1 == 10_000 && large.2 > 2500, "{large:?}");
+}
