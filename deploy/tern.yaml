@@ -381,7 +381,7 @@ alertmanager:
   timeout: 1m
   # Maximum concurrent notifications of each kind of integration (Slack, PagerDuty, …); further ones are queued. A receiver gets at most
   # three quarters of those that others leave. An extra quarter is reserved for receivers with none in flight, unless they have lately taken
-  # seconds to fail. Each may take about 2 MiB.
+  # seconds to fail. One of each receiver stops counting after 2s without a response. Each may take about 2 MiB.
   concurrency: 64
   # Retention of /api/v1/alerts/history.
   history: 30d

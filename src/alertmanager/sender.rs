@@ -22,14 +22,16 @@ use crate::clock;
 use crate::config::AlertmanagerSettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 use crate::web_client::destinations::Destinations;
 
 /// The limit for cached access tokens (WeChat).
 const TOKENS_MAX: usize = 64;
 
-/// Memory for the large notifications that are being sent, in KiB.
-const MEMORY_KIB_MAX: u32 = 256 << 10;
+/// Memory for the large notifications that are being sent, and the fraction of `memory_limit` that they get on a small node.
+const MEMORY_BYTES_MAX: usize = 256 << 20;
+const MEMORY_DIVISOR: usize = 8;
 /// Notifications whose alerts and requests are up to this size are limited only by their number and do not wait for large ones.
 const SMALL_BYTES: usize = 512 << 10;
 /// A request is in memory twice: here and in the HTTP client.
@@ -87,7 +89,7 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
-            memory_kib: Arc::new(Semaphore::new(MEMORY_KIB_MAX as usize)),
+            memory_kib: Arc::new(Semaphore::new(memory_kib_max())),
             holders: Mutex::default(),
             large_rendering: rendering(1),
             small_rendering: rendering(std::thread::available_parallelism().map_or(2, usize::from)),
@@ -129,8 +131,8 @@ impl Sender {
             };
             let (left, begun) = (Duration::from_millis(left_ms), Instant::now());
             let answer = match next {
-                Step::Request(request) => self.request(notification, &files, request, left, &may_send).await?,
-                Step::Mail(mail) => self.mail(notification, &files, &mail, left).await,
+                Step::Request(request) => in_slots(&slots, pin!(self.request(notification, &files, request, left, &may_send))).await?,
+                Step::Mail(mail) => in_slots(&slots, pin!(self.mail(notification, &files, &mail, left))).await,
                 Step::DefaultText(fault) => {
                     (*notification, answers) = (Arc::new(notification.with_default_text(fault)), Vec::new());
                     continue;
@@ -177,7 +179,7 @@ impl Sender {
 
     /// Waits for the memory of a large request of `bytes`.
     async fn reserve(&self, kind: &'static str, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
-        let kib = u32::try_from((SENT_COPIES * bytes) >> 10).unwrap_or(u32::MAX).min(MEMORY_KIB_MAX);
+        let kib = ((SENT_COPIES * bytes) >> 10).min(memory_kib_max()) as u32;
         let memory = Arc::new(Arc::clone(&self.memory_kib).acquire_many_owned(kib).await.ok()?);
         let mut holders = self.holders.lock();
         holders.retain(|holder| holder.memory.strong_count() > 0);
@@ -236,6 +238,10 @@ impl Sender {
     }
 }
 
+fn memory_kib_max() -> usize {
+    memory_limiter::capped(MEMORY_BYTES_MAX, MEMORY_DIVISOR) >> 10
+}
+
 /// Notifications that have begun wait apart. Otherwise none would end and free its slot before all others with a slot are rendered.
 fn rendering_queue(receiver: &str, has_begun: bool) -> String {
     format!("{}{}", if has_begun { "begun " } else { "" }, host_or_name(receiver))
@@ -243,6 +249,16 @@ fn rendering_queue(receiver: &str, has_begun: bool) -> String {
 
 fn rendering(at_once: usize) -> ReceiverSemaphore {
     ReceiverSemaphore::new(move || FairSemaphore::new(at_once, usize::MAX))
+}
+
+/// Waits for a receiver's response. If it hangs, one of its requests frees its slots: dozens of receivers can begin to hang together, and
+/// would hold all reserved slots until their timeout.
+async fn in_slots<T>(slots: &[Permit<String>], mut response: impl Future<Output = T> + Unpin) -> T {
+    if let Ok(response) = tokio::time::timeout(HANGS_AFTER, &mut response).await {
+        return response;
+    }
+    slots.iter().for_each(Permit::step_aside);
+    response.await
 }
 
 /// A receiver that hangs gets no reserved slots until it works again, so these stay free however many hang. `waited` is the time for its
@@ -283,6 +299,21 @@ mod tests {
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn receivers_that_begin_to_hang_together_delay_another_only_until_that_shows() {
+        let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let take = async |receiver: usize| sender.take_slots("webhook", AlertSource::default(), &receiver.to_string(), false).await;
+        let hang = async |receiver| in_slots(&take(receiver).await.expect("slots"), pin!(tokio::time::sleep(timeout))).await;
+        let hanging = futures::future::join_all([0; 100].into_iter().chain(1..60).chain(1..60).map(hang));
+        let began = tokio::time::Instant::now();
+        let other = async {
+            tokio::time::sleep(HANGS_AFTER / 2).await;
+            take(60).await.map(|_| began.elapsed())
+        };
+        assert_eq!(tokio::join!(hanging, other).1, Some(HANGS_AFTER));
     }
 
     #[tokio::test]

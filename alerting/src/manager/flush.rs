@@ -23,7 +23,7 @@ const SMALL_BYTES: usize = 32 << 10;
 /// A group counts for the source of one of its first so many alerts; the cluster's own rules are preferred.
 const SOURCES_COMPARED: usize = 16;
 /// The memory of an attempt without its alerts, labels and settings.
-const ATTEMPT_BYTES: usize = 8 << 10;
+const ATTEMPT_BYTES: usize = 16 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
 const POSTPONED_MS: i64 = 100;
 /// Beyond so many, postponed attempts wait longer: to order tens of thousands at every tick would delay all other work.

@@ -44,7 +44,8 @@ fn a_storm_of_groups_is_flushed_in_parts_and_another_route_in_the_first() {
     assert_eq!(first.iter().filter(|receiver| *receiver == "other").count(), 50);
     assert_eq!(world.manager.changes().len(), 5000);
     assert!(world.manager.next_wakeup() <= START_MS + 2000);
-    assert_eq!(first.len() + world.manager.tick(START_MS + 2000).len(), 7050);
+    // Some of the first part have waited for memory.
+    assert_eq!(first.len() + world.manager.tick(START_MS + 2100).len(), 7050);
 }
 
 /// A storm with a new value of `varied` in each alert, and then one alert that differs from it in `label`, or else in its sender.
@@ -199,5 +200,5 @@ fn a_small_node_has_fewer_alerts_and_fewer_notifications_in_flight() {
     };
     let (small, large) = (held(64 << 20), held(1 << 30));
     assert!(small.0 == 400 && small.1 < 5000 && small.2 < 250, "{small:?}");
-    assert!(large.0 == 200 && large.1 == 10_000 && large.2 > 2500, "{large:?}");
+    assert!(large.0 == 200 && large.1 == 10_000 && large.2 > 1500, "{large:?}");
 }
