@@ -356,7 +356,7 @@ impl Manager {
         let known = members.filter_map(|(fingerprint, firing)| {
             self.current.alerts.get(fingerprint).map(|record| (*fingerprint, &record.alert, record.bytes, firing))
         });
-        let (mut alerts, left_out) = notified_alerts(known.collect());
+        let (mut alerts, left_out) = notified_alerts(known.collect(), self.limits.notification());
         if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
             Arc::make_mut(&mut first.alert).annotations.put(FALLBACK_REASON, reason);
         }

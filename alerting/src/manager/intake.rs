@@ -99,16 +99,17 @@ impl Manager {
         }
     }
 
-    /// Lowers the limits on new alerts and on notifications in flight, for a process that may take only `bytes`. Alerts that are already
-    /// there stay until another does not fit.
+    /// Lowers the limits on new alerts and on notifications in flight, for a process that may take only `bytes`. If there are more alerts
+    /// already, the limit falls as they end: otherwise each new one would have to evict thousands.
     pub fn limit_memory(&mut self, bytes: usize) {
         self.limits = MemoryLimits::within(bytes);
-        self.alert_quota.set_limit(self.limits.alerts);
+        self.alert_quota.set_limit(self.limits.alerts.max(self.alert_quota.used()));
     }
 
     /// Limits the quota to what is in use and `free_bytes` more: the free space of the driver's store.
     pub fn limit_growth(&mut self, free_bytes: usize) {
-        self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(self.limits.alerts));
+        let bytes_max = self.limits.alerts.max(self.alert_quota.limit().min(self.alert_quota.used()));
+        self.alert_quota.set_limit(self.alert_quota.used().saturating_add(free_bytes).min(bytes_max));
     }
 
     /// For a store that is full: evicts a sixteenth of the alerts by size, from the largest shares. Returns false if there are none.
@@ -134,7 +135,14 @@ impl Manager {
             Some(old) if alert.is_older_than(&old.alert, now_ms) => Ok(()),
             Some(old) => {
                 let alert = Arc::new(old.alert.update(alert, now_ms));
-                self.update(fingerprint, &old, AlertRecord { alert, sender, bytes, ..AlertRecord::clone(&old) }, now_ms)
+                let record = |alert, bytes| AlertRecord { alert, sender, bytes, ..AlertRecord::clone(&old) };
+                self.update(fingerprint, &old, record(Arc::clone(&alert), bytes), now_ms).or_else(|error| {
+                    // Its times still count: otherwise a firing alert would resolve because a value has one more digit.
+                    let (annotations, generator_url) = (old.alert.annotations.clone(), old.alert.generator_url.clone());
+                    let alert = Arc::new(Alert { annotations, generator_url, ..Arc::unwrap_or_clone(alert) });
+                    self.update(fingerprint, &old, record(alert, old.bytes), now_ms)?;
+                    Err(format!("{error}; this alert keeps its previous annotations"))
+                })
             }
             None => self.insert(fingerprint, AlertRecord::new(alert, sender, now_ms), now_ms),
         }

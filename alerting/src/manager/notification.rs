@@ -16,8 +16,6 @@ use super::notification_log::Reason;
 use super::routing::{NOTIFY_LABEL, shown};
 use super::source::AlertSource;
 
-/// Limit on the total [`Alert::bytes`] of one notification: about 60 000 typical alerts.
-const ALERTS_BYTES_MAX: usize = 32 << 20;
 /// Rendering holds three copies of the alerts: as template data, as text, and as the request body.
 const COPIES: usize = 3;
 /// Limit on the rendered route labels of one group.
@@ -235,13 +233,13 @@ impl TemplateContext {
 }
 
 /// Sorts the alerts of a notification, and returns them with the number omitted. Each input has its fingerprint, its size and whether it
-/// fires. If they are too large together, the largest are omitted, resolved ones before firing ones.
-pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>) -> (Vec<NotifiedAlert>, usize) {
+/// fires. Beyond `bytes_max` together, the largest are omitted, resolved ones before firing ones.
+pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>, bytes_max: usize) -> (Vec<NotifiedAlert>, usize) {
     let count = alerts.len();
     let mut bytes: usize = alerts.iter().map(|(_, _, bytes, _)| bytes).sum();
-    if bytes > ALERTS_BYTES_MAX {
+    if bytes > bytes_max {
         alerts.sort_by_key(|(_, _, bytes, firing)| (!firing, *bytes));
-        while let Some((_, _, last_bytes, _)) = alerts.pop_if(|_| bytes > ALERTS_BYTES_MAX) {
+        while let Some((_, _, last_bytes, _)) = alerts.pop_if(|_| bytes > bytes_max) {
             bytes -= last_bytes;
         }
     }

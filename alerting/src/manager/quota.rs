@@ -38,6 +38,11 @@ impl MemoryLimits {
     /// About 130 000 typical alerts.
     pub const LARGEST: MemoryLimits = MemoryLimits { alerts: 96 << 20, in_flight: 256 << 20 };
 
+    /// For the alerts of one notification: up to about 60 000 typical ones. A few that hang must not take all of `in_flight`.
+    pub fn notification(self) -> usize {
+        self.in_flight / 8
+    }
+
     pub fn within(process_bytes: usize) -> MemoryLimits {
         MemoryLimits { alerts: Self::LARGEST.alerts.min(process_bytes / 16), in_flight: Self::LARGEST.in_flight.min(process_bytes / 8) }
     }
@@ -145,6 +150,10 @@ impl<Id: Clone + Ord> Quota<Id> {
         let free = self.bytes_max.saturating_sub(self.used().saturating_add(more));
         more == 0
             || MULTIPLES.iter().all(|(depth, multiple)| self.bytes_of(node(claim.share, *depth)).saturating_add(more) <= free * multiple)
+    }
+
+    pub fn limit(&self) -> usize {
+        self.bytes_max
     }
 
     /// Changes the limit. Nothing is evicted until an item does not fit.

@@ -13,7 +13,7 @@ use model::labels::LabelSet;
 use super::documents::{FREE_SILENCES_BYTES, Key};
 use super::matcher::{TooMuchWork, Work, all_match_within};
 use super::silence::{RETENTION_MS, SILENCES_BYTES_MAX, Silence, SilenceError, SilenceSet, SilenceState, uuid};
-use super::state::{ALERTS_BYTES_MAX, Manager};
+use super::state::Manager;
 
 /// The step limit for one new alert. Even with the quota for silences full, it suffices for label values of 900 bytes.
 const ALERT_STEPS_MAX: usize = 10_000_000;
@@ -110,7 +110,11 @@ impl Manager {
     fn check_alert_quota(&self, matching: &[(u64, u64)]) -> Result<(), SilenceError> {
         let sets = matching.iter().filter_map(|(fingerprint, _)| self.current.alerts.get(fingerprint)?.silences.as_ref());
         let bytes = sets.filter(|set| set.bytes() >= FREE_SILENCES_BYTES).count() * SilenceSet::WORD_BYTES;
-        if bytes > (ALERTS_BYTES_MAX / 4 * 5).saturating_sub(self.alert_quota.used()) { Err(SilenceError::TooManyMatches) } else { Ok(()) }
+        if bytes > (self.limits.alerts / 4 * 5).saturating_sub(self.alert_quota.used()) {
+            Err(SilenceError::TooManyMatches)
+        } else {
+            Ok(())
+        }
     }
 
     fn record_matches(&mut self, position: usize, matching: &[(u64, u64)]) {

@@ -45,7 +45,7 @@ fn a_storm_of_groups_is_flushed_in_parts_and_another_route_in_the_first() {
     assert_eq!(world.manager.changes().len(), 5000);
     assert!(world.manager.next_wakeup() <= START_MS + 2000);
     // Some of the first part have waited for memory.
-    assert_eq!(first.len() + world.manager.tick(START_MS + 2100).len(), 7050);
+    assert_eq!(first.len() + world.manager.tick(START_MS + 4000).len(), 7050);
 }
 
 /// A storm with a new value of `varied` in each alert, and then one alert that differs from it in `label`, or else in its sender.
@@ -201,4 +201,42 @@ fn a_small_node_has_fewer_alerts_and_fewer_notifications_in_flight() {
     let (small, large) = (held(64 << 20), held(1 << 30));
     assert!(small.0 == 400 && small.1 < 5000 && small.2 < 250, "{small:?}");
     assert!(large.0 == 200 && large.1 == 10_000 && large.2 > 1500, "{large:?}");
+}
+
+#[test]
+fn an_alert_whose_annotations_grow_beyond_a_full_quota_goes_on_firing() {
+    let (mut world, alert) = (World::new(CONFIG), |value: &str| json!([{"labels": {"n": "first"}, "annotations": {"value": value}}]));
+    world.manager.limit_memory(1 << 20);
+    assert_eq!(world.call("a", "POST", "/alerts", &alert("9")).0, 200);
+    assert_eq!(world.call("a", "POST", "/alerts", &(0..100).map(|number| json!({"labels": {"n": number.to_string()}})).collect()).0, 400);
+    world.now_ms += 240_000;
+    let (status, error) = world.call("a", "POST", "/alerts", &alert(&"9".repeat(2000)));
+    assert!(status == 400 && error.to_string().contains("keeps its previous annotations"), "{error}");
+    world.now_ms += 240_000;
+    assert_eq!(world.get("/alerts").1[0]["annotations"]["value"], "9");
+}
+
+#[test]
+fn large_notifications_that_hang_leave_a_small_node_memory_for_another() {
+    let mut world = World::new(&CONFIG.replace("[{url: '${sink}/storm'}]", "[{url: '${sink}/a'}, {url: '${sink}/b'}, {url: '${sink}/c'}]"));
+    world.manager.limit_memory(64 << 20);
+    let alert = |team: &str, number| json!({"labels": {"team": team, "a": number}, "annotations": {"a": "x".repeat(50_000)}});
+    post(&mut world, 0..75, |number| alert("storm", number));
+    let hanging = world.manager.tick(START_MS + 1000);
+    post(&mut world, 0..1, |number| alert("other", number));
+    assert_eq!(Vec::from_iter(world.manager.tick(START_MS + 2000).into_iter().map(|sent| sent.receiver)), ["other"]);
+    assert!(hanging.len() == 3 && hanging.iter().all(|sent| sent.left_out > 0));
+}
+
+#[test]
+fn above_a_lowered_limit_an_alert_evicts_only_as_much_as_it_needs_until_others_have_ended() {
+    let (mut world, alert) = (World::new(CONFIG), |number| json!({"labels": {"n": number}}));
+    post(&mut world, 1000..2000, alert);
+    world.manager.limit_memory(1 << 20);
+    world.manager.limit_growth(usize::MAX);
+    assert_eq!(world.call("b", "POST", "/alerts", &json!([alert("b".to_owned())])).0, 200);
+    assert_eq!(world.manager.group_count(), 1000);
+    world.run_until(START_MS + 3_600_000);
+    world.manager.limit_growth(usize::MAX);
+    assert_eq!(world.call("a", "POST", "/alerts", &(0..100).map(|number| alert(number.to_string())).collect()).0, 400);
 }

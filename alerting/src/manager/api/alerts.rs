@@ -14,7 +14,7 @@ use crate::manager::labels::{label_set_order, notification_order};
 use crate::manager::matcher::all_match_within;
 use crate::manager::notification::{CurrentTemplates, Notification, NotificationId, TemplateContext, notified_alerts};
 use crate::manager::notification_log::Reason;
-use crate::manager::quota::Sender;
+use crate::manager::quota::{MemoryLimits, Sender};
 use crate::manager::routing::{NOTIFY_LABEL, Node};
 use crate::manager::silence::SilenceSet;
 use crate::manager::snapshot::Snapshot;
@@ -193,8 +193,8 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Gettab
     }
     let (setup, now_ms) = (&listing.snapshot.setup, listing.now_ms);
     let group_labels = labels.0.iter().copied().collect();
-    let (alerts, left_out) =
-        notified_alerts(alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true)).collect());
+    let alerts = alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true));
+    let (alerts, left_out) = notified_alerts(alerts.collect(), MemoryLimits::LARGEST.notification());
     let notification = Notification {
         held_bytes: Default::default(),
         id: NotificationId { group: String::new(), integration: String::new(), key: String::new() },
