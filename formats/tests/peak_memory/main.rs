@@ -141,6 +141,24 @@ fn answers_of_service_discovery() {
 }
 
 #[test]
+fn files_of_service_discovery() {
+    let budget = DiscoveryBudget::new(16 * MIB);
+    let labels: String = (0..400_000).map(|number| format!("l{number:x},")).collect();
+    let files = [
+        ("targets", format!("- targets: [{}]", "a,".repeat(MIB))),
+        ("fewer targets", format!("- targets: [{}]", "a,".repeat(200_000))),
+        ("aliases", format!("- targets: [&a {}, {}]", "a".repeat(63), "*a,".repeat(MIB))),
+        ("groups", format!("[{}]", "{},".repeat(MIB))),
+        ("labels", format!("- labels: {{{labels}}}")),
+    ];
+    let read = |text: &[u8]| target_list::read_file("a.yml", str::from_utf8(text).expect("UTF-8"), budget);
+    let refuse = |text: &[u8]| assert!(read(text).is_err_and(|error| error.0.contains("scraping.discovery_bytes_max")));
+    check("file_sd", files.into_iter().map(|(how, text)| (how.to_owned(), text.into())), |_| 32 * MIB, refuse);
+    let ordinary = "- {targets: ['10.0.0.1:9100'], labels: {rack: '7', zone: a, team: b}}\n".repeat(1500);
+    assert_eq!(read(ordinary.as_bytes()).map(|groups| groups.len()), Ok(1500));
+}
+
+#[test]
 fn aliases_of_yaml() {
     let text = format!("a: &a {}\nb: [{}]", "x".repeat(10_000), "*a,".repeat(10_000));
     assert!(yaml::parse(&text).is_err_and(|error| error.message.contains("aliases")), "40 kB must not stand for 100 MB");

@@ -21,7 +21,7 @@ pub mod http_config;
 pub use dialect::decode;
 pub use error::{Position, YamlError};
 pub use node::{Key, Kind, Node};
-pub use read::{Documents, load, parse};
+pub use read::{Documents, load, parse, parse_at_most};
 pub use typed::{from_slice, from_str};
 pub use write::write;
 

@@ -37,8 +37,18 @@ pub fn parse(text: &str) -> Result<Node, YamlError> {
     load(text).map(|documents| documents.first)
 }
 
+/// Like [`parse`], and fails as soon as there are more than `nodes_max` values. Keys and aliases count, and so does every 64th byte of
+/// a string. `advice` is added to that error.
+pub fn parse_at_most(text: &str, nodes_max: usize, advice: &'static str) -> Result<Node, YamlError> {
+    load_at_most(text, nodes_max.min(NODES_MAX), advice).map(|documents| documents.first)
+}
+
 /// Reads a text. What follows the first document is not looked at.
 pub fn load(text: &str) -> Result<Documents, YamlError> {
+    load_at_most(text, NODES_MAX, "use fewer")
+}
+
+fn load_at_most(text: &str, nodes_max: usize, advice: &'static str) -> Result<Documents, YamlError> {
     let begin = Position { line: 1, column: 1 };
     if text.len() > TEXT_BYTES_MAX {
         return Err(YamlError::new(begin, format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
@@ -47,7 +57,7 @@ pub fn load(text: &str) -> Result<Documents, YamlError> {
     if has_costly_tags(text) {
         return Err(YamlError::new(begin, "the text has too many or too long %TAG directives; leave them out"));
     }
-    let builder = || Builder { nodes_max: NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()), ..Builder::default() };
+    let builder = || Builder { nodes_max: nodes_max.min(NODES_MIN + NODES_PER_BYTE * text.len()), advice, ..Builder::default() };
     build(text, builder()).or_else(|error| build(&with_stand_ins(text).ok_or(error)?, Builder { has_stand_ins: true, ..builder() }))
 }
 
@@ -96,6 +106,7 @@ struct Builder {
     root: Option<Node>,
     nodes: usize,
     nodes_max: usize,
+    advice: &'static str,
     has_stand_ins: bool,
 }
 
@@ -131,7 +142,7 @@ impl Builder {
 
     fn count(&mut self, nodes: usize, position: Position) -> Result<(), YamlError> {
         self.nodes = self.nodes.saturating_add(nodes);
-        let message = || format!("the document has more than {} values, aliases counted in full", self.nodes_max);
+        let message = || format!("the document has more than {} values, aliases counted in full; {}", self.nodes_max, self.advice);
         if self.nodes > self.nodes_max { Err(YamlError::new(position, message())) } else { Ok(()) }
     }
 

@@ -9,7 +9,7 @@ use crate::target_group::{LIST_COPIES, TARGET_BYTES, TargetGroup};
 
 use super::json::DiscoveryError;
 
-/// Memory overhead of a parsed JSON value and of a JSON object.
+/// Memory overhead of a parsed JSON or YAML value, and of a JSON object.
 const VALUE_BYTES: usize = 80;
 const OBJECT_BYTES: usize = 640;
 /// The same for a tag or an attribute of XML.
@@ -26,6 +26,8 @@ const BUILT_BUDGETS_MAX: usize = 2;
 const SMALL_GROUP_BYTES: usize = 1 << 20;
 /// The limit on oversized groups per namespace. Each has copied the annotations of a service or pod before it is rejected.
 const FAILED_GROUPS_MAX: usize = 32;
+
+const ADVICE: &str = "list fewer targets or labels, split the section, or raise scraping.discovery_bytes_max";
 
 /// The memory that parsed JSON takes.
 pub fn value_bytes(value: &Value) -> usize {
@@ -120,6 +122,11 @@ impl DiscoveryBudget {
         self.take(text.len() + outside_strings(text).map(bytes).sum::<usize>())
     }
 
+    /// Parses YAML, and fails as soon as the tree does not fit. Reserves nothing.
+    pub fn parse_yaml(self, text: &str) -> Result<yaml::Node, yaml::YamlError> {
+        yaml::parse_at_most(text, self.bytes_max.saturating_sub(self.taken) / VALUE_BYTES, ADVICE)
+    }
+
     /// Like [`Self::check_json`], for XML. Each element has a `<`, and each attribute a quoted value. Attributes count in pairs too,
     /// because their cost is not linear; an answer of EC2 has only a few.
     pub fn check_xml(self, text: &str) -> Result<(), DiscoveryError> {
@@ -166,7 +173,6 @@ impl DiscoveryBudget {
         if self.taken <= self.bytes_max {
             return Ok(());
         }
-        let advice = "list fewer targets or labels, split the section, or raise scraping.discovery_bytes_max";
-        Err(DiscoveryError(format!("the targets would take more than {} bytes of memory; {advice}", self.bytes_max)))
+        Err(DiscoveryError(format!("the targets would take more than {} bytes of memory; {ADVICE}", self.bytes_max)))
     }
 }

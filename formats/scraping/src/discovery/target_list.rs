@@ -18,9 +18,12 @@ pub fn read_file(path: &str, text: &str, mut budget: DiscoveryBudget) -> Result<
         return from_json(text.as_bytes(), path, LABEL, budget);
     }
     let wrong = |error: yaml::YamlError| DiscoveryError(format!("{path}: {error}"));
-    let tree = yaml::parse(text).map_err(wrong)?;
+    let tree = budget.parse_yaml(text).map_err(wrong)?;
     let elements = tree.elements().ok_or_else(|| wrong(tree.error("expected a list of groups; write - before each")))?;
-    let group = |(number, element)| budget.admit(named(TargetGroup::read(element).map_err(wrong)?, number, path, LABEL));
+    let group = |(number, element): (usize, &yaml::Node)| {
+        budget.check_targets(element.get("targets").and_then(yaml::Node::elements).map_or(0, <[_]>::len))?;
+        budget.admit(named(TargetGroup::read(element).map_err(wrong)?, number, path, LABEL))
+    };
     elements.iter().enumerate().map(group).collect()
 }
 
