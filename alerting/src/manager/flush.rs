@@ -353,10 +353,8 @@ impl Manager {
         let resolved = if settings.send_resolved() { &pending.resolved.0 } else { &BTreeSet::new() };
         let members =
             pending.firing.0.iter().map(|fingerprint| (fingerprint, true)).chain(resolved.iter().map(|fingerprint| (fingerprint, false)));
-        let known = members.filter_map(|(fingerprint, firing)| {
-            self.current.alerts.get(fingerprint).map(|record| (*fingerprint, &record.alert, record.bytes, firing))
-        });
-        let (mut alerts, left_out) = notified_alerts(known.collect(), self.limits.notification());
+        let known = members.filter_map(|(fingerprint, firing)| Some(self.current.alerts.get(fingerprint)?.notified(*fingerprint, firing)));
+        let (mut alerts, left_out) = notified_alerts(&Vec::from_iter(known), self.limits.notification());
         if let Some((first, reason)) = alerts.first_mut().zip(fallback_reason.clone()) {
             Arc::make_mut(&mut first.alert).annotations.put(FALLBACK_REASON, reason);
         }

@@ -5,16 +5,18 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use model::labels::{LabelSet, Labels};
 
+use crate::rules::target_of;
 use crate::template::{self, Context, Escaping, Record, RouteLabels, SharedBudget, Templates, Time, Value};
 
 use super::alert::Alert;
 use super::config::integration::Settings;
 use super::group::AlertGroupId;
-use super::hash::sha256;
+use super::hash::{fnv, sha256};
 use super::labels::notification_order;
 use super::notification_log::Reason;
+use super::quota::Sender;
 use super::routing::{NOTIFY_LABEL, shown};
-use super::source::AlertSource;
+use super::source::{AlertSource, Queued, take_turns};
 
 /// Rendering holds three copies of the alerts: as template data, as text, and as the request body.
 const COPIES: usize = 3;
@@ -73,6 +75,7 @@ pub struct NotifiedAlert {
     /// The fingerprint under which the manager stores it.
     pub fingerprint: u64,
     pub firing: bool,
+    pub(super) sender: Sender,
 }
 
 /// The templates of the current configuration. A reload replaces them here, so that a waiting notification does not keep old ones in memory.
@@ -138,10 +141,10 @@ impl Notification {
 
     /// A copy with only `count` alerts, at least one, firing ones first. The last of them reports how many are omitted.
     pub fn with_first_alerts(&self, count: usize) -> Notification {
-        let mut alerts = self.alerts.clone();
-        // Stable, so that both halves keep their order.
-        alerts.sort_by_key(|alert| !alert.firing);
+        let mut alerts = in_turns(self.alerts.iter().collect());
         alerts.truncate(count);
+        alerts.sort_by_cached_key(|&one| (!one.firing, notification_order(&one.alert.labels)));
+        let mut alerts = Vec::from_iter(alerts.into_iter().cloned());
         let left_out = self.left_out + self.alerts.len() - alerts.len();
         annotate_truncated(&mut alerts, left_out);
         Notification { alerts, left_out, ..self.clone() }
@@ -232,29 +235,38 @@ impl TemplateContext {
     }
 }
 
-/// Sorts the alerts of a notification, and returns them with the number omitted. Each input has its fingerprint, its size and whether it
-/// fires. Beyond `bytes_max` together, the largest are omitted, resolved ones before firing ones.
-pub(super) fn notified_alerts(mut alerts: Vec<(u64, &Arc<Alert>, usize, bool)>, bytes_max: usize) -> (Vec<NotifiedAlert>, usize) {
-    let count = alerts.len();
-    let mut bytes: usize = alerts.iter().map(|(_, _, bytes, _)| bytes).sum();
-    if bytes > bytes_max {
-        alerts.sort_by_key(|(_, _, bytes, firing)| (!firing, *bytes));
-        while let Some((_, _, last_bytes, _)) = alerts.pop_if(|_| bytes > bytes_max) {
-            bytes -= last_bytes;
-        }
+/// Sorts the alerts of a notification, and returns them with the number omitted. Beyond `bytes_max` together, the largest of the sources
+/// that have most are omitted, resolved ones before firing ones.
+pub(super) fn notified_alerts(all: &[NotifiedAlert], bytes_max: usize) -> (Vec<NotifiedAlert>, usize) {
+    let mut alerts = Vec::from_iter(all);
+    if alerts.iter().map(|alert| alert.bytes).sum::<usize>() > bytes_max {
+        alerts.sort_by_key(|alert| alert.bytes);
+        let mut room = bytes_max;
+        alerts = in_turns(alerts);
+        alerts.retain(|alert| room.checked_sub(alert.bytes).map(|left| room = left).is_some());
     }
-    alerts.sort_by_cached_key(|&(_, alert, _, _)| notification_order(&alert.labels));
-    let notified = |(fingerprint, alert, bytes, firing): (u64, &Arc<Alert>, usize, bool)| {
-        let alert = match alert.labels.contains(NOTIFY_LABEL) {
-            true => Arc::new(Alert { labels: shown(&alert.labels), ..Alert::clone(alert) }),
-            false => Arc::clone(alert),
-        };
-        NotifiedAlert { alert, bytes, fingerprint, firing }
-    };
-    let mut alerts: Vec<NotifiedAlert> = alerts.into_iter().map(notified).collect();
-    let left_out = count - alerts.len();
+    alerts.sort_by_cached_key(|&one| notification_order(&one.alert.labels));
+    let mut alerts = Vec::from_iter(alerts.into_iter().cloned());
+    for one in alerts.iter_mut().filter(|one| one.alert.labels.contains(NOTIFY_LABEL)) {
+        one.alert = Arc::new(Alert { labels: shown(&one.alert.labels), ..Alert::clone(&one.alert) });
+    }
+    let left_out = all.len() - alerts.len();
     annotate_truncated(&mut alerts, left_out);
     (alerts, left_out)
+}
+
+/// The order in which alerts get room in a message: firing ones first, and their sources in turns. Each job counts as an alert name of
+/// its own, so that a target gains nothing by inventing instances.
+fn in_turns<'a>(alerts: Vec<&'a NotifiedAlert>) -> Vec<&'a NotifiedAlert> {
+    let queued = |work: &'a NotifiedAlert| {
+        let (name, (job, instance)) = (work.alert.labels.get("alertname"), target_of(|name| work.alert.labels.get(name)));
+        let source = AlertSource::new(work.sender, fnv([name, job].map(str::as_bytes)), fnv([instance.as_bytes()]));
+        Queued { route: None, source, work }
+    };
+    let mut queued = Vec::from_iter(alerts.into_iter().map(queued));
+    take_turns(&mut queued);
+    queued.sort_by_key(|item| !item.work.firing);
+    queued.into_iter().map(|item| item.work).collect()
 }
 
 fn annotate_truncated(alerts: &mut [NotifiedAlert], count: usize) {

@@ -240,3 +240,18 @@ fn above_a_lowered_limit_an_alert_evicts_only_as_much_as_it_needs_until_others_h
     world.manager.limit_growth(usize::MAX);
     assert_eq!(world.call("a", "POST", "/alerts", &(0..100).map(|number| alert(number.to_string())).collect()).0, 400);
 }
+
+#[test]
+fn a_notification_that_is_too_large_leaves_out_alerts_of_the_storm() {
+    for (varied, label) in [("job", None), ("instance", Some("job")), ("a", Some("instance")), ("instance", Some("alertname"))] {
+        let mut world = World::new(CONFIG);
+        world.manager.limit_memory(64 << 20);
+        post(&mut world, 0..200, |number| json!({"labels": {varied: number}, "annotations": {"a": "x".repeat(10_000)}}));
+        let larger = json!([{"labels": {"other": "z", label.unwrap_or("job"): "z"}, "annotations": {"a": "x".repeat(20_000)}}]);
+        assert_eq!(world.call(if label.is_some() { "a" } else { "another" }, "POST", "/alerts", &larger).0, 200);
+        let sent = world.manager.tick(START_MS + 1000).remove(0);
+        for sent in [sent.with_first_alerts(2), sent] {
+            assert!(sent.left_out > 0 && sent.alerts.iter().any(|one| one.alert.labels.contains("other")), "{varied}, {label:?}");
+        }
+    }
+}

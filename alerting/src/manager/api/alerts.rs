@@ -193,8 +193,8 @@ fn route_labels(listing: &Listing, node: &Node, labels: &Pairs, alerts: &[Gettab
     }
     let (setup, now_ms) = (&listing.snapshot.setup, listing.now_ms);
     let group_labels = labels.0.iter().copied().collect();
-    let alerts = alerts.iter().map(|shown| (shown.fingerprint, &shown.record.alert, shown.record.bytes, true));
-    let (alerts, left_out) = notified_alerts(alerts.collect(), MemoryLimits::LARGEST.notification());
+    let alerts = alerts.iter().map(|shown| shown.record.notified(shown.fingerprint, true));
+    let (alerts, left_out) = notified_alerts(&Vec::from_iter(alerts), MemoryLimits::LARGEST.notification());
     let notification = Notification {
         held_bytes: Default::default(),
         id: NotificationId { group: String::new(), integration: String::new(), key: String::new() },

@@ -19,6 +19,7 @@ use super::group::{AlertGroupId, Group, RouteName};
 use super::inhibition::Role;
 use super::labels::pairs_bytes;
 use super::matcher::UNUSABLE;
+use super::notification::NotifiedAlert;
 use super::quota::{Claim, Sender};
 use super::routing::Node;
 use super::silence::{Silence, SilenceSet};
@@ -103,6 +104,10 @@ pub(super) struct AlertRecord {
 }
 
 impl AlertRecord {
+    pub fn notified(&self, fingerprint: u64, firing: bool) -> NotifiedAlert {
+        NotifiedAlert { alert: Arc::clone(&self.alert), bytes: self.bytes, fingerprint, firing, sender: self.sender }
+    }
+
     pub fn new(alert: Alert, sender: Sender, now_ms: i64) -> AlertRecord {
         let (bytes, stored_ends_ms, alert) = (alert.bytes(), alert.ends_ms, Arc::new(alert));
         let (left, charged_groups, routes, roles) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
