@@ -1,7 +1,7 @@
 //! Sends responses. Every response counts against the [`ReadBudget`] until it is sent. A blocking thread writes a large response while the
 //! client reads it, so that no response is in memory twice.
 //!
-//! A failure before the first piece becomes an ordinary error response. After that the status has been sent, so the connection is aborted:
+//! A failure before the headers are sent becomes an ordinary error response. After that the connection is aborted:
 //! a client must never mistake a partial response for a complete one.
 
 use std::convert::Infallible;
@@ -132,13 +132,13 @@ where
     head.extensions_mut().insert(Counted);
     // A small response ends soon after its first piece. The wait is limited, because a writer that flushes may delay the next piece.
     let rest = tokio::time::timeout(END_WAIT, poll_fn(|context| receiver.poll_rest(WHOLE_BYTES_MAX, context))).await;
-    *head.body_mut() = match rest {
-        Ok(Some(rest)) => {
+    *head.body_mut() = match rest.unwrap_or(Ok(None))? {
+        Some(rest) => {
             let whole = [&first[..], &rest].concat();
             drop((first, receiver));
             Body::from(budget.count(&client, whole.into())?)
         }
-        _ => Body::from_stream(AnswerBody { first: Some(first), receiver, _cancel: cancel }),
+        None => Body::from_stream(AnswerBody { first: Some(first), receiver, _cancel: cancel }),
     };
     Ok(head)
 }
@@ -394,6 +394,14 @@ mod tests {
             let result = respond(to(encoding), ().into_response(), move |_| Err(failure())).await;
             assert_eq!(result.expect_err("failed"), failure());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_while_the_headers_are_held_back_is_an_answer() {
+        let (delivery, failure) = (to(Encoding::Identity), || QueryFailure::Execution("a histogram".to_string()));
+        let budget = Arc::clone(&delivery.budget);
+        let result = respond(delivery, ().into_response(), move |out| fill(out, 2 * PIECE_BYTES).and(Err(failure()))).await;
+        assert_eq!((result.err(), budget.used()), (Some(failure()), 0));
     }
 
     #[tokio::test]

@@ -295,19 +295,19 @@ impl AnswerReceiver {
         }
     }
 
-    /// Returns the rest of the response if it is at most `bytes_max`, otherwise `None`. Pending until that is known.
-    pub fn poll_rest(&mut self, bytes_max: usize, context: &mut Context<'_>) -> Poll<Option<Vec<u8>>> {
+    /// Returns the rest of the response if it is at most `bytes_max`, otherwise `None`; or why it has failed. Pending until that is known.
+    pub fn poll_rest(&mut self, bytes_max: usize, context: &mut Context<'_>) -> Poll<Result<Option<Vec<u8>>, QueryFailure>> {
         let mut state = self.budget.state.lock();
-        let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(None) };
+        let Some(answer) = state.answers.get_mut(&self.id) else { return Poll::Ready(Err(gone())) };
         let waiting: usize = answer.pieces.iter().map(Bytes::len).sum();
         match &answer.end {
-            _ if waiting > bytes_max => Poll::Ready(None),
+            _ if waiting > bytes_max => Poll::Ready(Ok(None)),
             Some(Ok(())) => {
                 let pieces = Vec::from_iter(answer.pieces.iter().cloned());
                 drop(state);
-                Poll::Ready(Some(pieces.concat()))
+                Poll::Ready(Ok(Some(pieces.concat())))
             }
-            Some(Err(_)) => Poll::Ready(None),
+            Some(Err(failure)) => Poll::Ready(Err(failure.clone())),
             None => {
                 answer.reader = Some(context.waker().clone());
                 Poll::Pending
