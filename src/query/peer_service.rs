@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use formats::stored_series::StoredSeries;
 use futures::StreamExt;
+use model::heap::{FREE_MULTIPLE, ReadMemory};
 use model::matcher::Matcher;
 use model::rollup::{DownsampledRange, RollupBucket};
 use promql::engine::{Engine, EngineOptions};
@@ -25,7 +26,7 @@ use crate::config::QuerySettings;
 use crate::fairness::{FairSemaphore, Permit};
 use crate::ingest::dry_run::DryRuns;
 use crate::ingest::series_limit::SeriesLimits;
-use crate::large_calls::{LargeCalls, large_answer};
+use crate::large_calls::{LargeCalls, holding, large_answer};
 use crate::peers::{MESSAGE_BYTES_MAX, check_label_bytes};
 use crate::query::admission::QueryDeadline;
 use crate::query::exemplars::{ExemplarList, metadata_bytes, metadata_to_wire, series_to_wire};
@@ -308,6 +309,8 @@ fn sample_frames(
         while let Some(id) = cursor.next_into(&mut timestamps, &mut values).map_err(status)? {
             deadline.check("reading samples").map_err(status)?;
             let Some(labels) = canonical_labels(cursor.shard(), id) else { continue };
+            let histogram_bytes: usize = cursor.histograms().iter().map(|(_, histogram)| histogram.memory_bytes()).sum();
+            let labels = reserve_copies(labels, histogram_bytes + size_of_val(&values[..]))?;
             let mut histograms = Vec::new();
             if !cursor.histograms().is_empty() {
                 let samples = histograms::take_out(cursor.histograms(), &mut timestamps, &mut values);
@@ -327,6 +330,16 @@ fn sample_frames(
         frame.is_last = true;
         Ok((frame, true))
     }))
+}
+
+/// Reserves memory for two copies of a series of `bytes`: in the frame, and in tonic's buffer. Until they exist the free memory does not
+/// show them, and other reads would take it. The returned `labels` keep the reservation, so it ends when the frame has been encoded.
+fn reserve_copies(labels: Bytes, bytes: usize) -> Result<Bytes, Status> {
+    let (memory, reserved) = (ReadMemory::default(), 2 * FREE_MULTIPLE * bytes);
+    if reserved <= ReadMemory::SMALL_BYTES {
+        return Ok(labels);
+    }
+    if memory.resize(reserved) { Ok(holding(labels, memory)) } else { Err(Status::unavailable(ReadMemory::REFUSAL)) }
 }
 
 /// As `sample_frames`, in the order of the labels.
@@ -467,6 +480,23 @@ mod tests {
         };
         assert!(buckets(0, DAY_MS) < buckets(0, 0));
         assert_eq!((buckets(DAY_MS, 0), buckets(DAY_MS, 60_000)), (buckets(0, DAY_MS), buckets(0, 0)));
+    }
+
+    #[test]
+    fn a_large_series_counts_until_its_frame_is_dropped() {
+        let engine = storage::Engine::open_in_memory(&MemoryDisk::new(), storage::EngineOptions::default()).unwrap();
+        engine.set_hash_key(HashKey([7; 16])).unwrap();
+        let (replica, start_ms, count) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS, 300_000);
+        let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
+        storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).unwrap();
+        let series = samples.define(&labels);
+        (start_ms..start_ms + count).for_each(|time_ms| samples.push_defined(series, time_ms, 1.0));
+        replica.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
+        let matchers = wire::MatcherSet { matchers: crate::query::shards::convert::matchers_to_wire(&[Matcher::equal("__name__", "up")]) };
+        let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
+        let selected = Selected { replica, matchers, start_ms, end_ms: start_ms + count, deadline };
+        let _frame = sample_frames(selected, &Default::default(), Arc::default()).unwrap()().unwrap();
+        assert!(ReadMemory::all() >= 2 * FREE_MULTIPLE * size_of::<f64>() * count as usize);
     }
 
     #[tokio::test(start_paused = true)]
