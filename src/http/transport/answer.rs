@@ -200,6 +200,10 @@ pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send
         head.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
         let written = respond(delivery, head, move |out| {
             let _held = (slot, held);
+            if body.len() > SLOT_BYTES_MAX {
+                // The body itself may have filled the budget.
+                out.sender.begin();
+            }
             Ok(out.write_all(&body)?)
         });
         return written.await.unwrap_or_else(|failure| Failure::from(failure).into_response());
@@ -337,6 +341,15 @@ mod tests {
         assert!(budget.used() > length, "{}", budget.used());
         assert_eq!(pieces(unread).map(|piece| piece.to_vec()).concat().await.len(), length);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_was_admitted_is_sent_although_it_fills_the_budget() {
+        for length in [3_500_000, 5_000_000] {
+            let delivery = Delivery { budget: ReadBudget::new(4 << 20), client: Client::numbered(1), ..to(Encoding::Identity) };
+            let response = deliver(delivery, "x".repeat(length).into_response(), ()).await;
+            assert_eq!(pieces(response).map(|piece| piece.to_vec()).concat().await.len(), length);
+        }
     }
 
     #[tokio::test]

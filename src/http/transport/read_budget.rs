@@ -57,7 +57,7 @@ struct Unsent {
     client: Client,
     /// The name of the slot pool in which its writer holds a slot.
     slot_pool: &'static str,
-    /// Whether a piece was queued.
+    /// Whether a piece was queued, or [`AnswerSender::begin`] was called.
     has_begun: bool,
     pieces: VecDeque<Bytes>,
     /// The size of `pieces`, plus the pieces that the connection has taken but not sent.
@@ -243,6 +243,11 @@ impl AnswerSender {
                 thread::park_timeout(interval.min(deadline.saturating_duration_since(Instant::now())));
             }
         }
+    }
+
+    /// Lets the first piece be sent even if the budget is full.
+    pub fn begin(&self) {
+        self.budget.state.lock().answers.entry(self.id).and_modify(|answer| answer.has_begun = true);
     }
 
     /// Ends the response, as complete or aborted. Only the first call has an effect.
