@@ -36,39 +36,50 @@ pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: 
     // Once for each container, because many may share the networks of one.
     let networking: Vec<Networking<'_>> = {
         let by_id: HashMap<String, usize> = containers.iter().map(|container| text(container, "/Id")).zip(0..).collect();
-        containers.iter().map(|container| Networking::of(container, &by_id)).collect()
+        containers.iter().map(|container| Networking::of(container, &by_id, &networks)).collect()
     };
     let networks_max = if config.match_first_network { 1 } else { usize::MAX };
     let mut targets = Vec::new();
     for (index, container) in containers.iter().enumerate().filter(|(_, container)| !list(container, "/Names").is_empty()) {
         let container = Container::read(container);
         for network in networks_of(index, &networking).iter().take(networks_max) {
-            for_each_target(&container, network, &networks, config, |target| budget.push(&mut targets, target))?;
+            for_each_target(&container, network, config, |target| budget.push(&mut targets, target))?;
         }
     }
     Ok(TargetGroup { source: "Docker".to_owned(), targets, ..TargetGroup::default() })
 }
 
+/// A container's address in a network, and that network's labels.
+struct Endpoint<'v> {
+    ip: String,
+    labels: Option<&'v LabelSet>,
+}
+
 enum Networking<'v> {
-    /// Sorted by name.
-    Own(Vec<&'v Value>),
+    /// Sorted by the network's name.
+    Own(Vec<Endpoint<'v>>),
     /// The networks of the container with this index.
     Shared(usize),
 }
 
 impl<'v> Networking<'v> {
-    fn of(container: &'v Value, by_id: &HashMap<String, usize>) -> Self {
+    fn of(container: &Value, by_id: &HashMap<String, usize>, labels: &'v HashMap<String, LabelSet>) -> Self {
+        let endpoint = |network: &Value| {
+            let ipv4 = text(network, "/IPAddress");
+            let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };
+            Endpoint { ip, labels: labels.get(&text(network, "/NetworkID")) }
+        };
         let attached = container.pointer("/NetworkSettings/Networks").and_then(Value::as_object).filter(|networks| !networks.is_empty());
         if let Some(networks) = attached {
             let sorted: BTreeMap<_, _> = networks.iter().filter(|(_, network)| !network.is_null()).collect();
-            return Networking::Own(sorted.into_values().collect());
+            return Networking::Own(sorted.into_values().map(endpoint).collect());
         }
         let other = text(container, "/HostConfig/NetworkMode").strip_prefix("container:").and_then(|id| by_id.get(id).copied());
         other.map_or(Networking::Own(Vec::new()), Networking::Shared)
     }
 }
 
-fn networks_of<'n>(mut container: usize, all: &'n [Networking<'n>]) -> &'n [&'n Value] {
+fn networks_of<'n>(mut container: usize, all: &'n [Networking<'n>]) -> &'n [Endpoint<'n>] {
     for _ in 0..SHARING_CONTAINERS_MAX {
         match &all[container] {
             Networking::Own(networks) => return networks,
@@ -99,18 +110,14 @@ impl<'v> Container<'v> {
 /// One target for each TCP port, or one with the port of the configuration.
 fn for_each_target(
     container: &Container<'_>,
-    network: &Value,
-    networks: &HashMap<String, LabelSet>,
+    Endpoint { ip, labels: network_labels }: &Endpoint<'_>,
     config: &DockerSd,
     mut each: impl FnMut(LabelSet) -> Result<(), DiscoveryError>,
 ) -> Result<(), DiscoveryError> {
-    let ipv4 = text(network, "/IPAddress");
-    let ip = if ipv4.is_empty() { text(network, "/GlobalIPv6Address") } else { ipv4 };
-    let network_labels = networks.get(&text(network, "/NetworkID"));
     let common = || {
         let mut meta = MetaLabels { prefix: PREFIX, labels: container.labels.clone() };
         meta.set("network_ip", ip.clone());
-        network_labels.into_iter().for_each(|labels| meta.add(labels));
+        network_labels.iter().for_each(|labels| meta.add(labels));
         meta
     };
     let with_port = |port: &Value| {
@@ -120,7 +127,7 @@ fn for_each_target(
         if port.pointer("/PublicPort").and_then(Value::as_u64).unwrap_or_default() > 0 {
             meta.set_all(port, &[("port_public", "/PublicPort"), ("port_public_ip", "/IP")]);
         }
-        meta.labels.set(ADDRESS, address(&ip, private));
+        meta.labels.set(ADDRESS, address(ip, private));
         meta.labels
     };
     if !container.tcp_ports.is_empty() {
@@ -128,6 +135,6 @@ fn for_each_target(
     }
     let mut meta = common();
     let is_host = container.labels.get("__meta_docker_container_network_mode") == "host";
-    meta.labels.set(ADDRESS, if is_host { config.host_networking_host.clone() } else { address(&ip, config.port) });
+    meta.labels.set(ADDRESS, if is_host { config.host_networking_host.clone() } else { address(ip, config.port) });
     each(meta.labels)
 }
