@@ -170,10 +170,15 @@ fn secrets_in(header: &str) -> Vec<String> {
 
 /// The beginning of `body` on one line, for an error; without credentials that the server echoes. Empty where [`is_private`].
 pub fn quote(response: &Response, body: &[u8]) -> String {
+    quote_without(response, body, &[])
+}
+
+/// Like [`quote`], and also without `more` secrets, which the request had in its body.
+pub(super) fn quote_without(response: &Response, body: &[u8], more: &[&str]) -> String {
     if is_private(response) {
         return String::new();
     }
-    Secrets::new(secrets(response).iter().map(String::as_str)).quote_beginning(body, QUOTED_BYTES)
+    Secrets::new(secrets(response).iter().map(String::as_str).chain(more.iter().copied())).quote_beginning(body, QUOTED_BYTES)
 }
 
 /// An error with its causes, but without the debug data of an HTTP/2 `GOAWAY` frame: a server chooses that, and it is not redacted.

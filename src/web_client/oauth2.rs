@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use url::form_urlencoded;
 
-use super::answer::{quote, read_beginning};
+use super::answer::{quote_without, read_beginning};
 use super::connection::Limits;
 use super::redirects::follow;
 use super::request::{Request, header_value};
@@ -106,7 +106,7 @@ impl Tokens {
         let text = |name: &str| answer[name].as_str().unwrap_or_default();
         if !response.status().is_success() || text("access_token").is_empty() {
             // Only the code: a description may repeat the secret.
-            let code = quote(&response, text("error").as_bytes());
+            let code = quote_without(&response, text("error").as_bytes(), &[secret, &url_query(secret)]);
             let code = if code.is_empty() { code } else { format!(" ({code})") };
             return Err(format!("token_url answered with status {} and no access_token{code}", response.status().as_u16()));
         }

@@ -272,6 +272,18 @@ async fn one_token_serves_until_shortly_before_its_end() {
 }
 
 #[tokio::test]
+async fn an_error_of_the_token_server_is_shown_without_the_client_secret() {
+    let address = serve(|mut stream| async move {
+        request(&mut stream).await?;
+        stream.write_all(b"HTTP/1.0 401 x\r\n\r\n{\"error\": \"unknown s3c&ret or s3c%26ret\"}").await.ok()
+    });
+    let url = format!("http://{}/", address.await);
+    let client = client(&format!("oauth2: {{client_id: c, client_secret: 's3c&ret', token_url: '{url}'}}"));
+    let error = get(&client, &url).await.expect_err("no token");
+    assert!(error.contains("unknown") && !error.contains("s3c"), "{error}");
+}
+
+#[tokio::test]
 async fn a_refused_token_is_replaced_unless_it_is_new() {
     let (client, url, _) = with_tokens("1e30").await;
     for (seconds, expected) in [(0, "Bearer t1"), (60, "Bearer t2")] {
