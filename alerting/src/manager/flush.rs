@@ -77,7 +77,7 @@ impl Manager {
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
         let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, (group.next_ms(), id))));
         due.sort_by_key(|queued| queued.work.0);
-        take_turns(&mut due);
+        take_turns(&mut due, |_| 1);
         due.into_iter().map(|queued| queued.work.1.clone()).collect()
     }
 
@@ -276,7 +276,7 @@ impl Manager {
             }
         }
         due.sort_by_key(|queued| queued.work.0);
-        take_turns(&mut due);
+        take_turns(&mut due, |_| 1);
         let owned = |Queued { source, work: ((_, _, receiver), id, name, is_large), .. }| {
             let queue = SendQueue { sender: source.sender, receiver: str::to_owned(receiver), integration: String::clone(name), is_large };
             (String::clone(id), queue, source)

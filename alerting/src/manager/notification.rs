@@ -255,8 +255,8 @@ pub(super) fn notified_alerts(all: &[NotifiedAlert], bytes_max: usize) -> (Vec<N
     (alerts, left_out)
 }
 
-/// The order in which alerts get room in a message: firing ones first, and their sources in turns. Each job counts as an alert name of
-/// its own, so that a target gains nothing by inventing instances.
+/// The order in which alerts get room in a message: firing ones first, and their sources in turns, by bytes. Each job counts as an
+/// alert name of its own, so that a target gains nothing by inventing instances.
 fn in_turns<'a>(alerts: Vec<&'a NotifiedAlert>) -> Vec<&'a NotifiedAlert> {
     let queued = |work: &'a NotifiedAlert| {
         let (name, (job, instance)) = (work.alert.labels.get("alertname"), target_of(|name| work.alert.labels.get(name)));
@@ -264,7 +264,7 @@ fn in_turns<'a>(alerts: Vec<&'a NotifiedAlert>) -> Vec<&'a NotifiedAlert> {
         Queued { route: None, source, work }
     };
     let mut queued = Vec::from_iter(alerts.into_iter().map(queued));
-    take_turns(&mut queued);
+    take_turns(&mut queued, |alert| alert.bytes);
     queued.sort_by_key(|item| !item.work.firing);
     queued.into_iter().map(|item| item.work).collect()
 }

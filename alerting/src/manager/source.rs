@@ -46,14 +46,17 @@ pub(super) struct Queued<T> {
 }
 
 /// Reorders `items` so that their sources take turns at every level, in each route apart. The items of one source keep their order.
-/// In each round those with the fewest items go first, so that they are served even if there is room for only one item at a time.
-pub(super) fn take_turns<T>(items: &mut Vec<Queued<T>>) {
+/// The source whose earlier items `cost` least is next. Among equals the one that needs least in all goes first, so that it is served even
+/// if there is room for only one item at a time.
+pub(super) fn take_turns<T>(items: &mut Vec<Queued<T>>, cost: impl Fn(&T) -> usize) {
     for level in 0..AlertSource::LEVELS {
         let queue = |item: &Queued<T>| (item.route, item.source.levels()[level]);
-        let mut lengths = HashMap::<_, usize>::new();
-        let mut numbered =
-            Vec::from_iter(items.drain(..).map(|item| (*lengths.entry(queue(&item)).and_modify(|it| *it += 1).or_insert(1), item)));
-        numbered.sort_by_cached_key(|(round, item)| (*round, lengths[&queue(item)]));
+        let mut totals = HashMap::<_, usize>::new();
+        let mut numbered = Vec::from_iter(items.drain(..).map(|item| {
+            let total = totals.entry(queue(&item)).or_default();
+            (std::mem::replace(total, *total + cost(&item.work)), item)
+        }));
+        numbered.sort_by_cached_key(|(earlier, item)| (*earlier, totals[&queue(item)]));
         items.extend(numbered.into_iter().map(|(_, item)| item));
     }
 }

@@ -255,3 +255,14 @@ fn a_notification_that_is_too_large_leaves_out_alerts_of_the_storm() {
         }
     }
 }
+
+#[test]
+fn large_alerts_of_one_job_leave_room_for_many_small_ones_of_another() {
+    let mut world = World::new(CONFIG);
+    world.manager.limit_memory(64 << 20);
+    post(&mut world, 0..200, |number| json!({"labels": {"job": "large", "a": number}, "annotations": {"a": "x".repeat(10_000)}}));
+    post(&mut world, 0..300, |number| json!({"labels": {"job": "small", "instance": number}}));
+    let sent = world.manager.tick(START_MS + 1000).remove(0);
+    assert!(sent.left_out > 0);
+    assert_eq!(sent.alerts.iter().filter(|one| one.alert.labels.get("job") == "small").count(), 300);
+}
