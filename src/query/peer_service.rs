@@ -310,7 +310,7 @@ fn sample_frames(
             deadline.check("reading samples").map_err(status)?;
             let Some(labels) = canonical_labels(cursor.shard(), id) else { continue };
             let histogram_bytes: usize = cursor.histograms().iter().map(|(_, histogram)| histogram.memory_bytes()).sum();
-            let labels = reserve_copies(labels, histogram_bytes + size_of_val(&values[..]))?;
+            let while_encoding = reserve(histogram_bytes + size_of_val(&values[..]))?;
             let mut histograms = Vec::new();
             if !cursor.histograms().is_empty() {
                 let samples = histograms::take_out(cursor.histograms(), &mut timestamps, &mut values);
@@ -318,7 +318,14 @@ fn sample_frames(
             }
             let chunks = encode_chunks(&mut encoder, start_ms, &timestamps, &values);
             let rollups = encode_rollups(&mut encoder, start_ms, &cursor.buckets());
-            frame_bytes += labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
+            let encoded_bytes = labels.len() + histograms.len() + chunks.iter().chain(&rollups).map(Bytes::len).sum::<usize>();
+            frame_bytes += encoded_bytes;
+            drop(while_encoding);
+            // One copy is in the frame, and one will be in tonic's buffer. The labels keep the reservation until then.
+            let labels = match reserve(2 * encoded_bytes)? {
+                Some(copies) => holding(labels, copies),
+                None => labels,
+            };
             frame.series.push(wire::SeriesSamples { labels, chunks, histograms: histograms.into(), rollups });
             if frame.downsampled.is_empty() {
                 frame.downsampled = cursor.downsampled().iter().map(downsampled_to_proto).collect();
@@ -332,14 +339,13 @@ fn sample_frames(
     }))
 }
 
-/// Reserves memory for two copies of a series of `bytes`: in the frame, and in tonic's buffer. Until they exist the free memory does not
-/// show them, and other reads would take it. The returned `labels` keep the reservation, so it ends when the frame has been encoded.
-fn reserve_copies(labels: Bytes, bytes: usize) -> Result<Bytes, Status> {
-    let (memory, reserved) = (ReadMemory::default(), 2 * FREE_MULTIPLE * bytes);
+/// Reserves `bytes` that the free memory does not show yet, so that other reads do not take them. `None` if they are too few to count.
+fn reserve(bytes: usize) -> Result<Option<ReadMemory>, Status> {
+    let (memory, reserved) = (ReadMemory::default(), FREE_MULTIPLE * bytes);
     if reserved <= ReadMemory::SMALL_BYTES {
-        return Ok(labels);
+        return Ok(None);
     }
-    if memory.resize(reserved) { Ok(holding(labels, memory)) } else { Err(Status::unavailable(ReadMemory::REFUSAL)) }
+    if memory.resize(reserved) { Ok(Some(memory)) } else { Err(Status::unavailable(ReadMemory::REFUSAL)) }
 }
 
 /// As `sample_frames`, in the order of the labels.
@@ -482,21 +488,29 @@ mod tests {
         assert_eq!((buckets(DAY_MS, 0), buckets(DAY_MS, 60_000)), (buckets(0, DAY_MS), buckets(0, 0)));
     }
 
-    #[test]
-    fn a_large_series_counts_until_its_frame_is_dropped() {
+    /// The memory that the frame of one series with 300 000 samples keeps reserved.
+    fn reserved_for_frame(value: impl Fn() -> f64) -> usize {
         let engine = storage::Engine::open_in_memory(&MemoryDisk::new(), storage::EngineOptions::default()).unwrap();
         engine.set_hash_key(HashKey([7; 16])).unwrap();
         let (replica, start_ms, count) = (engine.open_shard(0).unwrap(), 20_029 * DAY_MS, 300_000);
         let (mut samples, mut labels) = (BatchBuilder::new(ConflictPolicy::Reject), Vec::new());
         storage::labels::canonicalize(&mut vec![("__name__", "up")], &mut labels).unwrap();
         let series = samples.define(&labels);
-        (start_ms..start_ms + count).for_each(|time_ms| samples.push_defined(series, time_ms, 1.0));
+        (start_ms..start_ms + count).for_each(|time_ms| samples.push_defined(series, time_ms, value()));
         replica.apply(1, &batch::join(&[samples.encode().into()])).unwrap();
         let matchers = wire::MatcherSet { matchers: crate::query::shards::convert::matchers_to_wire(&[Matcher::equal("__name__", "up")]) };
         let deadline = QueryDeadline::at(Instant::now() + Duration::from_secs(600));
         let selected = Selected { replica, matchers, start_ms, end_ms: start_ms + count, deadline };
-        let _frame = sample_frames(selected, &Default::default(), Arc::default()).unwrap()().unwrap();
-        assert!(ReadMemory::all() >= 2 * FREE_MULTIPLE * size_of::<f64>() * count as usize);
+        let frame = sample_frames(selected, &Default::default(), Arc::default()).unwrap()().unwrap();
+        let with_frame = ReadMemory::all();
+        drop(frame);
+        with_frame.saturating_sub(ReadMemory::all())
+    }
+
+    #[test]
+    fn a_waiting_frame_counts_by_its_encoded_size() {
+        assert!(reserved_for_frame(rand::random) > ReadMemory::SMALL_BYTES);
+        assert!(reserved_for_frame(|| 1.0) < ReadMemory::SMALL_BYTES);
     }
 
     #[tokio::test(start_paused = true)]
