@@ -177,8 +177,8 @@ mod without_raw_value {
 struct Counted;
 
 /// Accounts for and compresses a handler's response, unless it came from [`respond`] or [`events`]. `slot` is held while a large response
-/// waits for budget, so that the number of slots limits how many are in memory. A body above `SLOT_BYTES_MAX` must fit into the budget as a
-/// whole, or is refused at once.
+/// waits for budget, so that the number of slots limits how many are in memory. A body above `SLOT_BYTES_MAX` is refused at once if
+/// [`ReadBudget::hold_body`] fails.
 pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send + 'static) -> Response {
     if response.extensions().get::<Counted>().is_some() || response.body().is_end_stream() {
         return response;
@@ -191,19 +191,13 @@ pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send
         delivery.encoding = Encoding::Identity;
     }
     if body.len() > WHOLE_BYTES_MAX {
-        let mut held = delivery.budget.held(&delivery.client);
-        if body.len() > SLOT_BYTES_MAX
-            && let Err(error) = held.grow(body.len())
-        {
+        let held = (body.len() > SLOT_BYTES_MAX).then(|| delivery.budget.hold_body(&delivery.client, body.len()));
+        if let Some(Err(error)) = held {
             return Failure::from(QueryFailure::from(error)).into_response();
         }
         head.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
         let written = respond(delivery, head, move |out| {
             let _held = (slot, held);
-            if body.len() > SLOT_BYTES_MAX {
-                // The body itself may have filled the budget.
-                out.sender.begin();
-            }
             Ok(out.write_all(&body)?)
         });
         return written.await.unwrap_or_else(|failure| Failure::from(failure).into_response());
@@ -344,12 +338,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_was_admitted_is_sent_although_it_fills_the_budget() {
-        for length in [3_500_000, 5_000_000] {
-            let delivery = Delivery { budget: ReadBudget::new(4 << 20), client: Client::numbered(1), ..to(Encoding::Identity) };
-            let response = deliver(delivery, "x".repeat(length).into_response(), ()).await;
-            assert_eq!(pieces(response).map(|piece| piece.to_vec()).concat().await.len(), length);
-        }
+    async fn one_body_above_the_budget_is_sent_beside_those_of_others() {
+        let budget = ReadBudget::new(16 << 20);
+        let send = |client, length| {
+            let delivery = Delivery { budget: Arc::clone(&budget), client: Client::numbered(client), ..to(Encoding::Identity) };
+            deliver(delivery, "x".repeat(length).into_response(), ())
+        };
+        let length = async |response| pieces(response).map(|piece| piece.to_vec()).concat().await.len();
+        let _another_request = budget.count(&Client::numbered(2), Bytes::new());
+        let unread = send(1, 20_000_000).await;
+        assert_eq!(length(send(2, 1_500_000).await).await, 1_500_000);
+        assert_eq!(send(3, 20_000_000).await.status(), 503);
+        assert_eq!(length(unread).await, 20_000_000);
     }
 
     #[tokio::test]

@@ -57,7 +57,7 @@ struct Unsent {
     client: Client,
     /// The name of the slot pool in which its writer holds a slot.
     slot_pool: &'static str,
-    /// Whether a piece was queued, or [`AnswerSender::begin`] was called.
+    /// Whether a piece was queued.
     has_begun: bool,
     pieces: VecDeque<Bytes>,
     /// The size of `pieces`, plus the pieces that the connection has taken but not sent.
@@ -117,6 +117,13 @@ impl ReadBudget {
     /// An empty reservation; enlarge it with [`HeldBytes::grow`].
     pub fn held(self: &Arc<Self>, client: &Client) -> HeldBytes {
         HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
+    }
+
+    /// Accounts for a large body of `bytes` that is in memory already. It counts as half the budget at most: so one of any size fits, two
+    /// such do not, and others have room beside it.
+    pub fn hold_body(self: &Arc<Self>, client: &Client, bytes: usize) -> Result<HeldBytes, OverReadBudget> {
+        let (mut held, capacity) = (self.held(client), self.state.lock().shares.capacity());
+        held.grow(bytes.min(capacity / 2)).map(|()| held)
     }
 
     /// Accounts for a small response until it is sent. Fails if the client's share has no room for it. A response of up to
@@ -243,11 +250,6 @@ impl AnswerSender {
                 thread::park_timeout(interval.min(deadline.saturating_duration_since(Instant::now())));
             }
         }
-    }
-
-    /// Lets the first piece be sent even if the budget is full.
-    pub fn begin(&self) {
-        self.budget.state.lock().answers.entry(self.id).and_modify(|answer| answer.has_begun = true);
     }
 
     /// Ends the response, as complete or aborted. Only the first call has an effect.
