@@ -54,7 +54,7 @@ help:
 install:
 	@deploy/install.sh
 
-# The web page. Its built files are committed, so only who changes it needs Node (20.19 or newer).
+# The web page. Its built files are committed, so only who changes it needs Node (26 or newer).
 ui/node_modules: ui/package-lock.json
 	cd ui && npm ci --no-audit --no-fund
 	@touch $@

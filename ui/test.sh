@@ -13,9 +13,9 @@ if [ -n "$missing" ]; then
   exit
 fi
 
-# Debian 12 has Node 18, and Vite needs 20.19.
-if ! node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major > 20 || (major == 20 && minor >= 19) ? 0 : 1)'; then
-  exec npm exec --yes --package=node@22 -- bash ./test.sh "$@"
+# Debian 12 has Node 18.
+if ! node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'; then
+  exec npm exec --yes --package=node@26 -- bash ./test.sh "$@"
 fi
 
 if [ ! node_modules/.package-lock.json -nt package-lock.json ] && ! npm ci --no-audit --no-fund; then

@@ -1,5 +1,5 @@
 // The routing tree of the alert manager's configuration, and the way of an alert through it.
-import {load} from 'js-yaml'
+import {loadAll} from 'js-yaml'
 
 import type {Labels} from '../parts/labels.ts'
 import {type Matcher, matcherText, matches, readMatchers} from './silences.ts'
@@ -40,7 +40,7 @@ export interface Route {
 type Inherited = Pick<Route, 'receiver' | 'groupBy' | 'wait' | 'interval' | 'repeat'>
 
 export function routesIn(config: string): Route | null {
-  const {route} = (load(config) ?? {}) as {route?: WrittenRoute}
+  const {route} = (loadAll(config)[0] ?? {}) as {route?: WrittenRoute}
   return route ? read(route, '0', {receiver: '', groupBy: [], wait: '30s', interval: '5m', repeat: '4h'}) : null
 }
 
