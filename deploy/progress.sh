@@ -10,7 +10,7 @@ begun=
 while kill -0 "$cargo" 2>/dev/null; do
   sleep 1
   # Objects that are newer than the library: it is written last.
-  folder=$(ls -td "$build"/librocksdb-sys-*/out 2>/dev/null | head -n 1)
+  folder=$(ls -td "$build"/librocksdb-sys/*/out 2>/dev/null | head -n 1)
   [ -n "$folder" ] && [ ! -e "$folder/librocksdb.a" ] || continue
   done_files=$(find "$folder" -name '*.o' 2>/dev/null | wc -l)
   [ "$done_files" -gt 0 ] || continue

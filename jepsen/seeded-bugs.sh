@@ -78,7 +78,7 @@ for name in "$@"; do
   begun=$SECONDS seed='' reason=''
   if [ -n "$test" ]; then run_test; else run_seeds; fi
   # Nobody must take a server with a bug for a real one.
-  [ "$target" != tests ] || rm -f "${program%/deps/*}/tern"
+  [ "$target" != tests ] || rm -f "${program%/build/tern/*}/tern"
   echo "| $name | $seed | $((SECONDS - begun)) | ${reason:-**not found**} |"
   [ -n "$reason" ] || missed=1
 done

@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures::StreamExt;
 use serde_json::{Value, json};
-use tern_jepsen::client::{Answer, Client};
+use tern_jepsen::client::{Answer, Client, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::{peers, wait};
 
@@ -94,7 +94,7 @@ async fn thousands_of_groups_of_one_sender_do_not_hold_up_another_at_their_recei
     // More than the memory for attempts lets one sender start.
     post_alerts(&cluster.client(1), (0..8000).map(|number| json!({"labels": {"alertname": format!("Flood{number}")}})).collect()).await?;
     wait_for(&sink, "the flood", |_| true).await?;
-    let other = reqwest::Client::builder().no_proxy().local_address(std::net::IpAddr::from([127, 0, 0, 2])).build()?;
+    let other = http_builder().local_address(std::net::IpAddr::from([127, 0, 0, 2])).build()?;
     let post = other.post(format!("http://{}/api/v2/alerts", cluster.node(1)?.http.address())).header(JSON[0].0, JSON[0].1);
     post.body(json!([{"labels": {"alertname": "Other"}}]).to_string()).send().await?.error_for_status()?;
     wait_for(&sink, "the other sender's alert", |received| received.body["groupLabels"]["alertname"] == "Other").await?;

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tern_jepsen::client::Client;
+use tern_jepsen::client::{Client, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
@@ -306,7 +306,7 @@ async fn backlog_of_hours(is_recovered: bool) -> TestResult {
 
 /// Passes requests on to `store` after 100 ms, but answers 503 to those with a sample before `from_ms`.
 async fn proxy_for_new_samples(store: String, from_ms: Arc<AtomicI64>) -> anyhow::Result<String> {
-    let (listener, client) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, reqwest::Client::builder().no_proxy().build()?);
+    let (listener, client) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, http_builder().build()?);
     let address = listener.local_addr()?.to_string();
     let pass_on = hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (forwarded, from_ms) = (client.post(format!("http://{store}/api/v1/write")), from_ms.load(Ordering::Relaxed));

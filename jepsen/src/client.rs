@@ -72,6 +72,14 @@ pub struct RangeSeries {
     pub samples: Vec<Sample>,
 }
 
+/// The start of every `reqwest` client of the tests. It uses no proxy of the environment and trusts no authority of the system.
+pub fn http_builder() -> reqwest::ClientBuilder {
+    // Fails if it is installed already.
+    #[expect(deprecated, reason = "the provider that Tern uses")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 /// Speaks HTTP to one address.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -87,16 +95,15 @@ impl Client {
 
     /// A client with this request timeout.
     pub fn with_timeout(address: &str, timeout: Duration) -> Client {
-        let http =
-            reqwest::Client::builder().no_proxy().timeout(timeout).connect_timeout(timeout.min(CONNECT_TIMEOUT)).tcp_nodelay(true).build();
+        let http = http_builder().timeout(timeout).connect_timeout(timeout.min(CONNECT_TIMEOUT)).tcp_nodelay(true).build();
         Client { http: http.expect("a client without TLS and proxies has nothing that can fail"), base: format!("http://{address}") }
     }
 
     /// A client that trusts an authority and sends credentials. `base` is a URL without a path.
     pub fn secure(base: &str, authority_pem: Option<&str>, authorization: Option<&str>) -> anyhow::Result<Client> {
-        let mut builder = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).tcp_nodelay(true);
+        let mut builder = http_builder().timeout(REQUEST_TIMEOUT).tcp_nodelay(true);
         if let Some(pem) = authority_pem {
-            builder = builder.add_root_certificate(reqwest::Certificate::from_pem(pem.as_bytes())?);
+            builder = builder.tls_certs_only([reqwest::Certificate::from_pem(pem.as_bytes())?]);
         }
         if let Some(authorization) = authorization {
             let value = reqwest::header::HeaderValue::from_str(authorization)?;

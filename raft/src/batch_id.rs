@@ -39,7 +39,7 @@ pub fn encoded_length(bytes: &[u8]) -> Option<usize> {
 /// Decodes the ids from bytes that [`encoded_length`] accepts.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = BatchId> {
     let names = bytes.get(COUNT_BYTES..).unwrap_or_default();
-    names.chunks_exact(BATCH_ID_BYTES).map(|name| {
+    names.as_chunks::<BATCH_ID_BYTES>().0.iter().map(|name| {
         // Invariant: a chunk has 24 bytes.
         let word = |at: usize| u64::from_le_bytes(name[at..at + 8].try_into().expect("eight bytes"));
         BatchId { node: word(0), session: word(8), sequence: word(16) }

@@ -234,7 +234,7 @@ impl Lease {
         let of_whole = self.share.of_group().bytes_of_whole().map_or(0, |whole| whole.saturating_add(bytes));
         let left_free = left_free.max(of_whole / MULTIPLE_FOR_PARTS);
         let grown = |used: usize| used.checked_add(bytes).filter(|used| used.saturating_add(left_free) <= bytes_max);
-        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).map_err(|_| refusal)?;
+        used.try_update(Ordering::Relaxed, Ordering::Relaxed, grown).map_err(|_| refusal)?;
         self.share.counters().for_each(|used| used.add(bytes));
         self.bytes += bytes;
         Ok(())

@@ -120,7 +120,8 @@ impl S3Bucket {
             tags.push(tag.to_str().context("the ETag of a part")?.to_owned());
         }
         let complete = || self.bucket.complete_multipart_upload(Some(&self.credentials), key, upload, tags.iter().map(String::as_str));
-        let answer = text(self.call(Method::POST, complete().sign(VALID), complete().body().into_bytes()).await?).await?;
+        let parts = complete().body().context("the ETag of a part")?;
+        let answer = text(self.call(Method::POST, complete().sign(VALID), parts.into_bytes()).await?).await?;
         // S3 may return 200 with an error in the body.
         CompleteMultipartUploadResponse::parse(&answer).map_err(|_| anyhow::anyhow!("the upload was not completed: {answer:.300}"))?;
         Ok(())

@@ -237,7 +237,7 @@ fn remote_exemplars(
 
 fn series_from_wire(series: wire::SeriesExemplars) -> SeriesExemplars {
     let exemplar = |exemplar: wire::Exemplar| {
-        let pairs = exemplar.labels.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+        let pairs = exemplar.labels.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone()));
         Exemplar { timestamp_ms: exemplar.timestamp_ms, value: exemplar.value, labels: pairs.collect() }
     };
     (labels_from_canonical(&series.labels), series.exemplars.into_iter().map(exemplar).map(Arc::new).collect())

@@ -12,7 +12,7 @@ use promql::memory_source::MemorySource;
 use promql::source::{SelectHints, SelectRequest, SeriesBuffer, Source};
 use promql::value::Value;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::batch::{self, BatchBuilder, Command, ConflictPolicy};
 use storage::histogram::Encoded;
 use storage::index::DAY_MS;

@@ -1,8 +1,8 @@
 //! A mutex for threads of different priorities (see [`super::priority`]).
 //!
 //! On a busy machine a thread of low priority waits tens of milliseconds for a core. Other mutexes wake one waiter at a time, so an HTTP
-//! thread sleeps until each such thread ahead of it has run, although the lock is free (a lock convoy). `parking_lot` even hands the lock to
-//! the sleeper, and its waiters give up their time slice with `sched_yield`. This mutex wakes all waiters: whoever runs first gets it.
+//! thread sleeps until each such thread ahead of it has run, although the lock is free (a lock convoy). The waiters of `parking_lot` also
+//! give up their time slice with `sched_yield`. This mutex wakes all waiters: whoever runs first gets it.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -25,40 +25,45 @@ pub struct RawMutex(AtomicU32);
 // ordering.
 unsafe impl lock_api::RawMutex for RawMutex {
     const INIT: RawMutex = RawMutex(AtomicU32::new(FREE));
-    type GuardMarker = lock_api::GuardNoSend;
+    type Guard = lock_api::GuardNoSend;
 
     #[inline]
-    fn lock(&self) {
-        if !self.try_lock() {
-            self.wait();
-        }
+    fn lock(&self) -> Self::Guard {
+        self.try_lock().unwrap_or_else(|| self.wait())
     }
 
     #[inline]
-    fn try_lock(&self) -> bool {
-        self.0.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_ok()
+    fn try_lock(&self) -> Option<Self::Guard> {
+        self.0.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_ok().then(Self::Guard::default)
     }
 
     #[inline]
-    unsafe fn unlock(&self) {
+    unsafe fn unlock(&self, _: Self::Guard) {
         if self.0.swap(FREE, Ordering::Release) == AWAITED {
             self.futex(libc::FUTEX_WAKE, i32::MAX as u32);
         }
+    }
+
+    fn is_locked(&self) -> bool {
+        self.0.load(Ordering::Relaxed) != FREE
     }
 }
 
 impl RawMutex {
     #[cold]
-    fn wait(&self) {
+    fn wait(&self) -> lock_api::GuardNoSend {
         for _ in 0..SPINS {
-            if self.0.load(Ordering::Relaxed) == FREE && lock_api::RawMutex::try_lock(self) {
-                return;
+            if self.0.load(Ordering::Relaxed) == FREE
+                && let Some(guard) = lock_api::RawMutex::try_lock(self)
+            {
+                return guard;
             }
             std::hint::spin_loop();
         }
         while self.0.swap(AWAITED, Ordering::Acquire) != FREE {
             self.futex(libc::FUTEX_WAIT, AWAITED);
         }
+        lock_api::GuardNoSend::default()
     }
 
     /// See futex(2). A wait that fails or ends early is repeated by the caller.

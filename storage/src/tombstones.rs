@@ -139,7 +139,7 @@ impl Tombstones {
 
 /// What is hidden of one series: ranges of time with the seal up to which they hide, sorted by start.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DeletedIntervals(SmallVec<[(i64, i64, u64); 2]>);
+pub(crate) struct DeletedIntervals(SmallVec<(i64, i64, u64), 2>);
 
 impl DeletedIntervals {
     /// Whether nothing is hidden.
@@ -188,7 +188,7 @@ impl DeletedIntervals {
 
     /// Whether a sample of this seal is hidden, by its time.
     fn hides(&self, seal: u64) -> impl Fn(i64) -> bool {
-        let mut hidden: SmallVec<[(i64, i64); 2]> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
+        let mut hidden: SmallVec<(i64, i64), 2> = self.0.iter().filter(|it| it.2 >= seal).map(|it| (it.0, it.1)).collect();
         // Each end is raised to the running maximum, for a binary search.
         (1..hidden.len()).for_each(|at| hidden[at].1 = hidden[at].1.max(hidden[at - 1].1));
         move |time| hidden[..hidden.partition_point(|(start, _)| *start <= time)].last().is_some_and(|(_, end)| time <= *end)

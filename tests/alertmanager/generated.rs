@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 const LABELS: [(&str, &[&str]); 5] = [
@@ -61,7 +61,7 @@ impl Generator {
 
     /// Critical alerts inhibit those of another severity.
     fn inhibit_rule(&mut self, severity: &str) -> Value {
-        let equal: Vec<&str> = ["alertname", "team", "zone", "instance"].choose_multiple(&mut self.0, 3).copied().collect();
+        let equal: Vec<&str> = ["alertname", "team", "zone", "instance"].sample(&mut self.0, 3).copied().collect();
         json!({"source_matchers": ["severity=critical"], "target_matchers": [format!("severity={severity}")], "equal": equal})
     }
 
@@ -120,6 +120,6 @@ impl Generator {
     }
 
     fn names(&mut self, count: usize) -> Vec<&'static str> {
-        LABELS.choose_multiple(&mut self.0, count).map(|(name, _)| *name).collect()
+        LABELS.sample(&mut self.0, count).map(|(name, _)| *name).collect()
     }
 }

@@ -6,6 +6,7 @@ use std::io::Read;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use tern_jepsen::client::http_builder;
 use tern_jepsen::remote_write_messages::{Exemplar, MetricMetadata, Sample, TimeSeries, WriteRequest, compressed, labels};
 
 use crate::shared::Shared;
@@ -22,7 +23,7 @@ struct Grafana {
 
 impl Grafana {
     fn new(address: &str) -> anyhow::Result<Grafana> {
-        let http = reqwest::Client::builder().no_proxy().no_gzip().build()?;
+        let http = http_builder().no_gzip().build()?;
         Ok(Grafana { http, url: format!("http://{address}") })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::StreamExt;
 use serde_json::{Value, json};
-use tern_jepsen::client::Client;
+use tern_jepsen::client::{Client, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
@@ -20,7 +20,7 @@ struct Plain {
 
 impl Plain {
     fn new(cluster: &Cluster) -> anyhow::Result<Plain> {
-        let http = reqwest::Client::builder().no_proxy().no_gzip().build()?;
+        let http = http_builder().no_gzip().build()?;
         Ok(Plain { http, base: format!("http://{}", cluster.node(1)?.http.address()) })
     }
 

@@ -6,7 +6,7 @@
 //! Values are integers and quarters as far as possible: sums of them are exact, so the order of adding does not show.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tern_jepsen::remote_write::TimeSeries;
 
 pub const FRACTION_MS: i64 = 321;

@@ -3,7 +3,7 @@
 
 use model::sample::STALE_MARKER;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::peers;
 use tern_jepsen::run_directory::RunDirectory;

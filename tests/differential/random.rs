@@ -7,7 +7,7 @@
 //! Nested subqueries are evaluated at multiples of ten seconds, so their ranges avoid such multiples: no evaluation lies on a boundary.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Metrics without repeated values, so that the choice of `topk` is not arbitrary.
 const DISTINCT: [&str; 3] = ["demo_memory_usage_bytes", "demo_cpu_usage_seconds_total", "demo_disk_usage_bytes"];

@@ -2,7 +2,7 @@
 //! edges.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tern_jepsen::client::{Client, RemoteWriteVersion};
 use tern_jepsen::remote_write_messages::{self as messages, BucketSpan, Count, Histogram, TimeSeries, WriteRequest, compressed};
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 
 use super::memory_limit::{finish, limited_node};
@@ -12,7 +13,7 @@ use crate::support::*;
 /// Posts `form` from so many addresses, because one client compiles few patterns at once. Some must be refused.
 async fn ask_at_once(cluster: Cluster, clients: u8, path: &str, form: &str) -> TestResult {
     let url = format!("http://{}{path}", cluster.node(1)?.http.address());
-    let client = |host| reqwest::Client::builder().no_proxy().local_address(IpAddr::from([127, 0, 0, host])).build();
+    let client = |host| http_builder().local_address(IpAddr::from([127, 0, 0, host])).build();
     let ask = async |client: &reqwest::Client| -> anyhow::Result<_> {
         let request = client.post(&url).header("content-type", "application/x-www-form-urlencoded").body(form.to_owned());
         let answer = request.timeout(Duration::from_secs(300)).send().await?;

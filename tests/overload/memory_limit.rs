@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use serde_json::json;
-use tern_jepsen::client::{Client, RemoteWriteVersion};
+use tern_jepsen::client::{Client, RemoteWriteVersion, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
 use tern_jepsen::remote_write_messages::{BucketSpan, Count, Histogram};
@@ -436,7 +436,7 @@ async fn label_values_of_other_nodes_are_fetched_only_if_there_is_memory() -> Te
     };
     let some = wait::until("the memory of the writes to be free", LIMIT, some).await?;
     assert_eq!(some.as_array().map(Vec::len), Some(1600), "26 MB from each node");
-    let (unread, url) = (reqwest::Client::builder().no_proxy().no_gzip().build()?, cluster.node(1)?.http.address());
+    let (unread, url) = (http_builder().no_gzip().build()?, cluster.node(1)?.http.address());
     let answers = try_join_all((0..16).map(|_| unread.get(format!("http://{url}/api/v1/label/v/values")).send())).await?;
     assert!(answers.iter().all(|answer| [200, 503].contains(&answer.status().as_u16())));
     finish(cluster)

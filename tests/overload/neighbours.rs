@@ -10,6 +10,7 @@ use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::process::Signal;
 use tern_jepsen::wait;
@@ -23,7 +24,7 @@ const ONE_REPLICA: [&str; 2] = ["--cluster-replication-factor", "1"];
 
 /// The client at 127.0.0.`host`.
 fn client_at(host: u8) -> anyhow::Result<reqwest::Client> {
-    Ok(reqwest::Client::builder().no_proxy().local_address(std::net::IpAddr::from([127, 0, 0, host])).build()?)
+    Ok(http_builder().local_address(std::net::IpAddr::from([127, 0, 0, host])).build()?)
 }
 
 fn series(metric: &str, count: usize, label_bytes: usize) -> String {

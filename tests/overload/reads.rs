@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use tern_jepsen::client::{Answer, Client};
+use tern_jepsen::client::{Answer, Client, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::remote_read::{CONTENT_TYPE, Match, Query, decode_frames, encode_request, series_of_frames};
 
@@ -189,7 +189,7 @@ async fn a_selection_stops_when_its_client_leaves() -> TestResult {
     let client = cluster.client(1);
     let selector = write_series_of_slow_selector(&client).await?;
     for (path, name) in [("/api/v1/query", "query"), ("/api/v1/series", "match[]"), ("/api/v1/export", "match[]")] {
-        let (url, http) = (format!("http://{}{path}", cluster.node(1)?.http.address()), reqwest::Client::builder().no_proxy().build()?);
+        let (url, http) = (format!("http://{}{path}", cluster.node(1)?.http.address()), http_builder().build()?);
         let ask = |selector: &str, timeout| http.get(&url).query(&[(name, selector)]).timeout(timeout).send();
         assert!(ask(&selector, Duration::from_secs(2)).await.is_err_and(|error| error.is_timeout()), "{path}");
         // A long query is never attempted ahead of the queue.

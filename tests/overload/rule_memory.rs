@@ -1,7 +1,7 @@
 //! Rules on a node that is short of memory: alerts are neither lost nor held outside the limits.
 
 use serde_json::{Value, json};
-use tern_jepsen::client::Client;
+use tern_jepsen::client::{Client, http_builder};
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
@@ -236,7 +236,7 @@ async fn an_unread_list_keeps_few_deleted_groups_in_memory() -> TestResult {
         (page.text().contains(group) == expected).then_some(()).ok_or_else(String::new)
     };
     wait::until("the groups to start", LIMIT, || is_running("g39", true)).await?;
-    let slow = reqwest::Client::builder().no_proxy().no_gzip().pool_max_idle_per_host(0).build()?;
+    let slow = http_builder().no_gzip().pool_max_idle_per_host(0).build()?;
     for (deleted, last, is_complete) in [("n/g39", "g39", true), ("n", "g38", false)] {
         let lists = ["api", "config"].map(|prefix| slow.get(format!("http://{address}/{prefix}/v1/rules")).send());
         let lists = futures::future::try_join_all(lists).await?;

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::json;
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
@@ -85,7 +86,7 @@ async fn an_answer_that_was_given_up_is_no_whole_one() -> TestResult {
 #[tokio::test]
 async fn an_unread_list_keeps_no_deleted_dashboard_in_memory() -> TestResult {
     let cluster = one_node().await?;
-    let client = reqwest::Client::builder().no_proxy().no_gzip().build()?;
+    let client = http_builder().no_gzip().build()?;
     let url = format!("http://{}/api/v1/saved/dashboard", cluster.node(1)?.http.address());
     for number in 10..40 {
         client.put(format!("{url}/d{number}")).body(format!("{:?}", "x".repeat(1_000_000))).send().await?.error_for_status()?;
@@ -105,7 +106,7 @@ async fn the_streams_of_many_remote_shards_count_as_memory_of_their_read() -> Te
         let lines = String::from_iter((0..500).map(|series| format!("m{{v=\"{part} {series} {padding}\"}} 1\n")));
         expect_status(&cluster.client(2).post("/api/v1/import/prometheus", &[], lines).await?, 204);
     }
-    let (unread, url) = (reqwest::Client::builder().no_proxy().no_gzip().build()?, cluster.node(1)?.http.address());
+    let (unread, url) = (http_builder().no_gzip().build()?, cluster.node(1)?.http.address());
     let paths = ["/api/v1/export", "/federate"].repeat(10);
     let answers =
         futures::future::try_join_all(paths.iter().map(|path| unread.get(format!("http://{url}{path}?match[]=m")).send())).await?;

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::run_directory::RunDirectory;
 use tern_jepsen::wait;
@@ -19,7 +20,7 @@ const ENDLESS: &str = "max_over_time(quantile_over_time(0.5,vector(time())[1d:1s
 
 /// Sends a request from `127.0.0.NUMBER`; answers the status.
 async fn get_from(number: u8, cluster: &Cluster, path: &str, headers: &[(&str, &str)]) -> anyhow::Result<u16> {
-    let client = reqwest::Client::builder().local_address(IpAddr::from([127, 0, 0, number])).timeout(LIMIT).no_proxy().build()?;
+    let client = http_builder().local_address(IpAddr::from([127, 0, 0, number])).timeout(LIMIT).build()?;
     let request = client.get(format!("http://{}{path}", cluster.node(1)?.http.address()));
     Ok(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).send().await?.status().as_u16())
 }
@@ -118,7 +119,7 @@ async fn queued_requests_count_for_the_memory_that_they_take() -> TestResult {
 async fn bodies_that_never_end_take_only_their_clients_share() -> TestResult {
     let flags = ["--query-bytes-in-flight-max", "4MiB", "--ingest-bytes-in-flight-max", "4MiB", "--web-body-timeout", "1h"];
     let cluster = Cluster::start_with(TERN, 1, &flags).await?;
-    let other = reqwest::Client::builder().local_address(IpAddr::from([127, 0, 0, 2])).timeout(LIMIT).no_proxy().build()?;
+    let other = http_builder().local_address(IpAddr::from([127, 0, 0, 2])).timeout(LIMIT).build()?;
     let sample = format!("[{}]{}", element("m", &[], recent_second(), 1), " ".repeat(40_000));
     for (path, body, status) in [("/ingest/metrics", sample, 204), ("/api/v1/query", format!("query=1{}", "+".repeat(40_000)), 200)] {
         let unfinished = format!("POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: 99999\r\n\r\n{}", " ".repeat(20_000));

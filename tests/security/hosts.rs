@@ -1,5 +1,6 @@
 //! Without accounts, a browser is served only under the node's own names. Programs may use any.
 
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 
 use crate::support::*;
@@ -9,7 +10,7 @@ async fn browsers_are_served_under_known_names_only() -> TestResult {
     let flags = ["--web-hosts", "Tern.Example, tern", "--web-external-url", "https://metrics.example/tern"];
     let cluster = Cluster::start_with(TERN, 1, &flags).await?;
     let status = async |method: &str, path: &str, host: &str, more: &[(&str, &str)]| {
-        let request = reqwest::Client::new().request(method.parse()?, format!("http://{}{path}", cluster.node(1)?.http.address()));
+        let request = http_builder().build()?.request(method.parse()?, format!("http://{}{path}", cluster.node(1)?.http.address()));
         let request = more.iter().fold(request.header("host", host), |request, (name, value)| request.header(*name, *value));
         anyhow::Ok(request.body("1").send().await?.status().as_u16())
     };

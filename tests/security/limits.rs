@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use tern_jepsen::client::http_builder;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
@@ -231,7 +232,7 @@ async fn streams_are_reset_when_thousands_of_responses_are_unread() -> TestResul
         open.push(stream);
     }
     assert_eq!((resets[20], resets[44]), (0, 96), "four responses of each connection need no budget");
-    let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into())).http2_prior_knowledge().no_proxy().build()?;
+    let other = http_builder().local_address(Some([127, 0, 0, 2].into())).http2_prior_knowledge().build()?;
     assert_eq!(other.get(format!("http://{}/-/healthy", cluster.node(1)?.http.address())).send().await?.status(), 200);
     cluster.finish()?;
     Ok(())

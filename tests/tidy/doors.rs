@@ -30,7 +30,8 @@ const DOORS: [Door; 11] = [
     Door { signs: &["openraft::"], allowed: &["raft/src/"], mend: "Only the raft crate speaks to openraft; ask it through its own types." },
     Door {
         signs: &["rustls::", "tokio_rustls::", "webpki::"],
-        allowed: &["tls/src/"],
+        // The client of the tests only chooses reqwest's provider.
+        allowed: &["tls/src/", "jepsen/src/client.rs"],
         mend: "Only the tls crate speaks to rustls; ask it for a connection and who is on the other end.",
     },
     Door {
@@ -50,7 +51,7 @@ const DOORS: [Door; 11] = [
     },
     Door { signs: &["axum::"], allowed: &["src/http/", "src/http.rs"], mend: "Answer with a plain value; src/http turns it into HTTP." },
     Door {
-        signs: &["SystemTime::now", "Utc::now", "Timestamp::now", "Zoned::now"],
+        signs: &["SystemTime::now", "Utc::now", "Timestamp::now", "ZonedDateTime::now"],
         allowed: &["src/clock.rs", "raft/src/runtime.rs", "tests/", "jepsen/", "bench/"],
         mend: "Take the time from crate::clock, or as an argument, so that the code is the same for every clock.",
     },

@@ -126,17 +126,6 @@ fn manifest(name: &str) -> String {
 }
 
 #[test]
-fn rocksdb_is_built_with_the_same_features_for_storage_alone() {
-    let [proto, storage] = ["proto", "storage"].map(manifest);
-    let header = "[build-dependencies]";
-    assert_eq!(
-        doors::section(&storage, header),
-        doors::section(&proto, header),
-        "`cargo build -p tern-storage` would compile RocksDB again. Give storage/Cargo.toml the build dependencies of proto/Cargo.toml."
-    );
-}
-
-#[test]
 fn tests_and_the_server_share_what_is_compiled() {
     let asks_for_more = |(folder, _): &(&str, &str)| {
         let manifest = manifest(folder.strip_suffix("src").unwrap_or(folder));

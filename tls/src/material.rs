@@ -13,6 +13,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 use crate::chain_limits::Limited;
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; the other provider, aws-lc, is banned in deny.toml")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::layout::{Form, Piece, pieces};
 use crate::zone::Zone;
@@ -95,8 +95,8 @@ impl Time {
     }
 
     /// The time as its zone's clocks and calendars show it.
-    pub fn civil(&self) -> Zoned {
-        self.moment.to_zoned(self.zone.rules.clone())
+    pub fn civil(&self) -> ZonedDateTime {
+        self.moment.to_zoned_datetime(self.zone.rules.clone())
     }
 
     /// From 1, January.
@@ -138,7 +138,7 @@ impl Time {
         out
     }
 
-    fn write_piece(&self, out: &mut String, piece: Piece<'_>, civil: &Zoned) -> fmt::Result {
+    fn write_piece(&self, out: &mut String, piece: Piece<'_>, civil: &ZonedDateTime) -> fmt::Result {
         match piece {
             Piece::Literal(text) => out.write_str(text),
             Piece::Year { digits: 2 } => write!(out, "{:02}", civil.year().rem_euclid(100)),

@@ -99,7 +99,7 @@ impl TimeForm {
             TimeForm::Rfc3339 => out.extend_from_slice(timestamp.to_string().as_bytes()),
             TimeForm::Custom { write, .. } => {
                 // The pattern is built from the elements above, so it is always valid.
-                out.extend_from_slice(strtime::format(write, &timestamp.to_zoned(TimeZone::UTC)).unwrap_or_default().as_bytes());
+                out.extend_from_slice(strtime::format(write, &timestamp.to_zoned_datetime(TimeZone::UTC)).unwrap_or_default().as_bytes());
             }
         }
     }
@@ -120,7 +120,7 @@ fn read_custom(text: &str, pattern: &str) -> Option<i64> {
         return broken_down.to_timestamp().ok().map(Timestamp::as_millisecond);
     }
     let civil = broken_down.to_datetime().ok()?;
-    civil.to_zoned(TimeZone::UTC).ok().map(|zoned| zoned.timestamp().as_millisecond())
+    civil.to_zoned_datetime(TimeZone::UTC).ok().map(|zoned| zoned.timestamp().as_millisecond())
 }
 
 fn custom(mut layout: &str) -> TimeForm {

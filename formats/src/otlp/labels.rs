@@ -316,7 +316,7 @@ impl<'s, 'a> Labeller<'s, 'a> {
         let mut labels: AttributeLabels<'r> = self.own_labels(attributes)?;
         self.add_identity(resource, &mut labels);
         let is_identified = labels.get("job").or(labels.get("instance")).is_some();
-        Ok(Some(labels).filter(|_| is_identified))
+        Ok(is_identified.then_some(labels))
     }
 
     fn add_identity<'r>(&self, resource: &'r Resource<'a>, labels: &mut AttributeLabels<'r>) {

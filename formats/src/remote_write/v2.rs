@@ -380,7 +380,7 @@ fn check_metadata(mut metadata: Cursor, symbols: usize) -> Result<Option<String>
 /// Rejects samples of the series whose references were read last.
 #[cold]
 fn refuse(body: &[u8], columns: &mut SampleColumns, cause: RefusalCause, samples: usize, position: usize, reason: &str) {
-    let named = columns.references.chunks_exact(2).find(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes()));
+    let named = columns.references.as_chunks::<2>().0.iter().find(|pair| symbol(body, columns, pair[0]) == Some(METRIC_NAME.as_bytes()));
     let name = named.and_then(|pair| symbol(body, columns, pair[1]));
     columns.refuse(cause, samples, || match name {
         Some(name) => format!("series {position} ({}): {reason}", excerpt(name)),

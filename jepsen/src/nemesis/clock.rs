@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::world::{Effect, World, pick};

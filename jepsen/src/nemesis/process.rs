@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::world::{Broken, Claim, Effect, World, shuffle};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 

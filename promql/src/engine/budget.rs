@@ -172,7 +172,7 @@ impl Budget {
         REPORTED.set(held);
         // Never below zero: freeing memory that others allocated must not raise the limit for later.
         let add = |total: isize| (total + change).max(0);
-        add(self.allocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(add(total))).unwrap_or_else(|total| total))
+        add(self.allocated.try_update(Ordering::Relaxed, Ordering::Relaxed, |total| Some(add(total))).unwrap_or_else(|total| total))
     }
 
     /// Fails unless the node has room for `bytes` that may be allocated between two checks. Until the query ends, other reads must

@@ -44,7 +44,7 @@ pub async fn run(context: Arc<NodeContext>) {
     let Some(interval) = context.common.settings.consistency_check_interval else { return };
     let mut cursors = BTreeMap::new();
     let checks = async {
-        for turn in 0usize.. {
+        for turn in 0..usize::MAX {
             tokio::time::sleep(interval).await;
             let mut led = context.groups.all();
             led.retain(|group| group.id != META_GROUP && group.leads() && group.voters().len() > 1);

@@ -48,7 +48,7 @@ const BACKLOG_ENTRIES: u64 = 48;
 /// How often an entry that waits for disk space is tried again.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Held during such a seal. All shards catch up together, and a seal takes memory too.
-static SEALING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+static SEALING: parking_lot::FairMutex<()> = parking_lot::FairMutex::new(());
 
 /// The state machine of one group.
 pub struct StateMachine {

@@ -339,7 +339,7 @@ mod tests {
             turns: Arc::clone(&turns),
             worker_time: Arc::new(WorkerTime::new(1)),
         };
-        let ((incoming, mut client), (_unread, outgoing)) = (tokio::io::simplex(4096), tokio::io::simplex(1));
+        let ((mut client, incoming), (outgoing, _unread)) = (tokio_util::io::simplex::new(4096), tokio_util::io::simplex::new(1));
         let slot = slot_of(peer);
         let web = Arc::new(web(Router::new()));
         let serving = tokio::spawn(async move { serve_connection(tokio::io::join(incoming, outgoing), accepted, &slot, &web).await });

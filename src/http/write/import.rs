@@ -137,7 +137,7 @@ async fn stream(app: &App, headers: &HeaderMap, mut upload: Upload, format: Form
 async fn write_block(app: &App, origin: &Arc<Origin>, block: Block, format: &Format) -> Result<WriteReport, NativeFailure> {
     let Block { first_line, bytes } = block;
     let (decode, labels) = (Arc::clone(&format.decode), format.labels.clone());
-    let claimed_bytes = Some(bytes.len()).filter(|_| format.may_be_inline);
+    let claimed_bytes = format.may_be_inline.then_some(bytes.len());
     let parse = move |body: Bytes, columns: &mut SampleColumns| {
         decode(&body, first_line, columns)?;
         columns.set_labels(&body, &labels)?;

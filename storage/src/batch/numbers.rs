@@ -49,7 +49,7 @@ impl Encoder {
         self.mantissas.resize(self.mantissas.len().max(values.len() * 8 + 8), 0);
         let written = model::vectorized!(self.write_values(values));
         varint::put_bytes(out, &self.exponents);
-        out.extend(self.codes[..values.len().next_multiple_of(2)].chunks_exact(2).map(|pair| pair[0] | pair[1] << 4));
+        out.extend(self.codes[..values.len().next_multiple_of(2)].as_chunks().0.iter().map(|[low, high]| low | high << 4));
         out.extend_from_slice(&self.mantissas[..written]);
     }
 

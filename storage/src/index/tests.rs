@@ -339,7 +339,7 @@ fn values_are_the_same_by_way_of_few_series_and_of_all_values() {
 }
 
 /// Prints how long listings take over a million series: 1000 metrics, 100 000 pods, 50 jobs.
-/// `cargo test --release -p tern-storage a_million_series -- --ignored --nocapture`
+/// `cargo test --release --workspace --lib a_million_series -- --ignored --nocapture`
 #[test]
 #[ignore = "a measurement"]
 fn a_million_series_are_listed_in_no_time() {

@@ -161,5 +161,5 @@ fn a_slow_read_sees_each_key_once_across_its_scans() {
         Ok(true)
     };
     assert!(rocks.read_slowly(FAMILY_DEFAULT, (&[], None), Caching::Bypass, each).unwrap());
-    assert_eq!(seen, Vec::from_iter((0..40).chain([b'z'])), "only a later scan sees the new key");
+    assert_eq!(seen, Vec::from_iter((0..40).chain(*b"z")), "only a later scan sees the new key");
 }

@@ -8,9 +8,9 @@
 
 use std::ops::{Deref, DerefMut};
 
-use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLockReadGuard;
 
-use crate::waiting::{Mutex, RwLock};
+use crate::waiting::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
 /// The locks, from the first to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

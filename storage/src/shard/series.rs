@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLockReadGuard;
 
 use crate::index::{Index, MetricId, allocated_bytes};
 use crate::labels::{self, HashKey, SeriesHash, SeriesId};
@@ -15,7 +15,7 @@ use crate::shard::applied::AppliedState;
 use crate::shard::applied::ha_tracker::{HaTracker, TRACKED_SERIES_BYTES};
 use crate::shard::locks::{Held, Rank, Ranked};
 use crate::state_db::window::Metrics;
-use crate::waiting::{Mutex, RwLock};
+use crate::waiting::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
 /// Series copied at a time while the index is rebuilt; writers of new series wait meanwhile.
 const COPIED_AT_ONCE: u32 = 4096;

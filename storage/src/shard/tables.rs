@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::MutexGuard;
-
 use crate::fault::Result;
 use crate::rocks::{Caching, Rocks};
 use crate::series_set::SeriesSet;
@@ -17,7 +15,7 @@ use crate::state_db::keys::{TableKey, TimeBucket};
 use crate::state_db::rollups::RolledDays;
 use crate::state_db::sorted_table::{SortedTable, TableList};
 use crate::tombstones::Tombstone;
-use crate::waiting::{Mutex, RwLock};
+use crate::waiting::{Mutex, MutexGuard, RwLock};
 
 /// The tables of one shard.
 pub(super) struct ShardTables {

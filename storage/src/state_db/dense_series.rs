@@ -116,7 +116,7 @@ mod tests {
             reads.set(reads.get() + 1);
             let mut record = Vec::new();
             chunk::encode(&mut Encoder::new(), 0, &[(10 * i64::from(part), samples::latencies(1))], &mut record);
-            Ok(Some(record).filter(|_| part < 5000))
+            Ok((part < 5000).then_some(record))
         };
         let each = |part, _: &[u8]| {
             parts.push(part);

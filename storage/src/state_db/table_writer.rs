@@ -269,8 +269,8 @@ fn times_hash(timestamps: &[i64]) -> u64 {
     let mut hash = timestamps.len() as u64;
     let mut bytes = [0; 512];
     for part in timestamps.chunks(bytes.len() / 8) {
-        for (slot, time) in bytes.chunks_exact_mut(8).zip(part) {
-            slot.copy_from_slice(&time.to_le_bytes());
+        for (slot, time) in bytes.as_chunks_mut().0.iter_mut().zip(part) {
+            *slot = time.to_le_bytes();
         }
         hash = hash.rotate_left(5) ^ xxh3_64(&bytes[..part.len() * 8]);
     }

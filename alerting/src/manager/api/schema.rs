@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use model::labels::LabelSet;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
@@ -220,7 +220,7 @@ fn parse_time(text: &str) -> Option<i64> {
     if text.starts_with("9999-12-31T") {
         return Some(Timestamp::MAX.as_second() * 1000);
     }
-    let in_utc = |time: DateTime| time.to_zoned(TimeZone::UTC).map(|time: Zoned| time.timestamp());
+    let in_utc = |time: DateTime| time.to_zoned_datetime(TimeZone::UTC).map(|time: ZonedDateTime| time.timestamp());
     let parsed = text.parse::<Timestamp>().or_else(|_| text.parse::<DateTime>().and_then(in_utc));
     parsed
         .or_else(|_| text.parse::<Date>().and_then(|date| in_utc(date.to_datetime(jiff::civil::Time::midnight()))))

@@ -79,7 +79,7 @@ fn message(email: &Email, texts: &Texts, from: &str) -> Result<String, Outcome> 
         message.push_str(&header("References", &root));
         message.push_str(&header("In-Reply-To", &root));
     }
-    let date = rfc2822::to_string(&now.to_zoned(jiff::tz::TimeZone::UTC)).unwrap_or_default();
+    let date = rfc2822::to_string(&now.to_zoned_datetime(jiff::tz::TimeZone::UTC)).unwrap_or_default();
     let (text, html) = (texts.text(&email.text)?, texts.html(&email.html)?);
     let (kind, body) = alternatives(&notification.id.key, &[("text/plain", &text), ("text/html", &html)]);
     message.push_str(&format!("Date: {date}\r\nContent-Type: {kind}\r\nMIME-Version: 1.0\r\n\r\n{body}"));

@@ -88,11 +88,11 @@ fn dict(call: &Call<'_>) -> Result<Value, String> {
     if !call.arguments.len().is_multiple_of(2) {
         return Err("dict requires an even number of arguments".to_owned());
     }
-    let entry = |pair: &[Value]| match pair[0].as_text() {
+    let entry = |pair: &[Value; 2]| match pair[0].as_text() {
         Some(key) => Ok((key.clone(), pair[1].clone())),
         None => Err("dict keys must be strings".to_owned()),
     };
-    Ok(call.arguments.chunks_exact(2).map(entry).collect::<Result<BTreeMap<Arc<str>, Value>, String>>()?.into())
+    Ok(call.arguments.as_chunks().0.iter().map(entry).collect::<Result<BTreeMap<Arc<str>, Value>, String>>()?.into())
 }
 
 fn base64_decode(call: &Call<'_>) -> Result<Value, String> {

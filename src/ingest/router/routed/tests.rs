@@ -219,7 +219,7 @@ fn series_of_a_shard_without_a_replica_are_asked_for_elsewhere() {
     assert_eq!(decoded(&routed.encode(ConflictPolicy::Reject, &WriteMemory::unlimited(), |_| true).expect("no limit")).1.targets, [3]);
 }
 
-/// Measures the cost per sample of each pass when all series are known: `cargo test --release -p tern routed::tests::speed -- --ignored
+/// Measures the cost per sample of each pass when all series are known: `cargo test --release --workspace --lib routed::tests::speed -- --ignored
 /// --nocapture`.
 #[test]
 #[ignore = "prints figures, checks nothing"]
