@@ -18,6 +18,8 @@ use crate::http::transport::long_target::{LongTargets, Rest, SHOWN_BYTES};
 
 /// How much of each line is inspected; enough for the headers that frame a body.
 const LINE_BYTES: usize = 48;
+/// One read takes at most so much beyond the current body. No budget counts what waits here, and escaping triples it.
+const READ_AHEAD_BYTES: usize = 8 << 10;
 
 /// A connection whose request targets arrive percent-encoded.
 pub struct EscapedTargets<S> {
@@ -40,7 +42,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for EscapedTargets<S> {
         let before = buffer.filled().len();
         // A read that is cut off completely must not look like the end of the stream.
         while this.waiting.is_empty() && buffer.filled().len() == before {
-            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            let bytes_max = this.framing.read_bytes_max();
+            if buffer.remaining() <= bytes_max {
+                ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            } else {
+                let mut part = ReadBuf::new(buffer.initialize_unfilled_to(bytes_max));
+                ready!(Pin::new(&mut this.stream).poll_read(context, &mut part))?;
+                let bytes = part.filled().len();
+                buffer.advance(bytes);
+            }
             if buffer.filled().len() == before {
                 break;
             }
@@ -54,6 +64,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for EscapedTargets<S> {
         let bytes = this.waiting.len().min(buffer.remaining());
         buffer.put_slice(&this.waiting[..bytes]);
         this.waiting.advance(bytes);
+        if this.waiting.is_empty() {
+            // Frees the allocation.
+            this.waiting = Bytes::new();
+        }
         Poll::Ready(Ok(()))
     }
 }
@@ -116,6 +130,15 @@ struct Framing {
 }
 
 impl Framing {
+    fn read_bytes_max(&self) -> usize {
+        let unchanged = match self.place {
+            RequestPosition::Body(left) | RequestPosition::Chunk(left) => usize::try_from(left).unwrap_or(usize::MAX),
+            RequestPosition::Unknown => usize::MAX,
+            _ => 0,
+        };
+        unchanged.saturating_add(READ_AHEAD_BYTES)
+    }
+
     /// Consumes `bytes` up to the first one that must be escaped or cut off, and returns how many it consumed.
     fn pass(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
@@ -246,6 +269,20 @@ mod tests {
         for piece in [1, 2, 7, 4096] {
             assert_eq!(arrives(&connection("/q?a{b=\"é\"}>1"), piece).await, connection("/q?a{b=%22%C3%A9%22}%3E1"));
         }
+    }
+
+    #[tokio::test]
+    async fn pipelined_targets_are_not_kept_escaped_and_a_body_is_read_at_once() {
+        let head = "POST / HTTP/1.1\r\nContent-Length: 100000\r\n\r\n";
+        let sent = head.to_owned() + &"b".repeat(100_000) + &format!("GET /{} HTTP/1.1\r\n\r\n", "\"".repeat(1000)).repeat(500);
+        let mut near = EscapedTargets::new(sent.as_bytes(), LongTargets::new([127, 0, 0, 1].into()));
+        let (mut buffer, mut reads) = (vec![0; 128 << 10], Vec::new());
+        while let bytes @ 1.. = near.read(&mut buffer).await.unwrap() {
+            assert!(near.waiting.len() <= 3 * READ_AHEAD_BYTES, "{}", near.waiting.len());
+            reads.push(bytes);
+        }
+        assert!(reads[0] + reads[1] >= 100_000);
+        assert_eq!(reads.iter().sum::<usize>(), sent.len() + 2 * 1000 * 500);
     }
 
     #[tokio::test]
