@@ -238,7 +238,7 @@ impl Endpoint {
             (HeaderName::from_static("x-prometheus-remote-write-version"), HeaderValue::from_static("0.1.0")),
         ]);
         for (name, value) in &self.config.headers {
-            let header = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
+            let header = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             // Retried, so that the samples wait for a corrected configuration.
             let invalid = || Failure::Failed(format!("headers: {name:?} has an invalid character, such as a line break"), None);
             let (name, value) = header.ok_or_else(invalid)?;
@@ -338,7 +338,8 @@ mod tests {
     #[tokio::test]
     async fn refused_samples_cost_no_others_however_many_they_are() {
         let (address, taken) = strict_store().await;
-        let config = RemoteWrite { url: WebUrl(format!("http://{address}/")), ..RemoteWrite::default() };
+        let headers = [("x-place".to_owned(), "Zürich".to_owned())].into();
+        let config = RemoteWrite { url: WebUrl(format!("http://{address}/")), headers, ..RemoteWrite::default() };
         let endpoint = Endpoint::new("one".to_owned(), config);
         let sample = |n: i64| OutgoingSample {
             labels: Labels::from_pairs([("__name__", "m".to_owned()), ("n", (n % 30).to_string())]),

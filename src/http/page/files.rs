@@ -79,7 +79,7 @@ fn explore(params: &Params) -> String {
 
 /// Redirects to a relative URL, which works behind any proxy.
 fn moved(to: String) -> Response {
-    let Ok(to) = HeaderValue::try_from(to) else { return StatusCode::BAD_REQUEST.into_response() };
+    let Ok(to) = HeaderValue::from_bytes(to.as_bytes()) else { return StatusCode::BAD_REQUEST.into_response() };
     (StatusCode::FOUND, [(header::LOCATION, to)]).into_response()
 }
 

@@ -256,7 +256,7 @@ impl Stream for AnswerBody {
 /// Adds warnings as `Warning` headers, for formats whose body cannot carry them.
 pub fn add_warnings(head: &mut Response, warnings: &[String]) {
     for warning in warnings {
-        if let Ok(value) = HeaderValue::from_str(&format!("199 tern {warning:?}")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("199 tern {warning:?}").as_bytes()) {
             head.headers_mut().append(header::WARNING, value);
         }
     }
@@ -335,6 +335,13 @@ mod tests {
         assert!(budget.used() > length, "{}", budget.used());
         assert_eq!(pieces(unread).map(|piece| piece.to_vec()).concat().await.len(), length);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_warning_that_is_not_ascii_is_sent() {
+        let mut head = Response::default();
+        add_warnings(&mut head, &["µs".to_owned()]);
+        assert_eq!(head.headers()[header::WARNING].as_bytes(), "199 tern \"µs\"".as_bytes());
     }
 
     #[tokio::test]

@@ -33,7 +33,7 @@ mod tests {
     fn client(peer: &str, lines: &[&'static str]) -> String {
         let mut headers = HeaderMap::new();
         for line in lines {
-            headers.append("x-forwarded-for", line.parse().expect("a value"));
+            headers.append("x-forwarded-for", axum::http::HeaderValue::from_bytes(line.as_bytes()).expect("a value"));
         }
         PeerAddress(peer.parse().expect("an address")).client(&headers, &["127.0.1.0/24".parse().expect("a network")]).to_string()
     }
