@@ -20,8 +20,6 @@ const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
 /// Attempts with alerts up to this size do not wait for larger ones.
 const SMALL_BYTES: usize = 32 << 10;
-/// A group counts for the source of one of its first so many alerts; the cluster's own rules are preferred.
-const SOURCES_COMPARED: usize = 16;
 /// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 16 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
@@ -75,16 +73,15 @@ impl Manager {
     fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
-        let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, (group.next_ms(), id))));
+        let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, None, (group.next_ms(), id))));
         due.sort_by_key(|queued| queued.work.0);
         take_turns(&mut due, |_| 1);
         due.into_iter().map(|queued| queued.work.1.clone()).collect()
     }
 
-    fn queued<T>(&self, group: &Group, work: T) -> Queued<T> {
-        let claims = group.members.iter().chain(&group.former).take(SOURCES_COMPARED).filter_map(|alert| self.alert_quota.claim(alert));
-        let source = claims.map(AlertSource::from).min();
-        Queued { route: group.node, source: source.unwrap_or_default(), work }
+    fn queued<T>(&self, group: &Group, known: Option<AlertSource>, work: T) -> Queued<T> {
+        let source = known.unwrap_or_else(|| AlertSource::of_first(&self.alert_quota, group.members.iter().chain(&group.former)));
+        Queued { route: group.node, source, work }
     }
 
     /// Removes alerts that resolved long ago, and records that a leader is active.
@@ -201,6 +198,10 @@ impl Manager {
         if reason == Reason::FirstNotification {
             entry.memory.clear();
         }
+        // Only changed alerts count, or a storm would be sent in the turns of those whose groups it joins.
+        let changed = firing.0.iter().filter(|alert| !entry.knows_firing(alert)).chain(&resolved.0);
+        let source =
+            AlertSource::lightest(&self.alert_quota, changed).or_else(|| AlertSource::lightest(&self.alert_quota, firing.0.iter()));
         entry.record_firing(&firing);
         entry.pending = Some(PendingNotification {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
@@ -212,6 +213,7 @@ impl Manager {
             next_attempt_ms: now_ms,
             deadline_ms: now_ms + group.retry_timeout_ms(),
             in_flight: false,
+            source,
         });
         true
     }
@@ -272,7 +274,7 @@ impl Manager {
                 let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
                 let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
                 let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
-                due.push(self.queued(group, ((pending.deadline_ms, position, receiver), id, name, is_large)));
+                due.push(self.queued(group, pending.source, ((pending.deadline_ms, position, receiver), id, name, is_large)));
             }
         }
         due.sort_by_key(|queued| queued.work.0);

@@ -118,9 +118,10 @@ impl Notification {
     /// A copy that uses the default text, which reports the error of the configured one.
     pub fn with_default_text(&self, fault: String) -> Notification {
         let mut alerts = self.alerts.clone();
-        // These receivers get only a few alerts with the default text, and a new alert must be among them.
+        // These receivers get only a few alerts with the default text, and the newest of each source must be among them.
         if matches!(self.settings, Settings::Webhook(_) | Settings::IncidentIo(_)) {
-            alerts.sort_by_key(|one| (!one.firing, std::cmp::Reverse(one.alert.starts_ms)));
+            alerts.sort_by_key(|one| std::cmp::Reverse(one.alert.starts_ms));
+            alerts = in_turns(alerts.iter().collect()).into_iter().cloned().collect();
         }
         if matches!(self.settings, Settings::IncidentIo(_)) || matches!(&self.settings, Settings::Webhook(hook) if hook.payload.is_none()) {
             let mut room = DEFAULT_TEXT_ALERTS_BYTES_MAX;

@@ -6,6 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::source::AlertSource;
+
 /// The error of a failed attempt is truncated to this length.
 const CAUSE_BYTES_MAX: usize = 200;
 
@@ -95,6 +97,9 @@ pub struct PendingNotification {
     /// Whether the driver is sending it. This is lost on a leader change, so the attempt is then repeated.
     #[serde(skip)]
     pub in_flight: bool,
+    /// In whose turn it is sent; `None` after a leader change.
+    #[serde(skip)]
+    pub source: Option<AlertSource>,
 }
 
 /// The reason for a notification.
@@ -129,6 +134,11 @@ pub struct UnmutedAlerts {
 }
 
 impl NotificationLogEntry {
+    /// Whether the last notification had the alert as firing, and it has not ended since.
+    pub fn knows_firing(&self, fingerprint: &u64) -> bool {
+        self.firing.0.contains(fingerprint) && !self.ended.0.contains(fingerprint)
+    }
+
     /// Whether this integration needs a notification, and why.
     ///
     /// Like Alertmanager's `DedupStage`, with two differences for muted alerts: an alert that resolved while muted and fires again counts
@@ -139,8 +149,7 @@ impl NotificationLogEntry {
             let first = (!now.firing.is_empty()).then_some(Reason::FirstNotification);
             return first.or(awaits_end.then_some(Reason::AllResolved));
         };
-        let known = |fingerprint: &u64| self.firing.0.contains(fingerprint) && !self.ended.0.contains(fingerprint);
-        if !now.firing.iter().all(known) {
+        if !now.firing.iter().all(|fingerprint| self.knows_firing(fingerprint)) {
             return Some(if self.firing.0.is_empty() { Reason::FirstNotification } else { Reason::NewAlerts });
         }
         if now.firing.is_empty() {
@@ -305,6 +314,7 @@ mod tests {
             next_attempt_ms: 0,
             deadline_ms: 0,
             in_flight: false,
+            source: None,
         };
         let mut entry = NotificationLogEntry { pending: Some(pending.clone()), ..NotificationLogEntry::default() };
         entry.give_up(true);

@@ -5,7 +5,10 @@
 
 use std::collections::HashMap;
 
-use super::quota::{Claim, Sender};
+use super::quota::{Claim, Quota, Sender};
+
+/// See [`AlertSource::of_first`].
+const SOURCES_COMPARED: usize = 16;
 
 /// The sender of an alert, its `alertname`, and its target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,6 +25,18 @@ impl AlertSource {
     /// `name` and `target` are hashes.
     pub fn new(sender: Sender, name: u64, target: u64) -> AlertSource {
         AlertSource { sender, name, target }
+    }
+
+    /// Of the sources of `alerts`, the one that holds least of `quota`; the cluster's own rules come before others. So a storm cannot draw
+    /// another's notification into its own queue by joining the group.
+    pub(super) fn lightest<'a>(quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> Option<AlertSource> {
+        let claims = alerts.filter_map(|alert| quota.claim(alert));
+        claims.min_by_key(|claim| (claim.source().0 != Sender::RULES, quota.held(**claim))).map(AlertSource::from)
+    }
+
+    /// The source of one of the first `alerts`; the cluster's own rules are preferred. Cheap enough for every group at every tick.
+    pub(super) fn of_first<'a>(quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> AlertSource {
+        alerts.take(SOURCES_COMPARED).filter_map(|alert| quota.claim(alert)).map(AlertSource::from).min().unwrap_or_default()
     }
 
     /// Itself, what it shares with all targets of its name, and what it shares with all names of its sender.

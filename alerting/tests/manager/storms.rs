@@ -266,3 +266,24 @@ fn large_alerts_of_one_job_leave_room_for_many_small_ones_of_another() {
     assert!(sent.left_out > 0);
     assert_eq!(sent.alerts.iter().filter(|one| one.alert.labels.get("job") == "small").count(), 300);
 }
+
+#[test]
+fn a_storm_that_joins_the_group_of_another_target_does_not_delay_it() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..500, |number| json!({"labels": {"job": "storm", "n": number}}));
+    world.now_ms += 1;
+    post(&mut world, 0..300, |number| json!({"labels": {"job": "storm", "n": "shared", "a": number}}));
+    post(&mut world, 0..1, |_| json!({"labels": {"job": "another", "n": "shared"}}));
+    let sent = world.manager.tick(START_MS + 2000);
+    assert!(sent[..2].iter().any(|notification| notification.alerts.len() == 301));
+}
+
+#[test]
+fn the_default_text_of_a_webhook_has_an_older_alert_beside_a_storm() {
+    let mut world = World::new(CONFIG);
+    post(&mut world, 0..1, |_| json!({"labels": {"job": "another"}}));
+    world.now_ms += 1;
+    post(&mut world, 0..300, |number| json!({"labels": {"job": "storm", "a": number}}));
+    let sent = world.manager.tick(START_MS + 2000).remove(0).with_default_text("413".to_owned());
+    assert!(sent.alerts[..10].iter().any(|one| one.alert.labels.get("job") == "another"));
+}
