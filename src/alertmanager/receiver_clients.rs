@@ -9,6 +9,7 @@ use alerting::manager::receivers::secrets::{SEARCHED_BYTES, Secrets};
 use futures::FutureExt;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
+use percent_encoding::percent_decode_str;
 use scraping::prometheus_config::HttpConfig;
 
 use super::secret_files::SecretFiles;
@@ -101,10 +102,14 @@ fn secrets(request: &exchange::Request, response: &Response) -> Secrets {
     if request.is_url_templated || is_redirected(response) {
         return Secrets::UNKNOWN;
     }
-    let sent = request.url.split('#').next().unwrap_or_default();
-    let (target, headers) = (sent.splitn(4, '/').nth(3).unwrap_or_default(), answer::secrets(response));
-    let values = target.split(['?', '&']).skip(1).filter_map(|parameter| Some(parameter.split_once('=')?.1));
-    Secrets::new(target.split('?').chain(values).chain(request.secrets.iter().chain(&headers).map(String::as_str)))
+    let Ok(sent) = Request::new(Method::GET, &request.url) else { return Secrets::UNKNOWN };
+    // A server may repeat the target as it was sent, or decoded.
+    let sent = &sent.target()[1..];
+    let (decoded, headers) = (percent_decode_str(sent).decode_utf8_lossy(), answer::secrets(response));
+    let in_target = [sent].into_iter().chain((decoded != sent).then_some(&*decoded)).flat_map(|target| {
+        target.split('?').chain(target.split(['?', '&']).skip(1).filter_map(|parameter| Some(parameter.split_once('=')?.1)))
+    });
+    Secrets::new(in_target.chain(request.secrets.iter().chain(&headers).map(String::as_str)))
 }
 
 async fn read(mut response: Response, request: &exchange::Request) -> Result<HttpResponse, String> {
@@ -224,6 +229,16 @@ mod tests {
                 other => format!("{other:?}"),
             };
             assert!((shown == "log in to /xxxxx" || shown.contains("not valid HTTP")) && !shown.contains("hook"), "{shown}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_secrets_of_a_url_are_found_however_it_is_written() {
+        for target in ["?key=hünter3", "/?key=h%C3%BCnter3"] {
+            let (address, _served) = serve_once("HTTP/1.1 404 No\r\nContent-Length: 24\r\n\r\nh%C3%BCnter3 or hünter3").await;
+            let request = Request::new("POST", format!("http://{address}{target}"));
+            let ReceiverResponse::Http(answer) = send(&HttpConfig::default(), &request).await else { panic!("an answer") };
+            assert_eq!(answer.shown(), "xxxxx or xxxxx", "{target}");
         }
     }
 

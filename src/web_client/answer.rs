@@ -175,10 +175,15 @@ pub fn quote(response: &Response, body: &[u8]) -> String {
 
 /// Like [`quote`], and also without `more` secrets, which the request had in its body.
 pub(super) fn quote_without(response: &Response, body: &[u8], more: &[&str]) -> String {
+    unquotable(response, more).quote_beginning(body, QUOTED_BYTES)
+}
+
+/// What an error must not quote of this response: the request's credentials and `more`, or anything where [`is_private`].
+pub fn unquotable(response: &Response, more: &[&str]) -> Secrets {
     if is_private(response) {
-        return String::new();
+        return Secrets::UNKNOWN;
     }
-    Secrets::new(secrets(response).iter().map(String::as_str).chain(more.iter().copied())).quote_beginning(body, QUOTED_BYTES)
+    Secrets::new(secrets(response).iter().map(String::as_str).chain(more.iter().copied()))
 }
 
 /// An error with its causes, but without the debug data of an HTTP/2 `GOAWAY` frame: a server chooses that, and it is not redacted.

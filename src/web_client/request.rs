@@ -33,6 +33,11 @@ impl Request {
         Ok(Request { method, address, unix_socket: None, headers: HeaderMap::new(), body: Bytes::new(), quota: None })
     }
 
+    /// The path and the query as they are sent. Begins with a slash.
+    pub fn target(&self) -> &str {
+        &self.address.path
+    }
+
     pub fn with_headers(self, headers: HeaderMap) -> Request {
         Request { headers, ..self }
     }

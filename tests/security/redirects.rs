@@ -56,6 +56,26 @@ async fn redirects_keep_away_from_link_local_addresses_and_are_not_quoted() -> T
 }
 
 #[tokio::test]
+async fn a_target_that_repeats_its_token_with_status_200_is_not_quoted() -> TestResult {
+    let target = Target::start(|_, head| match head.split(' ').nth(1)? {
+        "/page" => text(r#"{"token": "0123456789abcdef\/fedcba9876543210"}"#),
+        _ => response("200 OK", "0123456789abcdef/fedcba9876543210", ""),
+    })
+    .await?;
+    let rest =
+        format!("authorization: {{credentials: 0123456789abcdef/fedcba9876543210}}, static_configs: [{{targets: ['{}']}}]", target.address);
+    let jobs = ["page", "type"].map(|path| format!("{{job_name: {path}, metrics_path: /{path}, {rest}}}"));
+    let configuration = Configuration::new(&format!("global: {{scrape_interval: 1s}}\nscrape_configs: [{}]", jobs.join(", ")))?;
+    let cluster = cluster(1, &configuration.path()).await?;
+    expect_now(&cluster.client(1), "count(up == 0)", Some(2.0)).await?;
+    for job in ["page", "type"] {
+        let error = last_error(&cluster.client(1), job).await?;
+        ensure!(error.contains("is not quoted") && !error.contains("0123"), "{job}: {error}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn a_target_cannot_redirect_its_scrape_to_a_node() -> TestResult {
     let other = Cluster::start_with(TERN, 1, &[]).await?;
     let node = other.node(1)?.http.address();

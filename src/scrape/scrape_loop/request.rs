@@ -4,6 +4,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
+use alerting::manager::receivers::secrets::Secrets;
 use bytes::Bytes;
 use formats::compression;
 use formats::decode_error::DecodeError;
@@ -15,7 +16,7 @@ use scraping::prometheus_config::ScrapeConfig;
 use scraping::scrape_target::{Failure, Target};
 
 use crate::fairness::{BudgetExceeded, Lease, OutgoingQuota};
-use crate::web_client::answer::{QUOTED_BYTES, ReadFailure, Response, is_private, quote, read_beginning, read_counted, secrets};
+use crate::web_client::answer::{QUOTED_BYTES, ReadFailure, Response, quote, read_beginning, read_counted, unquotable};
 use crate::web_client::request::Request;
 use crate::web_client::{HTTP2_KEPT_BYTES, Limits, OUT_OF_MEMORY, WebClient};
 
@@ -38,17 +39,9 @@ pub struct Job {
 pub struct RawResponse {
     format: Format,
     is_gzip: bool,
-    is_private: bool,
-    /// The credentials of the request, which the response may echo.
-    pub secrets: Vec<String>,
+    /// If the body may repeat one, no error quotes it.
+    pub secrets: Secrets,
     body: Bytes,
-}
-
-impl RawResponse {
-    /// See [`is_private`].
-    pub fn is_private(&self) -> bool {
-        self.is_private
-    }
 }
 
 /// Why a scrape has no body to parse.
@@ -104,7 +97,7 @@ impl Job {
         let mut request = Request::new(Method::GET, &target.url).map_err(Failure::Request)?.with_headers(headers);
         (request.unix_socket, request.quota) = (target.unix_socket.as_deref().map(str::to_owned), Some(Arc::clone(outgoing)));
         let response = self.client.send(request).await.map_err(Failure::Request)?;
-        let (is_private, secrets) = (is_private(&response), secrets(&response));
+        let secrets = unquotable(&response, &[]);
         let header = |name| response.headers().get(name).map(|value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()));
         let is_gzip = header(CONTENT_ENCODING).as_deref() == Some("gzip");
         let format = match response.status().as_u16() {
@@ -113,11 +106,13 @@ impl Job {
         };
         let format = match format {
             Ok(format) => format,
-            Err(failure) if is_private => return Err(failure.without_quotes().into()),
+            Err(failure) if secrets.may_be_in(header(CONTENT_TYPE).unwrap_or_default().as_bytes()) => {
+                return Err(failure.without_quotes().into());
+            }
             Err(failure) => return Err(with_beginning(failure, response, is_gzip, target.timeout / QUOTING_SHARE).await.into()),
         };
         match read_counted(response, if is_gzip { usize::MAX } else { self.unpacked_max() }, held).await {
-            Ok(body) => Ok(RawResponse { format, is_gzip, is_private, secrets, body }),
+            Ok(body) => Ok(RawResponse { format, is_gzip, secrets, body }),
             Err(ReadFailure::TooLarge(_)) => Err(Failure::BodyTooLarge { limit: self.config.body_size_limit.0 }.into()),
             Err(ReadFailure::BudgetExceeded(error)) => Err(ScrapeError::BudgetExceeded(error)),
             Err(ReadFailure::Broken(cause)) => Err(Failure::Request(cause).into()),

@@ -382,8 +382,7 @@ impl TargetLoop {
         time_max: Duration,
     ) -> Result<Option<ParsedScrape>, String> {
         let (Assignment { job, target, .. }, timer) = (assignment, CpuTimer::start());
-        let is_private = answer.as_ref().is_ok_and(RawResponse::is_private);
-        let secrets = answer.as_ref().map_or_else(|_| Vec::new(), |packed| packed.secrets.clone());
+        let secrets = answer.as_ref().map(|packed| packed.secrets.clone()).unwrap_or_default();
         let (is_late, held_before) = (|| timer.exceeds(time_max), held.bytes());
         let unpacked = answer.and_then(|packed| job.unpack(packed, held, &is_late));
         let unpacked_bytes = held.bytes() - held_before;
@@ -409,9 +408,7 @@ impl TargetLoop {
             let _ = held.resize(held.bytes() - unpacked_bytes);
             return Ok(None);
         };
-        let has_secret =
-            |(_, body): &(_, bytes::Bytes)| secrets.iter().any(|secret| memchr::memmem::find(body, secret.as_bytes()).is_some());
-        if is_private || (report.failure.is_some() && unpacked.as_ref().is_ok_and(has_secret)) {
+        if report.failure.is_some() && unpacked.as_ref().is_ok_and(|(_, body)| secrets.may_be_in(body)) {
             report.failure = report.failure.map(Failure::without_quotes);
         }
         left_out::record(self.context.outbox.refusals(), &self.origin, &report, &batch, keys);

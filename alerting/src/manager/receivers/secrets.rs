@@ -31,6 +31,11 @@ impl Secrets {
         Secrets(Some(Vec::from_iter(all.take(SECRETS_MAX + 1).map(str::to_owned))).filter(|all| all.len() <= SECRETS_MAX))
     }
 
+    /// Whether `answer` may repeat one of them.
+    pub fn may_be_in(&self, answer: &[u8]) -> bool {
+        self.0.as_ref().is_none_or(|secrets| secrets.iter().any(|secret| memchr::memmem::find(answer, secret.as_bytes()).is_some()))
+    }
+
     /// The beginning of `answer` on one line, with `xxxxx` for secrets. `answer` may be cut short, but not before [`SEARCHED_BYTES`].
     pub fn quote(&self, answer: &[u8]) -> String {
         self.quote_beginning(answer, SEARCHED_BYTES)
