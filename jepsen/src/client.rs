@@ -106,7 +106,7 @@ impl Client {
             builder = builder.tls_certs_only([reqwest::Certificate::from_pem(pem.as_bytes())?]);
         }
         if let Some(authorization) = authorization {
-            let value = reqwest::header::HeaderValue::from_str(authorization)?;
+            let value = reqwest::header::HeaderValue::from_bytes(authorization.as_bytes())?;
             builder = builder.default_headers([(reqwest::header::AUTHORIZATION, value)].into_iter().collect());
         }
         Ok(Client { http: builder.build()?, base: base.to_owned() })
