@@ -124,7 +124,8 @@ impl Builder {
                 let Some((node, nodes, height)) = self.anchors.get(&anchor) else {
                     return Err(YamlError::new(
                         position,
-                        format!("no complete value has the anchor &{anchor} before this alias; a value cannot hold itself"),
+                        // It may be a password that begins with `*`, and readers see these errors.
+                        "no complete value before this alias has its anchor; a value cannot hold itself, and a text that begins with * needs quotes",
                     ));
                 };
                 let (node, nodes, height) = (Node { position, kind: node.kind.clone() }, *nodes, *height);

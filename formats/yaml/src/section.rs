@@ -79,12 +79,16 @@ impl<'n> Fields<'n> {
     /// section would not work as intended.
     pub fn finish_in(&self, context: &Context) -> Result<(), YamlError> {
         self.refuse_secret_references()?;
-        let error = |key: &Key| match (key.name.split_once([':', '=', ' ']), self.thing) {
-            // `{password:secret}` is one key. Readers see these errors.
-            (Some((name, _)), _) if self.known.contains(&name) => key.error(format!("write a colon and a space after {name}")),
-            (Some((name, _)), _) => key.error((context.unknown_message)(&format!("{name}…"), &self.known)),
-            (None, Some(thing)) => key.error(format!("field {} not found in {thing}; known fields: {}", key.name, self.known.join(", "))),
-            (None, None) => key.error((context.unknown_message)(&key.name, &self.known)),
+        let error = |key: &Key| {
+            // `{password:secret}` is one key, and readers see these errors.
+            if let Some((name, _)) = key.name.split_once([':', '=', ' ']).filter(|(name, _)| self.known.contains(name)) {
+                return key.error(format!("write a colon and a space after {name}"));
+            }
+            let name = key.name.split_inclusive(':').next().unwrap_or_default();
+            match self.thing {
+                Some(thing) => key.error(format!("field {name} not found in {thing}; known fields: {}", self.known.join(", "))),
+                None => key.error((context.unknown_message)(name, &self.known)),
+            }
         };
         let Some(collected) = &context.unknown_fields else { return self.unknown().next().map_or(Ok(()), |key| Err(error(key))) };
         let is_mistake = |key: &&Key| key.misspells(&self.known).is_some() || (context.is_mistake)(&key.name);

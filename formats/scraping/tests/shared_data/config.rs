@@ -168,10 +168,15 @@ fn errors_say_where_and_what_to_change() {
         error(&format!("{job}scrape_intervall: 5s")),
         "p.yml:3: the field \"scrape_intervall\" is unknown in this section; did you mean scrape_interval?"
     );
-    for typo in ["password:hunter2", "password=hunter2", "password hunter2"] {
+    let shown = |typo| {
         let config = Config::parse(Path::new("p.yml"), &format!("{job}basic_auth: {{username: u, {typo}}}"), &Disk);
-        let shown = config.map_or_else(|error| error.to_string(), |config| format!("{:?}", config.warnings));
+        config.map_or_else(|error| error.to_string(), |config| format!("{:?}", config.warnings))
+    };
+    for shown in ["password:hunter2", "password=hunter2", "password hunter2"].map(shown) {
         assert!(shown.contains("write a colon and a space after password") && !shown.contains("hunter2"), "{shown}");
+    }
+    for typo in ["password: *hunter2", "passwrod:hunter2"] {
+        assert!(!shown(typo).contains("hunter2"), "{typo}");
     }
     assert!(error(&format!("{job}gce_sd_configs: [{{}}]")).starts_with("p.yml:3: gce_sd_configs is not supported; let a small program"));
     assert!(error(&format!("{job}scrape_interval: soon")).starts_with("p.yml:3: expected a duration such as 15s"));
