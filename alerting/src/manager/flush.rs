@@ -6,13 +6,13 @@ use std::sync::{Arc, Weak};
 use super::alert::Alert;
 use super::documents::Key;
 use super::group::{AlertGroupId, Group};
-use super::hash::{json_id, sha256};
+use super::hash::sha256;
 use super::labels::pairs_bytes;
 use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
-use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts};
+use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts, idempotency_key};
 use super::recipient::{DueNotification, FlushTrigger, Recipient, recipient, recipients};
 use super::silence::SilenceSet;
-use super::source::{AlertSource, Queued, take_turns};
+use super::source::{AlertSource, Backlog, Queued, take_turns};
 use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
@@ -69,13 +69,17 @@ impl Manager {
         self.start_attempts(now_ms)
     }
 
-    /// Sources take turns with their most overdue group.
-    fn due_groups(&self, now_ms: i64) -> Vec<AlertGroupId> {
+    /// Sources take turns with their most overdue group. Also counts the backlog.
+    fn due_groups(&mut self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
         let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, None, (group.next_ms(), id))));
         due.sort_by_key(|queued| queued.work.0);
         take_turns(&mut due, |_| 1);
+        if !due.is_empty() {
+            let pending = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.pending.as_ref()?.source);
+            self.backlog = Backlog::count(pending.chain(due.iter().map(|queued| queued.source)));
+        }
         due.into_iter().map(|queued| queued.work.1.clone()).collect()
     }
 
@@ -201,7 +205,7 @@ impl Manager {
         // Only changed alerts count, or a storm would be sent in the turns of those whose groups it joins.
         let changed = firing.0.iter().filter(|alert| !entry.knows_firing(alert)).chain(&resolved.0);
         let source =
-            AlertSource::lightest(&self.alert_quota, changed).or_else(|| AlertSource::lightest(&self.alert_quota, firing.0.iter()));
+            self.backlog.shortest(&self.alert_quota, changed).or_else(|| self.backlog.shortest(&self.alert_quota, firing.0.iter()));
         entry.record_firing(&firing);
         entry.pending = Some(PendingNotification {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),
@@ -477,12 +481,6 @@ fn owe_missed_alerts<'a>(
         let missed = offered.filter(|alert| visible.resolved.contains(alert) && !entry.resolved.0.contains(alert));
         entry.owed.0.extend(missed);
     }
-}
-
-/// The same content for the same integration has the same key until it is delivered. `turn` is the group's start time and the number of
-/// notifications delivered since, so that a recurring incident is not mistaken for the old one.
-fn idempotency_key(name: (&str, &str), turn: (i64, u64), firing: &Fingerprints, resolved: &Fingerprints) -> String {
-    json_id(&(name, turn, firing, resolved))
 }
 
 /// The retry backoff: half a second, growing by a factor of 1.5 up to a minute, with ±50 % jitter. The jitter is derived from the key, so

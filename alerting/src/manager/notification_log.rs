@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::hash::json_id;
 use super::source::AlertSource;
 
 /// The error of a failed attempt is truncated to this length.
@@ -100,6 +101,12 @@ pub struct PendingNotification {
     /// In whose turn it is sent; `None` after a leader change.
     #[serde(skip)]
     pub source: Option<AlertSource>,
+}
+
+/// The same content for the same integration has the same key until it is delivered. `turn` is the group's start time and the number of
+/// notifications delivered since, so that a recurring incident is not mistaken for the old one.
+pub(super) fn idempotency_key(name: (&str, &str), turn: (i64, u64), firing: &Fingerprints, resolved: &Fingerprints) -> String {
+    json_id(&(name, turn, firing, resolved))
 }
 
 /// The reason for a notification.

@@ -27,13 +27,6 @@ impl AlertSource {
         AlertSource { sender, name, target }
     }
 
-    /// Of the sources of `alerts`, the one that holds least of `quota`; the cluster's own rules come before others. So a storm cannot draw
-    /// another's notification into its own queue by joining the group.
-    pub(super) fn lightest<'a>(quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> Option<AlertSource> {
-        let claims = alerts.filter_map(|alert| quota.claim(alert));
-        claims.min_by_key(|claim| (claim.source().0 != Sender::RULES, quota.held(**claim))).map(AlertSource::from)
-    }
-
     /// The source of one of the first `alerts`; the cluster's own rules are preferred. Cheap enough for every group at every tick.
     pub(super) fn of_first<'a>(quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> AlertSource {
         alerts.take(SOURCES_COMPARED).filter_map(|alert| quota.claim(alert)).map(AlertSource::from).min().unwrap_or_default()
@@ -49,6 +42,29 @@ impl From<&Claim> for AlertSource {
     fn from(claim: &Claim) -> AlertSource {
         let (sender, name, target) = claim.source();
         AlertSource { sender, name, target }
+    }
+}
+
+/// How many notifications are pending and flushes are due, by level and source.
+#[derive(Default)]
+pub(super) struct Backlog(HashMap<(usize, AlertSource), usize>);
+
+impl Backlog {
+    pub fn count(sources: impl Iterator<Item = AlertSource>) -> Backlog {
+        let mut counts = HashMap::new();
+        sources.flat_map(|source| source.levels().into_iter().enumerate()).for_each(|key| *counts.entry(key).or_default() += 1);
+        Backlog(counts)
+    }
+
+    /// Of the sources of `alerts`, the one with the shortest backlog; then the cluster's own rules, then the one that holds
+    /// least of `quota`. So a storm cannot draw another's notification into its own queue by joining the group.
+    pub fn shortest<'a>(&self, quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> Option<AlertSource> {
+        let order = |claim: &&Claim| {
+            let source = AlertSource::from(*claim);
+            let pending = [2, 1, 0].map(|level| self.0.get(&(level, source.levels()[level])));
+            (pending, source.sender != Sender::RULES, quota.held(**claim))
+        };
+        alerts.filter_map(|alert| quota.claim(alert)).min_by_key(order).map(AlertSource::from)
     }
 }
 

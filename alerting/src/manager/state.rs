@@ -16,6 +16,7 @@ use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
 use super::silence::{SILENCES_BYTES_MAX, SILENCES_STORED_BYTES_MAX, SilenceSet};
 use super::snapshot::{Setup, Snapshot};
+use super::source::Backlog;
 
 pub(super) const ALERTS_BYTES_MAX: usize = MemoryLimits::LARGEST.alerts;
 /// The size of all documents, which the driver's store must have room for.
@@ -45,6 +46,8 @@ pub struct Manager {
     pub(super) silence_quota: Quota<String>,
     /// The `held_bytes` of started notifications.
     pub(super) in_flight: BTreeMap<SendQueue, Vec<Weak<usize>>>,
+    /// As of the last tick at which a group was due.
+    pub(super) backlog: Backlog,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
     pub(super) unmatched: Vec<u64>,
     pub(super) matching_deadline_ms: i64,
@@ -79,6 +82,7 @@ impl Manager {
             is_partly_routed: false,
             silence_quota: Quota::new(SILENCES_BYTES_MAX),
             in_flight: BTreeMap::new(),
+            backlog: Backlog::default(),
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
             steps: 0,
