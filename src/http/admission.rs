@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::heap::{self, ReadMemory};
@@ -31,6 +31,7 @@ use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{HeldBytes, REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
+use crate::system::memory_limiter;
 use crate::system::throttle::{self, Owner};
 
 /// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
@@ -41,8 +42,9 @@ const PARAMETER_BYTES: usize = 128;
 const HEADER_BYTES: usize = 192;
 /// What a request in a queue takes beyond [`REQUEST_BYTES`]: over HTTP/2 it was measured at about 25 KiB in all.
 const QUEUED_BYTES: usize = 18 << 10;
-/// Enough for the headers of thousands of writes.
+/// Enough for the headers of thousands of writes. A small node allows `memory_limit` divided by the divisor.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
+const WRITE_HEADS_DIVISOR: usize = 32;
 /// A query that has been queued this long gets an attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// A query whose parameters are longer than this gets no attempt.
@@ -142,7 +144,7 @@ impl Lanes {
             change: Admission::new("changes", 32, query.timeout),
             alerts: Admission::new("posts of alerts", 32, query.timeout),
             admin: Admission::new("admin calls", 32, query.timeout),
-            write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
+            write_budget: ReadBudget::new(memory_limiter::capped(WRITE_HEADS_BYTES_MAX, WRITE_HEADS_DIVISOR)),
             starting: FairSemaphore::new(settings.web.threads, usize::MAX),
         }
     }
@@ -249,8 +251,10 @@ async fn enter(app: &App, admission: &Admission, client: &Client) -> Result<Admi
 /// Charges a request to its client's share of the budget.
 fn reserve(budget: &Arc<ReadBudget>, client: &Client, lane: Lane, request: &Request) -> Result<HeldBytes, Failure> {
     let mut held = budget.held(client);
+    // An HTTP/1 write has a connection of its own, and `web.connections` limits those.
+    let may_be_many = lane != Lane::Write || request.version() == Version::HTTP_2;
     // A client's only request is exempt, so that it fits into the minimum share even among a thousand clients.
-    let queued_bytes = if lane != Lane::Write && budget.used_by(client) > 0 { QUEUED_BYTES } else { 0 };
+    let queued_bytes = if may_be_many && budget.used_by(client) > 0 { QUEUED_BYTES } else { 0 };
     held.grow(head_bytes(request) + queued_bytes).map_err(|error| Failure::new(Kind::Unavailable, error.to_string()))?;
     Ok(held)
 }

@@ -10,6 +10,7 @@ mod neighbours;
 mod memory_limit;
 mod large_patterns;
 mod caches;
+mod connections;
 mod rule_memory;
 mod unread_answers;
 mod writes;

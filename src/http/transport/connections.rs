@@ -4,7 +4,7 @@
 //! An address that holds more than a quarter of the slots loses its connections first. Otherwise the addresses with the most connections
 //! do, as many as hold three quarters together. Of their connections, those that are cheapest to lose are closed.
 //!
-//! Connections are also closed when memory is scarce. An HTTP/2 connection can keep buffers of past requests, which no budget sees.
+//! Connections are also closed when memory is scarce. A connection keeps buffers of past requests, which no budget sees.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::transport::activity::{Activity, Phase};
+use crate::system::memory_limiter;
 use crate::system::mutex::Mutex;
 
 /// One slot in this many is freed at a time, because choosing scans all connections.
@@ -30,6 +31,18 @@ const GRACE: Duration = Duration::from_millis(50);
 const KEPT_BYTES_MIN: usize = 2 << 20;
 const KEPT_FACTOR: usize = 2;
 const KEPT_BYTES_MAX: usize = 16 << 20;
+/// The same for HTTP/1, without a minimum. After long request heads hyper's buffers have grown to 300 KiB.
+const HTTP1_KEPT_FACTOR: usize = 4;
+const HTTP1_KEPT_BYTES_MAX: usize = 384 << 10;
+/// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this.
+const HTTP1_DIVISOR: usize = 16;
+
+/// The connections of each are closed by their own limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Http1,
+    Http2,
+}
 
 /// The connections of a listener.
 pub struct Connections {
@@ -43,8 +56,8 @@ struct Open {
     next_id: u64,
     by_id: HashMap<u64, Connection>,
     count_by_address: HashMap<IpAddr, usize>,
-    /// When [`Connections::free_memory`] may choose again.
-    next_freeing: Option<Instant>,
+    /// When [`Connections::free_memory`] may choose again, by [`Protocol`].
+    next_freeing: [Option<Instant>; 2],
 }
 
 struct Connection {
@@ -52,7 +65,8 @@ struct Connection {
     opened: Instant,
     activity: Arc<Activity>,
     evicted: CancellationToken,
-    kept_bytes: Arc<AtomicUsize>,
+    /// By [`Protocol`].
+    kept_bytes: Arc<[AtomicUsize; 2]>,
 }
 
 /// A connection's slot, released on drop.
@@ -60,7 +74,7 @@ pub struct ConnectionSlot {
     pub activity: Arc<Activity>,
     /// Cancelled when the connection has to close.
     pub evicted: CancellationToken,
-    kept_bytes: Arc<AtomicUsize>,
+    kept_bytes: Arc<[AtomicUsize; 2]>,
     id: u64,
     connections: Arc<Connections>,
     _permit: OwnedSemaphorePermit,
@@ -102,7 +116,7 @@ impl Connections {
 
     /// Gives a free slot to a new connection from `address`.
     pub fn enter(self: &Arc<Connections>, address: IpAddr, permit: OwnedSemaphorePermit) -> ConnectionSlot {
-        let (activity, evicted, kept_bytes) = (Activity::begin(), CancellationToken::new(), Arc::<AtomicUsize>::default());
+        let (activity, evicted, kept_bytes) = (Activity::begin(), CancellationToken::new(), Arc::<[AtomicUsize; 2]>::default());
         let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
@@ -120,16 +134,17 @@ impl Connections {
         ConnectionSlot { activity, evicted, kept_bytes, id, connections: Arc::clone(self), _permit: permit }
     }
 
-    /// Closes HTTP/2 connections until what the rest may keep `fits`. Idle ones go first, because that loses no request; then those of the
-    /// addresses that may keep most, by their [`rank`].
-    fn free_memory(&self, fits: impl Fn(usize) -> bool) {
+    /// Closes connections until what the rest may keep `fits`: those of the addresses that may keep most, by their [`rank`]. Idle HTTP/2
+    /// connections go before them, because each may keep megabytes and closing it loses no request.
+    fn free_memory(&self, protocol: Protocol, fits: impl Fn(usize) -> bool) {
         let (mut open, now) = (self.open.lock(), Instant::now());
-        if open.next_freeing.is_some_and(|next| now < next) {
+        if open.next_freeing[protocol as usize].is_some_and(|next| now < next) {
             return;
         }
-        open.next_freeing = Some(now + RETRY_INTERVAL);
+        open.next_freeing[protocol as usize] = Some(now + RETRY_INTERVAL);
         let staying = open.by_id.values().filter(|connection| !connection.evicted.is_cancelled());
-        let mut keeping = Vec::from_iter(staying.map(|connection| (connection.kept_bytes.load(Ordering::Relaxed), connection)));
+        let mut keeping =
+            Vec::from_iter(staying.map(|connection| (connection.kept_bytes[protocol as usize].load(Ordering::Relaxed), connection)));
         keeping.retain(|(bytes, _)| *bytes > 0);
         let mut by_address: HashMap<IpAddr, usize> = HashMap::new();
         keeping.iter().for_each(|(bytes, connection)| *by_address.entry(connection.address).or_default() += bytes);
@@ -137,7 +152,7 @@ impl Connections {
         let heavy_from = evictable_from(by_address.values().copied().collect(), all / 4);
         keeping.sort_by_cached_key(|(_, connection)| {
             let (cost, order) = rank(connection.activity.phase(now), now - connection.opened).unwrap_or((Cost::Busy, Duration::MAX));
-            (cost != Cost::Idle, by_address[&connection.address] < heavy_from, cost, order)
+            (protocol == Protocol::Http1 || cost != Cost::Idle, by_address[&connection.address] < heavy_from, cost, order)
         });
         for (bytes, connection) in keeping {
             if fits(all) {
@@ -195,10 +210,22 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
 impl ConnectionSlot {
     /// Records that `bytes` have arrived over HTTP/2. If memory is scarce, this or other connections may be closed.
     pub fn received_over_http2(&self, bytes: usize) {
-        let kept = self.kept_bytes.load(Ordering::Relaxed).max(KEPT_BYTES_MIN).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
-        self.kept_bytes.store(kept.min(KEPT_BYTES_MAX), Ordering::Relaxed);
+        self.keep(Protocol::Http2, bytes.saturating_mul(KEPT_FACTOR), KEPT_BYTES_MIN, KEPT_BYTES_MAX);
+    }
+
+    /// The same for HTTP/1.
+    pub fn received_over_http1(&self, bytes: usize) {
+        self.keep(Protocol::Http1, bytes.saturating_mul(HTTP1_KEPT_FACTOR), 0, HTTP1_KEPT_BYTES_MAX);
+    }
+
+    fn keep(&self, protocol: Protocol, more: usize, bytes_min: usize, bytes_max: usize) {
+        let kept = &self.kept_bytes[protocol as usize];
+        kept.store(kept.load(Ordering::Relaxed).max(bytes_min).saturating_add(more).min(bytes_max), Ordering::Relaxed);
         if heap::is_scarce() {
-            self.connections.free_memory(|all| heap::may_hold(all, 0));
+            self.connections.free_memory(Protocol::Http1, |all| all <= memory_limiter::limit() / HTTP1_DIVISOR);
+            if protocol == Protocol::Http2 {
+                self.connections.free_memory(Protocol::Http2, |all| heap::may_hold(all, 0));
+            }
         }
     }
 }
@@ -261,7 +288,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         for (mib_max, closed) in [(58, vec![]), (57, vec![1]), (25, vec![1, 4, 5]), (0, vec![1, 2, 3, 4, 5])] {
-            connections.free_memory(|all| all <= mib_max << 20);
+            connections.free_memory(Protocol::Http2, |all| all <= mib_max << 20);
             assert_eq!(Vec::from_iter(slots.iter().filter(|slot| slot.evicted.is_cancelled()).map(|slot| slot.id)), closed);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -273,8 +300,19 @@ mod tests {
         slots.iter().zip([0, 0, 100_000]).for_each(|(slot, bytes)| slot.received_over_http2(bytes));
         let _upload = (slots[2].activity.request(true), slots[2].activity.await_body());
         tokio::time::sleep(2 * GRACE).await;
-        connections.free_memory(|all| all <= 3 << 20);
+        connections.free_memory(Protocol::Http2, |all| all <= 3 << 20);
         assert_eq!(Vec::from_iter(slots.iter().map(|slot| slot.evicted.is_cancelled())), [true, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scarce_memory_closes_http1_connections_of_the_heaviest_address_before_idle_ones_of_others() {
+        let (connections, slots) = full(&[1, 9, 9, 9, 9]).await;
+        slots.iter().for_each(|slot| slot.received_over_http1(1 << 30));
+        let _stalled = Vec::from_iter(slots[1..].iter().map(|slot| (slot.activity.request(false), slot.activity.await_body())));
+        tokio::time::sleep(2 * GRACE).await;
+        connections.free_memory(Protocol::Http1, |all| all <= 2 * HTTP1_KEPT_BYTES_MAX);
+        assert!(!slots[0].evicted.is_cancelled());
+        assert_eq!(slots.iter().filter(|slot| slot.evicted.is_cancelled()).count(), 3);
     }
 
     #[tokio::test(start_paused = true)]

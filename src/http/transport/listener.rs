@@ -207,16 +207,20 @@ where
     });
     let connection = watcher.watch(builder(settings).serve_connection(TokioIo::new(stream), service).into_owned());
     let mut connection = pin!(connection);
-    if !may_have_streams {
-        return streams::take_turns_if_busy(&turns, peer.ip(), &slot.activity, connection).await;
-    }
     let counted = poll_fn(|context| {
         let polled = connection.as_mut().poll(context);
         let bytes = slot.activity.take_received();
-        unread.lock().received(bytes);
-        slot.received_over_http2(bytes);
+        if may_have_streams {
+            unread.lock().received(bytes);
+            slot.received_over_http2(bytes);
+        } else {
+            slot.received_over_http1(bytes);
+        }
         polled
     });
+    if !may_have_streams {
+        return streams::take_turns_if_busy(&turns, peer.ip(), &slot.activity, counted).await;
+    }
     streams::take_turns(&turns, peer.ip(), &turn, &slot.activity, counted).await
 }
 
