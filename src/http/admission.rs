@@ -31,7 +31,6 @@ use crate::http::transport::encoding::Encoding;
 use crate::http::transport::read_budget::{HeldBytes, REQUEST_BYTES, ReadBudget, header_bytes};
 use crate::query::admission::{Admission, Admitted};
 use crate::system::blocking::spawn_blocking;
-use crate::system::memory_limiter;
 use crate::system::throttle::{self, Owner};
 
 /// Parameters up to this size parse in a fraction of a millisecond, unless they contain regular expressions.
@@ -42,9 +41,8 @@ const PARAMETER_BYTES: usize = 128;
 const HEADER_BYTES: usize = 192;
 /// What a request in a queue takes beyond [`REQUEST_BYTES`]: over HTTP/2 it was measured at about 25 KiB in all.
 const QUEUED_BYTES: usize = 18 << 10;
-/// Enough for the headers of thousands of writes. A small node allows `memory_limit` divided by the divisor.
+/// Enough for the headers of thousands of writes.
 const WRITE_HEADS_BYTES_MAX: usize = 64 << 20;
-const WRITE_HEADS_DIVISOR: usize = 32;
 /// A query that has been queued this long gets an attempt ahead of the queue.
 const ATTEMPT_AFTER: Duration = Duration::from_millis(20);
 /// A query whose parameters are longer than this gets no attempt.
@@ -144,7 +142,7 @@ impl Lanes {
             change: Admission::new("changes", 32, query.timeout),
             alerts: Admission::new("posts of alerts", 32, query.timeout),
             admin: Admission::new("admin calls", 32, query.timeout),
-            write_budget: ReadBudget::new(memory_limiter::capped(WRITE_HEADS_BYTES_MAX, WRITE_HEADS_DIVISOR)),
+            write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
             starting: FairSemaphore::new(settings.web.threads, usize::MAX),
         }
     }

@@ -28,9 +28,7 @@ impl Credentials {
             headers.extend(value.map(|value| (AUTHORIZATION, value)));
         }
         for (name, given) in &self.config.http_headers {
-            // Without a space after the colon, the value is part of the name.
-            let invalid = |_| format!("http_headers: {:?} is no name of a header", name.split_inclusive(':').next().unwrap_or_default());
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(invalid)?;
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| format!("http_headers: {name:?} is no name of a header"))?;
             for value in given.values.iter().chain(given.secrets.iter().map(|secret| &secret.0)) {
                 headers.append(name.clone(), header_value(value)?);
             }

@@ -12,6 +12,9 @@ use crate::system::mutex::Mutex;
 /// The parameters of a longer target can take too long to parse for a request that has no permit.
 const SHORT_TARGET_BYTES_MAX: usize = 2 << 10;
 
+/// After an HTTP/1 request head of more than this, hyper's buffers are large. It includes what the last read took of a body.
+const SHORT_HEAD_BYTES_MAX: usize = 16 << 10;
+
 /// Shared by a connection's socket and its requests.
 pub struct Activity {
     state: Mutex<State>,
@@ -39,6 +42,8 @@ struct State {
     is_chunked: bool,
     /// Bytes that have arrived since [`Activity::take_received`].
     heard_bytes: usize,
+    /// Bytes that have arrived since the last request ended, and the most that ever did between two requests.
+    head_bytes: (usize, usize),
 }
 
 impl State {
@@ -79,6 +84,7 @@ impl Activity {
             turn_has_request: false,
             is_chunked: false,
             heard_bytes: 0,
+            head_bytes: (0, 0),
         };
         Arc::new(Activity { state: Mutex::new(state) })
     }
@@ -122,9 +128,16 @@ impl Activity {
         if state.has_streams || state.is_chunked || state.running == 0 {
             state.turn_bytes = state.turn_bytes.map(|left| left.saturating_sub(bytes));
         }
-        if state.running == 0 && state.head_since.is_none() {
-            state.head_since = Some(Instant::now());
+        if state.running == 0 {
+            state.head_since.get_or_insert_with(Instant::now);
+            let current = state.head_bytes.0.saturating_add(bytes);
+            state.head_bytes = (current, current.max(state.head_bytes.1));
         }
+    }
+
+    /// Whether an HTTP/1 connection has ever received a long request head, complete or not.
+    pub fn had_long_head(&self) -> bool {
+        self.state.lock().head_bytes.1 > SHORT_HEAD_BYTES_MAX
     }
 
     /// How many bytes have arrived since the last call.
@@ -196,7 +209,7 @@ impl Drop for Running {
         let mut state = self.0.state.lock();
         state.running -= 1;
         state.quiet_since = Instant::now();
-        state.head_since = None;
+        (state.head_since, state.head_bytes.0) = (None, 0);
     }
 }
 

@@ -31,9 +31,9 @@ const GRACE: Duration = Duration::from_millis(50);
 const KEPT_BYTES_MIN: usize = 2 << 20;
 const KEPT_FACTOR: usize = 2;
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// The same for HTTP/1, without a minimum. After long request heads hyper's buffers have grown to 300 KiB.
-const HTTP1_KEPT_FACTOR: usize = 4;
-const HTTP1_KEPT_BYTES_MAX: usize = 384 << 10;
+/// What an HTTP/1 connection is assumed to keep after a long request head; 300 KiB were measured. Others are not closed for memory:
+/// that would cut the uploads of ordinary writers.
+const HTTP1_KEPT_BYTES: usize = 384 << 10;
 /// HTTP/1 connections stay open while together they keep at most `memory_limit` divided by this.
 const HTTP1_DIVISOR: usize = 16;
 
@@ -210,22 +210,21 @@ fn rank(phase: Phase, age: Duration) -> Option<(Cost, Duration)> {
 impl ConnectionSlot {
     /// Records that `bytes` have arrived over HTTP/2. If memory is scarce, this or other connections may be closed.
     pub fn received_over_http2(&self, bytes: usize) {
-        self.keep(Protocol::Http2, bytes.saturating_mul(KEPT_FACTOR), KEPT_BYTES_MIN, KEPT_BYTES_MAX);
+        let kept = &self.kept_bytes[Protocol::Http2 as usize];
+        let bytes = kept.load(Ordering::Relaxed).max(KEPT_BYTES_MIN).saturating_add(bytes.saturating_mul(KEPT_FACTOR));
+        kept.store(bytes.min(KEPT_BYTES_MAX), Ordering::Relaxed);
+        if heap::is_scarce() {
+            self.connections.free_memory(Protocol::Http2, |all| heap::may_hold(all, 0));
+        }
     }
 
-    /// The same for HTTP/1.
-    pub fn received_over_http1(&self, bytes: usize) {
-        self.keep(Protocol::Http1, bytes.saturating_mul(HTTP1_KEPT_FACTOR), 0, HTTP1_KEPT_BYTES_MAX);
-    }
-
-    fn keep(&self, protocol: Protocol, more: usize, bytes_min: usize, bytes_max: usize) {
-        let kept = &self.kept_bytes[protocol as usize];
-        kept.store(kept.load(Ordering::Relaxed).max(bytes_min).saturating_add(more).min(bytes_max), Ordering::Relaxed);
+    /// The same after an HTTP/1 connection was polled.
+    pub fn polled_over_http1(&self) {
+        if self.activity.had_long_head() {
+            self.kept_bytes[Protocol::Http1 as usize].store(HTTP1_KEPT_BYTES, Ordering::Relaxed);
+        }
         if heap::is_scarce() {
             self.connections.free_memory(Protocol::Http1, |all| all <= memory_limiter::limit() / HTTP1_DIVISOR);
-            if protocol == Protocol::Http2 {
-                self.connections.free_memory(Protocol::Http2, |all| heap::may_hold(all, 0));
-            }
         }
     }
 }
@@ -305,14 +304,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn scarce_memory_closes_http1_connections_of_the_heaviest_address_before_idle_ones_of_others() {
-        let (connections, slots) = full(&[1, 9, 9, 9, 9]).await;
-        slots.iter().for_each(|slot| slot.received_over_http1(1 << 30));
+    async fn scarce_memory_closes_only_http1_connections_with_long_heads_and_those_of_the_heaviest_address_first() {
+        let (connections, slots) = full(&[1, 9, 9, 9, 9, 2]).await;
+        slots[..5].iter().for_each(|slot| slot.activity.heard(60_000));
+        for _ in 0..10 {
+            slots[5].activity.heard(8 << 10);
+            let _upload = slots[5].activity.request(false);
+            slots[5].activity.heard(1 << 20);
+        }
+        slots.iter().for_each(ConnectionSlot::polled_over_http1);
         let _stalled = Vec::from_iter(slots[1..].iter().map(|slot| (slot.activity.request(false), slot.activity.await_body())));
         tokio::time::sleep(2 * GRACE).await;
-        connections.free_memory(Protocol::Http1, |all| all <= 2 * HTTP1_KEPT_BYTES_MAX);
-        assert!(!slots[0].evicted.is_cancelled());
-        assert_eq!(slots.iter().filter(|slot| slot.evicted.is_cancelled()).count(), 3);
+        for (staying, closed) in [(1, [false, true, true, true, true, false]), (0, [true, true, true, true, true, false])] {
+            connections.free_memory(Protocol::Http1, |all| all <= staying * HTTP1_KEPT_BYTES);
+            assert_eq!(Vec::from_iter(slots.iter().map(|slot| slot.evicted.is_cancelled())), closed);
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -209,12 +209,12 @@ where
     let mut connection = pin!(connection);
     let counted = poll_fn(|context| {
         let polled = connection.as_mut().poll(context);
-        let bytes = slot.activity.take_received();
         if may_have_streams {
+            let bytes = slot.activity.take_received();
             unread.lock().received(bytes);
             slot.received_over_http2(bytes);
         } else {
-            slot.received_over_http1(bytes);
+            slot.polled_over_http1();
         }
         polled
     });
