@@ -73,12 +73,13 @@ impl Manager {
     fn due_groups(&mut self, now_ms: i64) -> Vec<AlertGroupId> {
         let waits = |group: &Group| now_ms < self.matching_deadline_ms && self.has_unmatched(group);
         let due = self.groups.iter().filter(|(_, group)| group.next_ms() <= now_ms && !waits(group));
-        let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, None, (group.next_ms(), id))));
+        let mut due = Vec::from_iter(due.map(|(id, group)| self.queued(group, None, (group.next_ms(), id, &*group.route.receiver))));
         due.sort_by_key(|queued| queued.work.0);
         take_turns(&mut due, |_| 1);
         if !due.is_empty() {
-            let pending = self.groups.values().flat_map(|group| group.log.values()).filter_map(|entry| entry.pending.as_ref()?.source);
-            self.backlog = Backlog::count(pending.chain(due.iter().map(|queued| queued.source)));
+            let entries = self.groups.values().flat_map(|group| group.log.values().map(move |entry| (&*group.route.receiver, entry)));
+            let pending = entries.filter_map(|(receiver, entry)| Some((receiver, entry.pending.as_ref()?.source?)));
+            self.backlog = Backlog::count(pending.chain(due.iter().map(|queued| (queued.work.2, queued.source))));
         }
         due.into_iter().map(|queued| queued.work.1.clone()).collect()
     }
@@ -204,8 +205,8 @@ impl Manager {
         }
         // Only changed alerts count, or a storm would be sent in the turns of those whose groups it joins.
         let changed = firing.0.iter().filter(|alert| !entry.knows_firing(alert)).chain(&resolved.0);
-        let source =
-            self.backlog.shortest(&self.alert_quota, changed).or_else(|| self.backlog.shortest(&self.alert_quota, firing.0.iter()));
+        let (backlog, quota, receiver) = (&self.backlog, &self.alert_quota, &group.route.receiver);
+        let source = backlog.shortest(receiver, quota, changed).or_else(|| backlog.shortest(receiver, quota, firing.0.iter()));
         entry.record_firing(&firing);
         entry.pending = Some(PendingNotification {
             key: idempotency_key((id, &to.name), (group.phase_ms, entry.count), &firing, &resolved),

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use super::hash::fnv;
 use super::quota::{Claim, Quota, Sender};
 
 /// See [`AlertSource::of_first`].
@@ -45,23 +46,30 @@ impl From<&Claim> for AlertSource {
     }
 }
 
-/// How many notifications are pending and flushes are due, by level and source.
+/// How many notifications are pending and flushes are due, by the hash of the receiver, level and source.
 #[derive(Default)]
-pub(super) struct Backlog(HashMap<(usize, AlertSource), usize>);
+pub(super) struct Backlog(HashMap<(u64, usize, AlertSource), usize>);
 
 impl Backlog {
-    pub fn count(sources: impl Iterator<Item = AlertSource>) -> Backlog {
+    /// Counts pairs of a receiver's name and a source.
+    pub fn count<'a>(items: impl Iterator<Item = (&'a str, AlertSource)>) -> Backlog {
         let mut counts = HashMap::new();
-        sources.flat_map(|source| source.levels().into_iter().enumerate()).for_each(|key| *counts.entry(key).or_default() += 1);
+        for (receiver, source) in items {
+            let receiver = fnv([receiver.as_bytes()]);
+            for (level, source) in source.levels().into_iter().enumerate() {
+                *counts.entry((receiver, level, source)).or_default() += 1;
+            }
+        }
         Backlog(counts)
     }
 
-    /// Of the sources of `alerts`, the one with the shortest backlog; then the cluster's own rules, then the one that holds
+    /// Of the sources of `alerts`, the one with the shortest backlog at `receiver`; then the cluster's own rules, then the one that holds
     /// least of `quota`. So a storm cannot draw another's notification into its own queue by joining the group.
-    pub fn shortest<'a>(&self, quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> Option<AlertSource> {
+    pub fn shortest<'a>(&self, receiver: &str, quota: &Quota<u64>, alerts: impl Iterator<Item = &'a u64>) -> Option<AlertSource> {
+        let receiver = fnv([receiver.as_bytes()]);
         let order = |claim: &&Claim| {
             let source = AlertSource::from(*claim);
-            let pending = [2, 1, 0].map(|level| self.0.get(&(level, source.levels()[level])));
+            let pending = [2, 1, 0].map(|level| self.0.get(&(receiver, level, source.levels()[level])));
             (pending, source.sender != Sender::RULES, quota.held(**claim))
         };
         alerts.filter_map(|alert| quota.claim(alert)).min_by_key(order).map(AlertSource::from)

@@ -283,12 +283,15 @@ fn a_storm_that_joins_the_group_of_a_sender_with_more_alerts_does_not_delay_it()
     let mut world = World::new(CONFIG);
     post(&mut world, 0..2000, |number| json!({"labels": {"n": "standing", "a": number}}));
     world.run_until(START_MS + 2000);
+    // Its backlog at another receiver does not count.
+    post(&mut world, 0..500, |number| json!({"labels": {"n": number, "team": "other"}}));
     let storm = Vec::from_iter((0..300).map(|number| json!({"labels": {"n": number.to_string()}})));
     assert_eq!(world.call("storm", "POST", "/alerts", &json!(storm)).0, 200);
     world.now_ms += 1;
     assert_eq!(world.call("storm", "POST", "/alerts", &json!([{"labels": {"n": "shared"}}])).0, 200);
     post(&mut world, 0..1, |_| json!({"labels": {"n": "shared", "job": "another"}}));
-    let sent = world.manager.tick(world.now_ms + 2000);
+    let mut sent = world.manager.tick(world.now_ms + 2000);
+    sent.retain(|notification| notification.receiver == "storm");
     assert!(sent[..2].iter().any(|notification| notification.alerts.len() == 2));
 }
 
