@@ -47,21 +47,18 @@ async fn deliver(mail: &Mail, tls: &TlsConfig, files: &SecretFiles, destinations
     let mechanisms = session.mechanisms.clone();
     let connection = AsyncSmtpConnection::connect_with_transport(Box::new(session), &ClientId::Domain(mail.hello.clone())).await;
     let mut connection = connection.map_err(|error| described("greet the mail server", &error))?;
-    let mut action = "send the mail";
+    let (mut action, mut secrets) = ("send the mail", Secrets::default());
     if let Some(login) = &mail.login {
         // As in Alertmanager: if the relay offers no authentication, the message is sent without it.
         match mechanisms.as_str() {
             "" => action = "send the mail without a login, as the server offers none (many do only with require_tls: true)",
-            mechanisms => log_in(&mut connection, login, mechanisms).await?,
+            mechanisms => secrets = log_in(&mut connection, login, mechanisms).await?,
         }
     }
     if let Err(error) = connection.send(&envelope, &mail.message).await {
         let is_about_content = error.status().is_some_and(|code| CONTENT_CODES.contains(&code.to_string().as_str()));
-        return if is_about_content {
-            Ok(ReceiverResponse::MailRefused(described(action, &error)))
-        } else {
-            Err(described(action, &error))
-        };
+        let cause = format!("{action}: {}", secrets.quote(error.to_string().as_bytes()));
+        return if is_about_content { Ok(ReceiverResponse::MailRefused(cause)) } else { Err(cause) };
     }
     // The message is accepted. A timeout while waiting for the reply to QUIT would send it again.
     tokio::spawn(tokio::time::timeout(QUIT_TIMEOUT, async move { connection.quit().await }));
@@ -74,7 +71,8 @@ fn envelope(mail: &Mail) -> Result<Envelope, String> {
     Envelope::new(Some(address(&mail.from)?), to).map_err(|error| error.to_string())
 }
 
-async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms: &str) -> Result<(), String> {
+/// Returns what later errors must not quote.
+async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms: &str) -> Result<Secrets, String> {
     let (proof, answer) = match login.choose(mechanisms)? {
         Mechanism::Plain => {
             let proof = STANDARD.encode(format!("{}\0{}\0{}", login.identity, login.user, login.password));
@@ -92,10 +90,12 @@ async fn log_in(connection: &mut AsyncSmtpConnection, login: &Login, mechanisms:
             (proof.clone(), connection.command(format!("{proof}\r\n")).await)
         }
     };
-    answer.map(drop).map_err(|error| match error.status().map(|code| code.to_string()) {
+    let secrets = Secrets::new([proof.as_str(), &login.password]);
+    let Err(error) = answer else { return Ok(secrets) };
+    Err(match error.status().map(|code| code.to_string()) {
         Some(code) if !LOGIN_CODES.contains(&code.as_str()) => format!("{LOG_IN}: it answered with code {code}"),
         None if error.is_response() => format!("{LOG_IN}: its answer is incomplete or not valid SMTP"),
-        _ => Secrets::new([proof.as_str(), &login.password]).quote(described(LOG_IN, &error).as_bytes()),
+        _ => secrets.quote(described(LOG_IN, &error).as_bytes()),
     })
 }
 
@@ -168,6 +168,7 @@ mod tests {
             ("535 no: LOGIN, secret", "no: AUTH PLAIN xxxxx, xxxxx"),
             ("500 LOGIN CUT", "with code 500"),
             ("what is LOGIN", "not valid SMTP"),
+            ("451 not with secret", "not with xxxxx"),
         ] {
             let (answer, _) = send_with_password("250-relay\r\n250 AUTH PLAIN", verdict).await;
             assert!(matches!(&answer, ReceiverResponse::NoAnswer(cause) if cause.ends_with(end)), "{answer:?}");

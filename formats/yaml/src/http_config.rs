@@ -212,6 +212,11 @@ impl Check for HttpConfig {
                 format!("at most one of basic_auth, oauth2 & authorization must be configured; found {}", given.join(" and ")),
             ));
         }
+        // RFC 9110, section 5.6.2. The name is not quoted: without a space after the colon it holds the value.
+        let is_token = |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte));
+        if !self.http_headers.keys().all(is_token) {
+            return Err(fields.error("http_headers", "the name of a header has an invalid character; write `Name: {values: [value]}`"));
+        }
         match self.http_headers.keys().find(|name| is_reserved_header(name)) {
             Some(name) => Err(fields.error("http_headers", format!("setting header {name:?} is not allowed; the client sets it itself"))),
             None => Ok(()),

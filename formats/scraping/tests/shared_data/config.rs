@@ -178,6 +178,9 @@ fn errors_say_where_and_what_to_change() {
     for typo in ["password: *hunter2", "passwrod:hunter2"] {
         assert!(!shown(typo).contains("hunter2"), "{typo}");
     }
+    for typo in ["X-Key:hunter2", "X-Key hunter2"] {
+        assert!(!error(&format!("{job}http_headers: {{{typo}}}")).contains("hunter2"), "{typo}");
+    }
     assert!(error(&format!("{job}gce_sd_configs: [{{}}]")).starts_with("p.yml:3: gce_sd_configs is not supported; let a small program"));
     assert!(error(&format!("{job}scrape_interval: soon")).starts_with("p.yml:3: expected a duration such as 15s"));
 }
