@@ -15,8 +15,6 @@ use crate::coordination::store;
 
 /// The store's limit for a value. It applies after JSON escaping.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// The end of a line about an unknown field. Unlike other errors, such a line quotes no value, and so no secret.
-pub const LEFT_OUT: &str = "(left out: this field)";
 
 /// A stored configuration. It holds the file contents, because the nodes' files may differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +35,7 @@ pub struct Configuration {
     pub files: SecretFiles,
     /// Settings that behave differently than users may expect.
     pub warnings: Vec<String>,
-    /// One line for each unknown field, ending with [`LEFT_OUT`].
+    /// One line for each unknown field.
     pub left_out: Vec<String>,
 }
 
@@ -91,7 +89,7 @@ impl Document {
         let templates = default_templates(files).map_err(|error| format!("templates: {error}"))?;
         let warnings = [config.warnings.clone(), config.template_errors(&templates)].concat();
         let files = self.folder.clone().map_or(SecretFiles::Refused, SecretFiles::Below);
-        let left_out = config.left_out.iter().map(|error| format!("{}:{error} {LEFT_OUT}", self.file)).collect();
+        let left_out = config.left_out.iter().map(|error| format!("{}:{error} (left out: this field)", self.file)).collect();
         Ok(Configuration { config, templates, files, warnings, left_out })
     }
 

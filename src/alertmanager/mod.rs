@@ -28,7 +28,7 @@ mod peer_service;
 mod check;
 
 pub use check::check_files;
-pub use configuration::{Document, LEFT_OUT};
+pub use configuration::Document;
 pub use handle::{AlertManager, CALL_TIME_MAX};
 pub use history::{Attempt, Episode, HistoryQuery};
 pub use peer_service::AlertingService;

@@ -59,9 +59,9 @@ async fn a_mistake_costs_only_its_part_and_is_told() -> TestResult {
     expect(&client, "/api/v1/scrape_pools", pools, json!(["good"])).await?;
     expect(&client, "/api/v1/rules", queries, json!(["rate(x[2 * 5m])"])).await?;
     expect(&client, "/api/v1/status/cluster?nodes=all", problems, json!(4)).await?;
-    for told in [admin_status(&cluster, 1)?, client.get("/api/v1/notifications", &[]).await?.text()] {
-        ensure!(["prometheus.yml:3", "prometheus.yml:4", "rules.yml: 5:"].iter().all(|place| told.contains(place)), "{told}");
-    }
+    let told = admin_status(&cluster, 1)?;
+    ensure!(["prometheus.yml:3", "prometheus.yml:4", "rules.yml: 5:"].iter().all(|place| told.contains(place)), "{told}");
+    expect(&client, "/api/v1/notifications", |data| each(data, |told| told["active"].clone()), json!([true])).await?;
 
     write("sample_limit: 1", "localhost:1", "x")?;
     expect_status(&client.post("/-/reload", &[], "").await?, 200);

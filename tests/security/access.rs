@@ -286,6 +286,40 @@ async fn wrong_credentials_get_nowhere_and_no_secret_is_told() -> TestResult {
 }
 
 #[tokio::test]
+async fn only_an_admin_reads_the_errors_of_configuration_files() -> TestResult {
+    let mut folder = RunDirectory::create()?;
+    // YAML ends an unquoted password at the comma, and the error names the rest as an unknown field.
+    let auth = "basic_auth: {username: u, password: a,hunter2}";
+    let files = [
+        ("--prometheus-config", format!("scrape_configs: [{{job_name: a, {auth}}}]")),
+        ("--rules-files", "groups: [{name: g, rules: [{alert: A, expr: up, labels: {hunter2-: [a]}, hunter2: 1}]}]".to_owned()),
+        ("--alertmanager-config-file", format!("global: {{http_config: {{{auth}}}}}\nroute: {{receiver: a}}\nreceivers: [{{name: a}}]")),
+    ];
+    let mut arguments = Vec::new();
+    for (flag, text) in files {
+        let path = folder.path().join(format!("{}.yml", &flag[2..]));
+        std::fs::write(&path, text)?;
+        arguments.extend([flag.to_owned(), path.display().to_string()]);
+    }
+    let guarded = Guarded::start(&Vec::from_iter(arguments.iter().map(String::as_str))).await?;
+    let [boss, reader] = ["boss", "reader"].map(|name| guarded.client(Some(&accounts::user(name).authorization())));
+    let (boss, reader, status) = (boss?, reader?, "/api/v1/status/cluster?nodes=all");
+    wait::until("the errors of all three files", Duration::from_secs(30), || async {
+        let text = send(&boss, "GET", status).await.map_err(|error| error.to_string())?.text();
+        let parts = ["prometheus-config.yml:1", "rules-files.yml", "alertmanager-config-file.yml:1", "hunter2"];
+        if parts.iter().all(|part| text.contains(part)) { Ok(()) } else { Err(text) }
+    })
+    .await?;
+    for path in [status, "/api/v1/notifications"] {
+        let text = send(&reader, "GET", path).await?.text();
+        assert!(!text.contains("hunter2") && text.contains("tern admin status"), "{path}: {text}");
+    }
+    guarded.finish()?;
+    folder.succeeded();
+    Ok(())
+}
+
+#[tokio::test]
 async fn influx_clients_may_put_credentials_into_the_address() -> TestResult {
     let guarded = Guarded::start(&[]).await?;
     let client = guarded.client(None)?;

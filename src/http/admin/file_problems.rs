@@ -1,14 +1,16 @@
 //! Reports errors in this node's files: the Prometheus configuration, rule files and the Alertmanager configuration.
 //!
-//! A node starts despite such errors, because the cluster may have a valid configuration. They are shown in this node's
-//! `/api/v1/notifications` and, through the meta group's store, in `/api/v1/status/cluster` and `tern admin status` on every node.
+//! A node starts despite such errors, because the cluster may have a valid configuration. Through the meta group's store they are shown in
+//! `/api/v1/status/cluster` and `tern admin status` on every node.
+//!
+//! Only admins read them. An error quotes its file, and no parser can tell which part of an invalid file is a secret. Everyone else is told
+//! [`SUMMARY`], also in this node's `/api/v1/notifications`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft::MetaState;
 
-use crate::alertmanager::LEFT_OUT;
 use crate::coordination::store;
 use crate::http::App;
 
@@ -18,36 +20,38 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Limits on the number and length of reported errors. The log has all errors in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
+const SUMMARY: &str = "a file has errors, which the log names, and `tern admin status` with the role admin";
 
 /// Keeps the notifications and the store up to date until the future is dropped.
 pub async fn publish_config_errors(app: Arc<App>) {
-    let mut told: Vec<String> = Vec::new();
+    let (notification, mut is_told) = (format!("Configuration is not in force as written: {SUMMARY}"), false);
     loop {
         let problems = local_problems(&app);
-        told.iter().filter(|text| !problems.contains(text)).for_each(|text| app.notifications.remove(&notification(text)));
-        problems.iter().filter(|text| !told.contains(text)).for_each(|text| app.notifications.add(&notification(text)));
-        told = problems;
-        if app.node.is_ready() && of_node(&app.node.meta(), app.node.id()) != told {
-            store(&app, &told).await;
+        match (is_told, problems.is_empty()) {
+            (false, false) => app.notifications.add(&notification),
+            (true, true) => app.notifications.remove(&notification),
+            _ => {}
+        }
+        is_told = !problems.is_empty();
+        if app.node.is_ready() && stored(&app.node.meta(), app.node.id()) != problems {
+            store(&app, &problems).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The errors that a node reported last.
-pub fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
+/// The errors that a node reported last, or [`SUMMARY`] in their place if the caller is no admin.
+pub fn of_node(meta: &MetaState, node: u64, is_admin: bool) -> Vec<String> {
+    let problems = stored(meta, node);
+    if is_admin || problems.is_empty() { problems } else { vec![SUMMARY.to_owned()] }
+}
+
+fn stored(meta: &MetaState, node: u64) -> Vec<String> {
     store::json(&meta.kv, &format!("{PREFIX}{node}")).unwrap_or_default()
 }
 
-fn notification(problem: &str) -> String {
-    format!("Configuration is not in force as written: {problem}")
-}
-
 fn local_problems(app: &App) -> Vec<String> {
-    let unusable = "the alert manager's file cannot be used; the log and `tern check alertmanager FILE` say why";
-    let alertmanager =
-        app.alertmanager.last_reload().error.map(|error| if error.ends_with(LEFT_OUT) { error } else { unusable.to_owned() });
-    let errors = [app.scraper.last_reload().error, app.rules.last_reload().error, alertmanager];
+    let errors = [app.scraper.last_reload().error, app.rules.last_reload().error, app.alertmanager.last_reload().error];
     let mut lines = errors.iter().flatten().flat_map(|error| error.lines());
     let shortened = |line: &str| line[..line.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned();
     let mut problems: Vec<String> = lines.by_ref().take(PROBLEMS_MAX).map(shortened).collect();
