@@ -282,7 +282,7 @@ query:
   memory_bytes: 256MiB
   # Memory for incoming requests (except sample writes) and unsent responses. One client may use three quarters of it. Beyond that, the
   # response whose client has read nothing for longest (at least two seconds) is aborted; if there is none, new requests get 503.
-  # 0: a sixteenth of memory_limit, at most 256MiB.
+  # Lists of over 1MiB, such as those of alerts, share as much again. 0: a sixteenth of memory_limit, at most 256MiB.
   bytes_in_flight_max: 0
   # Maximum points per series in the result of a range query.
   points_max: 11000

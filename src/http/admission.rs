@@ -142,7 +142,7 @@ impl Lanes {
             change: Admission::new("changes", 32, query.timeout),
             alerts: Admission::new("posts of alerts", 32, query.timeout),
             admin: Admission::new("admin calls", 32, query.timeout),
-            write_budget: ReadBudget::new(WRITE_HEADS_BYTES_MAX),
+            write_budget: ReadBudget::named("a fixed limit for the headers of writes", WRITE_HEADS_BYTES_MAX),
             starting: FairSemaphore::new(settings.web.threads, usize::MAX),
         }
     }
@@ -365,6 +365,7 @@ impl Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Layers, Manual};
 
     #[test]
     fn a_new_client_is_admitted_among_a_thousand_that_take_all_they_can() {
@@ -374,6 +375,20 @@ mod tests {
             held.extend(std::iter::from_fn(|| reserve(&budget, &client, Lane::Query, &request).ok()));
             assert!(held.len() > before, "client {number}");
         }
+    }
+
+    #[test]
+    fn a_refused_write_is_not_told_to_raise_a_setting_of_queries() {
+        let settings = Settings::read(&Layers::defaults(Manual::read())).expect("the defaults");
+        let (lanes, request) = (Lanes::new(&settings), Request::new(Body::empty()));
+        let mut held = Vec::new();
+        let refusal = loop {
+            match reserve(&lanes.write_budget, &Client::numbered(1), Lane::Write, &request) {
+                Ok(request) => held.push(request),
+                Err(failure) => break failure.text,
+            }
+        };
+        assert!(refusal.contains("writes") && !refusal.contains("query."), "{refusal}");
     }
 
     impl Read {

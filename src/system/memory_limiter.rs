@@ -6,8 +6,8 @@
 //! refused: what a replica must apply, seal and compact. deploy/limits.md says how much that can be.
 //!
 //! Memory that outlives requests has no holder, and its estimates miss what libraries and the allocator keep. So the measurement acts on it
-//! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and HTTP/2 connections closed. If that does not
-//! suffice ([`is_exhausted`]), new series are refused. Their samples are then lost, so reads must not cause that: they are ended instead.
+//! too. From [`heap::is_scarce`] on, heads are sealed earlier, recent tables are dropped and connections with large buffers closed. If that
+//! does not suffice ([`is_exhausted`]), new series are refused. Their samples are then lost, so reads must not cause that: they are ended.
 
 use std::fs::File;
 use std::io;

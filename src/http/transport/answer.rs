@@ -360,6 +360,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_large_body_is_sent_while_the_requests_of_another_client_fill_the_budget() {
+        let delivery = Delivery { client: Client::numbered(1), ..to(Encoding::Identity) };
+        let mut requests = delivery.budget.held(&Client::numbered(2));
+        requests.grow(48 << 20).expect("its share");
+        let response = deliver(delivery, "x".repeat(20_000_000).into_response(), ()).await;
+        assert_eq!(response.status(), 200);
+        assert_eq!(pieces(response).map(|piece| piece.to_vec()).concat().await.len(), 20_000_000);
+    }
+
+    #[tokio::test]
     async fn a_writer_stops_at_its_deadline_although_it_has_sent_nothing() {
         let delivery = Delivery { deadline: Instant::now(), ..to(Encoding::Zstd) };
         let answer = respond(delivery, ().into_response(), |out| Ok(out.write_all(&vec![0; 4 * CHECKED_BYTES])?)).await;

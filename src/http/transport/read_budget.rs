@@ -4,6 +4,8 @@
 //! The queues of unsent responses are kept here so that one can be dropped when a client needs memory: the one that has stalled longest,
 //! among those of that client and of clients that use more. So clients that do not read their responses cannot block others.
 //!
+//! Large responses that are complete before they are sent have shares of their own, because one needs up to half of a budget at once.
+//!
 //! HTTP threads share the lock with writers of low priority. So no thread is woken and no response is freed while it is held.
 
 use std::collections::{HashMap, VecDeque};
@@ -43,11 +45,15 @@ pub fn header_bytes(request: &Request) -> usize {
 
 /// The budget; one per node.
 pub struct ReadBudget {
+    /// What limits it, for errors.
+    name: &'static str,
     state: Mutex<State>,
 }
 
 struct State {
     shares: Shares,
+    /// See [`ReadBudget::hold_body`].
+    bodies: Shares,
     answers: HashMap<u64, Unsent>,
     last_id: u64,
 }
@@ -82,8 +88,8 @@ impl Drop for Removed {
 
 /// The budget is used up by other requests; retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this client's requests and unread answers need more than its share of {0} bytes (query.bytes_in_flight_max); try again")]
-pub struct OverReadBudget(usize);
+#[error("this client's requests and unread answers need more than its share of {0} bytes ({1}); try again")]
+pub struct OverReadBudget(usize, &'static str);
 
 impl From<OverReadBudget> for QueryFailure {
     fn from(error: OverReadBudget) -> QueryFailure {
@@ -98,15 +104,29 @@ pub struct HeldBytes {
     bytes: usize,
 }
 
+/// Bytes reserved for a large response until this is dropped.
+pub struct HeldBody {
+    budget: Arc<ReadBudget>,
+    client: Client,
+    bytes: usize,
+}
+
 impl ReadBudget {
+    /// The budget of `query.bytes_in_flight_max`.
     pub fn new(bytes_max: usize) -> Arc<ReadBudget> {
-        let state = State { shares: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
-        Arc::new(ReadBudget { state: Mutex::new(state) })
+        ReadBudget::named("query.bytes_in_flight_max", bytes_max)
+    }
+
+    /// A budget that errors call `name`.
+    pub fn named(name: &'static str, bytes_max: usize) -> Arc<ReadBudget> {
+        let state = State { shares: Shares::new(bytes_max), bodies: Shares::new(bytes_max), answers: HashMap::new(), last_id: 0 };
+        Arc::new(ReadBudget { name, state: Mutex::new(state) })
     }
 
     /// Bytes held now.
     pub fn used(&self) -> usize {
-        self.state.lock().shares.used()
+        let state = self.state.lock();
+        state.shares.used() + state.bodies.used()
     }
 
     /// Bytes that `client` holds now.
@@ -119,11 +139,22 @@ impl ReadBudget {
         HeldBytes { budget: Arc::clone(self), client: client.clone(), bytes: 0 }
     }
 
-    /// Accounts for a large body of `bytes` that is in memory already. It counts as half the budget at most: so one of any size fits, two
-    /// such do not, and others have room beside it.
-    pub fn hold_body(self: &Arc<Self>, client: &Client, bytes: usize) -> Result<HeldBytes, OverReadBudget> {
-        let (mut held, capacity) = (self.held(client), self.state.lock().shares.capacity());
-        held.grow(bytes.min(capacity / 2)).map(|()| held)
+    /// Accounts for a large response of `bytes` that is in memory already. Only others of its kind can keep it out. It counts as half the
+    /// budget at most: so one of any size fits, two such do not, and smaller ones have room beside it.
+    ///
+    /// A refusal aborts a stalled response of a client that holds as much of them, so that a retry finds room.
+    pub fn hold_body(self: &Arc<Self>, client: &Client, bytes: usize) -> Result<HeldBody, OverReadBudget> {
+        let mut state = self.state.lock();
+        let capacity = state.bodies.capacity();
+        let bytes = bytes.min(capacity / 2);
+        if state.bodies.fits(client, 0, bytes) {
+            state.bodies.add(client, bytes);
+            return Ok(HeldBody { budget: Arc::clone(self), client: client.clone(), bytes });
+        }
+        let own = state.bodies.of(client).max(1);
+        let _removed = state.give_up_stalled(|answer, state| answer.end.is_none() && state.bodies.of(&answer.client) >= own);
+        drop(state);
+        Err(OverReadBudget(capacity, self.name))
     }
 
     /// Accounts for a small response until it is sent. Fails if the client's share has no room for it. A response of up to
@@ -182,13 +213,13 @@ impl State {
     /// Drops a stalled response of this client, or of a client that uses more.
     fn evict_stalled_for(&mut self, client: &Client) -> Option<Removed> {
         let own = self.shares.of(client);
-        self.give_up_stalled(|answer, shares| shares.of(&answer.client) >= own)
+        self.give_up_stalled(|answer, state| state.shares.of(&answer.client) >= own)
     }
 
-    fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &Shares) -> bool) -> Option<Removed> {
+    fn give_up_stalled(&mut self, which: impl Fn(&Unsent, &State) -> bool) -> Option<Removed> {
         let now = Instant::now();
         let is_stalled = |answer: &Unsent| answer.bytes > 0 && now - answer.taken >= STALLED_AFTER;
-        let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer, &self.shares));
+        let stalled = self.answers.iter().filter(|(_, answer)| is_stalled(answer) && which(answer, self));
         let (&id, _) = stalled.min_by_key(|(_, answer)| answer.taken)?;
         self.remove(id)
     }
@@ -239,7 +270,7 @@ impl AnswerSender {
             }
             // By now all stalled responses have been dropped.
             if !answer.has_begun && since.elapsed() > 2 * STALLED_AFTER {
-                return Err(OverReadBudget(shares.capacity()).into());
+                return Err(OverReadBudget(shares.capacity(), self.budget.name).into());
             }
             answer.writer = Some(thread::current());
             let client = answer.client.clone();
@@ -345,7 +376,7 @@ impl HeldBytes {
                 self.bytes += bytes;
                 return Ok(());
             }
-            let _removed = state.evict_stalled_for(&self.client).ok_or(OverReadBudget(state.shares.capacity()))?;
+            let _removed = state.evict_stalled_for(&self.client).ok_or(OverReadBudget(state.shares.capacity(), self.budget.name))?;
             drop(state);
         }
     }
@@ -354,6 +385,12 @@ impl HeldBytes {
 impl Drop for HeldBytes {
     fn drop(&mut self) {
         self.budget.state.lock().shares.remove(&self.client, self.bytes);
+    }
+}
+
+impl Drop for HeldBody {
+    fn drop(&mut self) {
+        self.budget.state.lock().bodies.remove(&self.client, self.bytes);
     }
 }
 
@@ -402,7 +439,7 @@ mod tests {
         let (stalled, _receiver) = budget.answer(&Client::Node, "queries");
         stalled.send(vec![1; 90], soon()).expect("fits");
         let mut request = budget.held(&Client::Node);
-        assert_eq!(request.grow(50), Err(OverReadBudget(100)), "it may be reading");
+        assert_eq!(request.grow(50), Err(OverReadBudget(100, "query.bytes_in_flight_max")), "it may be reading");
         let (other, _other_receiver) = budget.answer(&Client::Node, "queries");
         other.send(vec![1; 5], soon()).expect("the first piece");
         // Waits until the first client counts as stalled.
@@ -478,6 +515,19 @@ mod tests {
         assert_eq!(budget.used(), 700_000);
         budget.give_up_stalled_writer("exports", |_| true);
         assert_eq!(budget.used(), 600_000);
+    }
+
+    #[test]
+    fn a_large_body_that_is_refused_aborts_one_that_stalls() {
+        let budget = ReadBudget::new(1 << 20);
+        let [(export, _exported), (list, _listed)] = [1, 2].map(|client| budget.answer(&Client::numbered(client), "lists"));
+        let held = budget.hold_body(&Client::numbered(2), 2 << 20).expect("the only one");
+        [&export, &list].iter().for_each(|sender| sender.send(vec![1], soon()).expect("fits"));
+        budget.state.lock().answers.values_mut().for_each(|answer| answer.taken -= STALLED_AFTER);
+        assert!(budget.hold_body(&Client::numbered(3), 2 << 20).is_err());
+        assert_eq!([export.send(vec![1], soon()), list.send(vec![1], soon())], [Ok(()), Err(gone())]);
+        drop(held);
+        assert!(budget.hold_body(&Client::numbered(3), 2 << 20).is_ok());
     }
 
     #[test]
