@@ -71,6 +71,7 @@ pub fn run(layers: Layers) -> anyhow::Result<()> {
     memory_limiter::start(settings.memory_limit).context("start the memory limiter")?;
     priority::check().and_then(|()| pinning::start()).context("start a thread")?;
     model::matcher::schedule_compiling_with(throttle::uninterruptible);
+    model::heap::identify_clients_with(|| if let throttle::Owner::Client(client) = throttle::Owner::current() { client } else { 0 });
     let files = OpenFiles::raise();
     settings.web.connections = files.for_web(settings.web.connections);
     let http_pool = BlockingPool::new()?;

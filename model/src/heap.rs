@@ -11,10 +11,13 @@ use std::sync::{Arc, OnceLock};
 pub const FREE_MULTIPLE: usize = 3;
 
 static READ: OnceLock<fn() -> isize> = OnceLock::new();
+static CURRENT_CLIENT: OnceLock<fn() -> u64> = OnceLock::new();
 static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static IS_SCARCE: AtomicBool = AtomicBool::new(false);
 /// Signed, because two threads of one read may add their changes in the wrong order.
 static ALL_READS: AtomicIsize = AtomicIsize::new(0);
+/// By the remainder of the client's number. Threads of low priority count here, so there is no lock; the few clients that collide count as one.
+static READS_BY_CLIENT: [AtomicIsize; 4096] = [const { AtomicIsize::new(0) }; _];
 
 thread_local! {
     static GIVEN_AWAY: Cell<isize> = const { Cell::new(0) };
@@ -24,6 +27,11 @@ thread_local! {
 /// `read` returns the bytes that the calling thread has allocated, less those that it has freed. Only the first call has an effect.
 pub fn measure_with(read: fn() -> isize) {
     let _ = READ.set(read);
+}
+
+/// `current` returns a hash of the client that the calling thread or task works for. Only the first call has an effect.
+pub fn identify_clients_with(current: fn() -> u64) {
+    let _ = CURRENT_CLIENT.set(current);
 }
 
 /// Sets the limit of [`may_hold`]. The program lowers it as its memory runs out.
@@ -52,9 +60,21 @@ pub fn is_scarce() -> bool {
 }
 
 /// The memory of one read, until this is dropped. For [`may_hold`] all large reads are one holder, so they are refused before scrapes and
-/// rules, which nobody repeats.
-#[derive(Debug, Default)]
-pub struct ReadMemory(AtomicUsize);
+/// rules, which nobody repeats. A client's reads may have [`FREE_MULTIPLE`] times what that holder could still take. So one client leaves
+/// a quarter to others, and its reads end when those take their part.
+#[derive(Debug)]
+pub struct ReadMemory {
+    bytes: AtomicUsize,
+    of_client: &'static AtomicIsize,
+}
+
+impl Default for ReadMemory {
+    /// An empty read of the current client; see [`identify_clients_with`].
+    fn default() -> ReadMemory {
+        let client = CURRENT_CLIENT.get().map_or(0, |current| current());
+        ReadMemory { bytes: AtomicUsize::new(0), of_client: &READS_BY_CLIENT[client as usize % READS_BY_CLIENT.len()] }
+    }
+}
 
 impl ReadMemory {
     /// A read up to this size is a holder of its own.
@@ -66,7 +86,8 @@ impl ReadMemory {
     #[must_use]
     pub fn resize(&self, bytes: usize) -> bool {
         self.set(bytes);
-        let fits = may_hold(if bytes > Self::SMALL_BYTES { Self::all() } else { bytes }, 0);
+        let left_to_others = || usize::try_from(self.of_client.load(Ordering::Relaxed)).unwrap_or(0) / FREE_MULTIPLE;
+        let fits = may_hold(if bytes > Self::SMALL_BYTES { Self::all().saturating_add(left_to_others()) } else { bytes }, 0);
         if !fits {
             self.set(0);
         }
@@ -81,7 +102,7 @@ impl ReadMemory {
 
     /// The size of this read.
     pub fn bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.bytes.load(Ordering::Relaxed)
     }
 
     /// The size of all reads, in bytes.
@@ -91,7 +112,9 @@ impl ReadMemory {
 
     fn set(&self, bytes: usize) {
         if self.bytes() != bytes {
-            ALL_READS.fetch_add(bytes.wrapping_sub(self.0.swap(bytes, Ordering::Relaxed)) as isize, Ordering::Relaxed);
+            let change = bytes.wrapping_sub(self.bytes.swap(bytes, Ordering::Relaxed)) as isize;
+            ALL_READS.fetch_add(change, Ordering::Relaxed);
+            self.of_client.fetch_add(change, Ordering::Relaxed);
         }
     }
 }

@@ -42,11 +42,19 @@ pub fn compile_for_request(
     regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
 }
 
-/// How often counted repetitions copy a part of `pattern`, if they are all nested.
+/// How often counted repetitions copy a part of `pattern`, at most. One of a character or a class contains no other. All further ones are
+/// taken to be nested.
 fn copies_max(pattern: &str) -> usize {
-    let count = |after_brace: &str| {
-        let bounds = after_brace.split('}').next().unwrap_or_default().split(',');
-        bounds.filter_map(|bound| bound.parse().ok()).fold(1, usize::max)
-    };
-    pattern.split('{').skip(1).map(count).fold(1, usize::saturating_mul)
+    let (mut innermost, mut nested) = (1, 1usize);
+    for (before, after) in pattern.split('{').zip(pattern.split('{').skip(1)) {
+        let bounds = after.split('}').next().unwrap_or_default().split(',');
+        let count = bounds.filter_map(|bound| bound.parse().ok()).fold(1, usize::max);
+        // `\Q\E` is empty, so a group can stand before it.
+        if before.ends_with([')', '}', '?', '*', '+', 'E']) {
+            nested = nested.saturating_mul(count);
+        } else {
+            innermost = innermost.max(count);
+        }
+    }
+    nested.saturating_mul(innermost)
 }

@@ -270,7 +270,9 @@ mod tests {
     fn only_patterns_that_can_be_large_make_a_large_read() {
         let is_large = |pattern| reserved(pattern).0 > ReadMemory::SMALL_BYTES;
         assert_eq!(["5[0-9]{2}", r"(\d{1,3}\.){3}\d{1,3}", "[0-9a-f]{40}", r"\{a\}"].map(is_large), [false; 4]);
-        assert_eq!(["(.{30}){2,30}", ".{1000,}", r"\pL"].map(is_large), [true; 3]);
+        let uuid = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
+        assert_eq!([uuid, "[0-9]{1,3}[.][0-9]{1,3}[.][0-9]{1,3}[.][0-9]{1,3}:9100"].map(is_large), [false; 2]);
+        assert_eq!(["(.{30}){2,30}", r"(.{30})\Q\E{30}", ".{1000,}", r"\pL"].map(is_large), [true; 4]);
     }
 
     #[test]
