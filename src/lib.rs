@@ -125,6 +125,9 @@ fn administrate(target: &AdminTarget, request: &AdminRequest, report: Report) ->
     {
         answer["refusals"] = refused["refusals"].take();
     }
+    if matches!(request, AdminRequest::Status) {
+        operator::name_file_problems(&mut answer, || optional("the errors of files", AdminRequest::Members));
+    }
     if matches!(report, Report::Status)
         && let Some(mut rules) = optional("rules", AdminRequest::Rules)
     {

@@ -30,5 +30,5 @@ pub use part::Part;
 pub use recover::Recover;
 pub use renewal::RenewCertificates;
 pub use restore::Restore;
-pub use status_report::{status_report, upgrade_report};
+pub use status_report::{name_file_problems, status_report, upgrade_report};
 pub use top::Top;

@@ -26,6 +26,18 @@ pub struct StatusReport {
     pub is_well: bool,
 }
 
+/// Replaces the nodes' summaries of errors in their files with the errors. `members` asks for them, which only an admin may.
+pub fn name_file_problems(status: &mut Value, members: impl FnOnce() -> Option<Value>) {
+    let nodes = status.get_mut("nodes").and_then(Value::as_array_mut).into_iter().flatten();
+    let nodes = Vec::from_iter(nodes.filter(|node| node["fileProblems"][0].is_string()));
+    let Some(Value::Array(members)) = (!nodes.is_empty()).then(members).flatten() else { return };
+    for node in nodes {
+        if let Some(member) = members.iter().find(|member| member["id"] == node["id"] && member["fileProblems"].is_array()) {
+            node["fileProblems"] = member["fileProblems"].clone();
+        }
+    }
+}
+
 /// `now_ms`: milliseconds since 1970.
 pub fn status_report(status: &Value, now_ms: i64) -> StatusReport {
     let cluster = Cluster::read(status);

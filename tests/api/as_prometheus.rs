@@ -55,17 +55,17 @@ async fn a_mistake_costs_only_its_part_and_is_told() -> TestResult {
     let client = cluster.client(1);
     let pools = |data: &Value| data["scrapePools"].clone();
     let queries = |data: &Value| each(&data["groups"][0]["rules"], |rule| rule["query"].clone());
-    let problems = |data: &Value| data["nodes"][0]["fileProblems"].as_array().map(Vec::len).into();
+    let problems = |data: &Value| data[0]["fileProblems"].as_array().map_or(0, Vec::len).into();
     expect(&client, "/api/v1/scrape_pools", pools, json!(["good"])).await?;
     expect(&client, "/api/v1/rules", queries, json!(["rate(x[2 * 5m])"])).await?;
-    expect(&client, "/api/v1/status/cluster?nodes=all", problems, json!(4)).await?;
+    expect(&client, "/api/v1/admin/cluster/members", problems, json!(4)).await?;
     let told = admin_status(&cluster, 1)?;
     ensure!(["prometheus.yml:3", "prometheus.yml:4", "rules.yml: 5:"].iter().all(|place| told.contains(place)), "{told}");
     expect(&client, "/api/v1/notifications", |data| each(data, |told| told["active"].clone()), json!([true])).await?;
 
     write("sample_limit: 1", "localhost:1", "x")?;
     expect_status(&client.post("/-/reload", &[], "").await?, 200);
-    expect(&client, "/api/v1/status/cluster?nodes=all", problems, json!(0)).await?;
+    expect(&client, "/api/v1/admin/cluster/members", problems, json!(0)).await?;
     expect(&client, "/api/v1/notifications", Value::clone, json!([])).await?;
 
     // What was in force stays, while the rest changes.

@@ -303,16 +303,19 @@ async fn only_an_admin_reads_the_errors_of_configuration_files() -> TestResult {
     }
     let guarded = Guarded::start(&Vec::from_iter(arguments.iter().map(String::as_str))).await?;
     let [boss, reader] = ["boss", "reader"].map(|name| guarded.client(Some(&accounts::user(name).authorization())));
-    let (boss, reader, status) = (boss?, reader?, "/api/v1/status/cluster?nodes=all");
+    let (boss, reader) = (boss?, reader?);
     wait::until("the errors of all three files", Duration::from_secs(30), || async {
-        let text = send(&boss, "GET", status).await.map_err(|error| error.to_string())?.text();
+        let text = send(&boss, "GET", "/api/v1/admin/cluster/members").await.map_err(|error| error.to_string())?.text();
         let parts = ["prometheus-config.yml:1", "rules-files.yml", "alertmanager-config-file.yml:1", "hunter2"];
         if parts.iter().all(|part| text.contains(part)) { Ok(()) } else { Err(text) }
     })
     .await?;
-    for path in [status, "/api/v1/notifications"] {
-        let text = send(&reader, "GET", path).await?.text();
-        assert!(!text.contains("hunter2") && text.contains("tern admin status"), "{path}: {text}");
+    // Not for an admin either: without accounts everyone is one, and only the paths of admins are kept from proxies and other sites.
+    for client in [&reader, &boss] {
+        for path in ["/api/v1/status/cluster?nodes=all", "/api/v1/notifications"] {
+            let text = send(client, "GET", path).await?.text();
+            assert!(!text.contains("hunter2") && text.contains("tern admin status"), "{path}: {text}");
+        }
     }
     guarded.finish()?;
     folder.succeeded();

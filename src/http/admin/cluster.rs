@@ -17,6 +17,7 @@ use tonic::Request;
 use crate::clock;
 use crate::config::AdminAccess;
 use crate::http::App;
+use crate::http::admin::file_problems;
 use crate::http::failure::{Failure, Kind};
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
@@ -59,10 +60,18 @@ pub fn group_json(group: &wire::GroupStatus) -> Value {
     })
 }
 
-/// `GET /api/v1/admin/cluster/members`
+/// `GET /api/v1/admin/cluster/members`. A member with errors in its files has them in `fileProblems`.
 pub async fn members(State(app): State<Arc<App>>, Extension(peer): Extension<PeerAddress>) -> Result<Response, Failure> {
     allow(&app, peer)?;
-    Ok(small(&members_json(&app.node.status())))
+    let status = app.node.status();
+    let mut members = members_json(&status);
+    for (at, member) in status.members.iter().enumerate() {
+        let problems = file_problems::of_node(&app.node.meta(), member.node_id);
+        if !problems.is_empty() {
+            members[at]["fileProblems"] = problems.into();
+        }
+    }
+    Ok(small(&members))
 }
 
 /// `POST /api/v1/admin/cluster/remove?node=`

@@ -1,10 +1,10 @@
 //! Reports errors in this node's files: the Prometheus configuration, rule files and the Alertmanager configuration.
 //!
 //! A node starts despite such errors, because the cluster may have a valid configuration. Through the meta group's store they are shown in
-//! `/api/v1/status/cluster` and `tern admin status` on every node.
+//! `/api/v1/admin/cluster/members` and `tern admin status` on every node.
 //!
 //! Only admins read them. An error quotes its file, and no parser can tell which part of an invalid file is a secret. Everyone else is told
-//! [`SUMMARY`], also in this node's `/api/v1/notifications`.
+//! [`SUMMARY`], in `/api/v1/status/cluster` and in this node's `/api/v1/notifications`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,20 +33,20 @@ pub async fn publish_config_errors(app: Arc<App>) {
             _ => {}
         }
         is_told = !problems.is_empty();
-        if app.node.is_ready() && stored(&app.node.meta(), app.node.id()) != problems {
+        if app.node.is_ready() && of_node(&app.node.meta(), app.node.id()) != problems {
             store(&app, &problems).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The errors that a node reported last, or [`SUMMARY`] in their place if the caller is no admin.
-pub fn of_node(meta: &MetaState, node: u64, is_admin: bool) -> Vec<String> {
-    let problems = stored(meta, node);
-    if is_admin || problems.is_empty() { problems } else { vec![SUMMARY.to_owned()] }
+/// What any reader may know of [`of_node`].
+pub fn summary(meta: &MetaState, node: u64) -> Vec<&'static str> {
+    Vec::from_iter((!of_node(meta, node).is_empty()).then_some(SUMMARY))
 }
 
-fn stored(meta: &MetaState, node: u64) -> Vec<String> {
+/// The errors that a node reported last.
+pub(super) fn of_node(meta: &MetaState, node: u64) -> Vec<String> {
     store::json(&meta.kv, &format!("{PREFIX}{node}")).unwrap_or_default()
 }
 

@@ -4,48 +4,37 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Extension, State};
+use axum::extract::State;
 use axum::response::Response;
 use futures::future::join_all;
 use proto::raft as wire;
 use proto::raft::raft_peer_client::RaftPeerClient;
 use serde_json::{Value, json};
 
-use crate::auth::{Identity, Role};
 use crate::http::App;
-use crate::http::admin::cluster::{allow, group_json, status_json};
+use crate::http::admin::cluster::{group_json, status_json};
 use crate::http::admin::{file_problems, node_facts};
-use crate::http::enforced_matchers::is_restricted;
 use crate::http::params::Params;
 use crate::http::prometheus::envelope::small;
-use crate::http::transport::client::PeerAddress;
 use crate::query::replicas::read_here;
 
 /// A node that takes longer is reported as not responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `GET /api/v1/status/cluster`
-pub async fn status(
-    State(app): State<Arc<App>>,
-    Extension(peer): Extension<PeerAddress>,
-    identity: Option<Extension<Identity>>,
-    params: Params,
-) -> Response {
+pub async fn status(State(app): State<Arc<App>>, params: Params) -> Response {
     let own = app.node.status();
     let mut answer = status_json(&own, app.node.shard_map().shard_count());
     answer["readHere"] = read_here(&app.node).into();
     if params.get("nodes") == Some("all") {
         answer["replicationFactor"] = app.node.meta().replication_factor.into();
         let members = own.members.iter().filter(|member| member.state != "removed");
-        // Without accounts every client has every role, so `web.admin` decides. The errors quote the rules and jobs of all tenants.
-        let has_role = identity.map_or_else(|| allow(&app, peer).is_ok(), |identity| identity.roles.allow(Role::Admin));
-        let is_admin = has_role && !is_restricted(&params);
-        answer["nodes"] = join_all(members.map(|member| view(&app, &own, member, is_admin))).await.into();
+        answer["nodes"] = join_all(members.map(|member| view(&app, &own, member))).await.into();
     }
     small(&answer)
 }
 
-async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus, is_admin: bool) -> Value {
+async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus) -> Value {
     let status = if member.node_id == own.node_id { Some(own.clone()) } else { ask(app, member.node_id).await };
     let facts = node_facts::of_node(app, member.node_id);
     let mut view = json!({
@@ -54,7 +43,7 @@ async fn view(app: &App, own: &wire::NodeStatus, member: &wire::MemberStatus, is
         "grpc": member.grpc_address,
         "state": member.state,
         "answers": status.is_some(),
-        "fileProblems": file_problems::of_node(&app.node.meta(), member.node_id, is_admin),
+        "fileProblems": file_problems::summary(&app.node.meta(), member.node_id),
         "certificates": facts.certificates,
         "diskUse": facts.disk_use,
     });

@@ -1060,6 +1060,7 @@ components:
           grpc: {type: string}
           http: {type: string}
           state: {type: string}
+          fileProblems: {type: array, items: {type: string}, description: 'For admins: what the node cannot use of its configuration and rule files.'}
     Cluster:
       type: object
       required: [nodeId, clusterId, ready, members, shards, groups]
@@ -1092,7 +1093,7 @@ components:
               diskBytes: {type: [integer, 'null']}
               version: {type: [string, 'null']}
               startedMs: {type: [integer, 'null'], description: 'By the node''s own clock, in milliseconds since 1970.'}
-              fileProblems: {type: array, items: {type: string}, description: What the node cannot use of its configuration and rule files.}
+              fileProblems: {type: array, items: {type: string}, description: One line if its configuration or rule files have errors. /admin/cluster/members names them.}
               certificates:
                 type: array
                 description: As the node has last published them, so also for one that does not answer.
