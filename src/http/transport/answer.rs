@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http_body_util::BodyExt;
+use raft::RateLimitedLog;
 
 use crate::fairness::Client;
 use crate::http::failure::Failure;
@@ -38,6 +39,9 @@ pub const WHOLE_BYTES_MAX: usize = 128 << 10;
 const SLOT_BYTES_MAX: usize = 1 << 20;
 /// After the first piece, how long the headers are held back in case the response ends.
 const END_WAIT: Duration = Duration::from_millis(50);
+
+/// Any reader can cause that warning.
+static CUT_SHORT: LazyLock<RateLimitedLog> = LazyLock::new(RateLimitedLog::default);
 
 /// How a response is delivered to its client.
 #[derive(Clone)]
@@ -211,8 +215,12 @@ pub async fn deliver(mut delivery: Delivery, response: Response, slot: impl Send
     }
 }
 
-/// Returns a handler's response and a copy of its body. Not for responses from [`respond`] or [`events`].
+/// Returns a response and its body, which they share. That is empty for a response that is streamed: once collected, it would no longer count
+/// against the budget.
 pub async fn with_body(response: Response) -> (Response, Bytes) {
+    if response.body().size_hint().exact().is_none() {
+        return (response, Bytes::new());
+    }
     let (parts, body) = response.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     (Response::from_parts(parts, Body::from(body.clone())), body)
@@ -246,7 +254,9 @@ impl Stream for AnswerBody {
             return Poll::Ready(Some(Ok(first)));
         }
         let next = self.receiver.poll_piece(context);
-        if let Poll::Ready(Some(Err(failure))) = &next {
+        if let Poll::Ready(Some(Err(failure))) = &next
+            && CUT_SHORT.is_due()
+        {
             tracing::warn!(%failure, "an answer was cut short");
         }
         next
@@ -335,6 +345,19 @@ mod tests {
         assert!(budget.used() > length, "{}", budget.used());
         assert_eq!(pieces(unread).map(|piece| piece.to_vec()).concat().await.len(), length);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_response_stays_counted_when_its_body_is_looked_at() {
+        for (length, seen_length) in [(100_000, 100_000), (3_000_000, 0)] {
+            let delivery = to(Encoding::Identity);
+            let budget = Arc::clone(&delivery.budget);
+            let looked_at = with_body(deliver(delivery, "x".repeat(length).into_response(), ()).await).await;
+            let (response, seen) = (looked_at.0, looked_at.1.len());
+            drop(looked_at.1);
+            assert!(seen == seen_length && budget.used() >= length, "{length}: {seen} seen, {} counted", budget.used());
+            assert_eq!(body_of(response).await.expect("whole").len(), length);
+        }
     }
 
     #[test]
