@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::rules::{Group, GroupState, Iteration, OutgoingAlert, Rule, RuleKind, RuleState, Step, template_samples, vector};
+use model::heap::ReadMemory;
 use model::labels::LabelSet;
 use promql::ast::Expr;
 use promql::engine::StatsDetail;
@@ -23,6 +24,7 @@ use super::running_step::{
 use super::samples::{SampleWriter, WrittenSeries, staged_bytes};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::slots::{Flows, GroupUsage, Slots};
+use super::state::shown_values;
 use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
@@ -394,6 +396,7 @@ impl Evaluator {
         flows: &mut Flows,
     ) -> Result<Value, EvalError> {
         let (give_up, timeout) = (Instant::now() + RETRY_TIMEOUT, timeout.min(self.queries.timeout()));
+        let mut memory_retries = 0..2;
         loop {
             let query = |deadline: Instant| Query {
                 text: text.to_owned(),
@@ -410,6 +413,11 @@ impl Evaluator {
             };
             match self.ask(text, query, since, timeout, flows).await {
                 Ok(value) => return Ok(value),
+                // Unlike a lost quorum, this may last for one rule, and says nothing about the others. Other nodes send only the text.
+                Err(QueryFailure::Unavailable(text)) if text.contains(ReadMemory::REFUSAL) => {
+                    memory_retries.next().ok_or(EvalError::Rule(text))?;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     // Do not reuse the barrier that has failed.
@@ -489,9 +497,4 @@ impl RuleQuery<'_> {
     fn of(rule: &Rule) -> RuleQuery<'_> {
         RuleQuery { text: &rule.definition.expr, expression: &rule.expr, count_first_value: rule.definition.count_first_value }
     }
-}
-
-/// The bit patterns of the values of pending and firing alerts.
-fn shown_values(state: &RuleState) -> Vec<u64> {
-    state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
 }

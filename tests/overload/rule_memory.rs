@@ -38,6 +38,22 @@ async fn an_alert_fires_although_its_series_are_refused_beyond_the_reserve() -> 
     cluster.finish()
 }
 
+#[tokio::test]
+async fn a_rule_for_which_the_node_has_no_memory_fails_alone() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB", "--query-memory-bytes", "1GiB"]).await?;
+    let client = cluster.client(1);
+    let rules = [("Large", "max_over_time(vector(time())[10000s:1ms])"), ("Small", "vector(1)")];
+    post_group(&client, "g", rules.map(|(alert, expr)| json!({"alert": alert, "expr": expr})).into()).await?;
+    wait::until("the first rule to fail and the second to fire", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        let rules = rules.data().map_err(|error| error.to_string())?["groups"][0]["rules"].take();
+        let is_refused = rules[0]["lastError"].as_str().is_some_and(|error| error.contains("memory_limit"));
+        if is_refused && rules[1]["state"] == "firing" { Ok(()) } else { Err(rules.to_string()) }
+    })
+    .await?;
+    cluster.finish()
+}
+
 /// A restart with less memory stands for a node that takes over the groups of another while its own fill `rules.memory_bytes`.
 #[tokio::test]
 async fn groups_are_taken_over_and_evaluated_although_the_memory_for_rules_is_full() -> TestResult {

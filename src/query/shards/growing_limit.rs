@@ -21,7 +21,7 @@ pub fn decode<T>(
             return Err(SourceError::Unavailable(ReadMemory::REFUSAL.to_owned()));
         }
         match decode(bytes) {
-            Err(SourceError::TooLarge(_)) if bytes < bytes_max => *sufficed = 6 * bytes,
+            Err(SourceError::TooLarge(_)) if bytes < bytes_max => *sufficed = 2 * bytes,
             decoded => return decoded,
         }
     }
