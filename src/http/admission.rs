@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Version, header};
@@ -333,6 +333,10 @@ impl Call {
         let answer = async move {
             let response = next.run(Request::from_parts(parts, Body::empty())).await;
             drop(body);
+            // What the handler has reserved must not wait for a slow client. A complete response counts in `deliver`.
+            if response.body().size_hint().exact().is_some() {
+                let _always_fits = admitted.memory.resize(0);
+            }
             deliver(delivery, response, admitted).await
         };
         if is_inline {
