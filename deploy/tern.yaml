@@ -180,7 +180,8 @@ ingest:
   body_bytes: 32MiB
   decompressed_bytes: 128MiB
   # Memory for all write requests in progress: bodies, decompressed bodies and parsed samples. One client may use three quarters of it.
-  # Further writes get 503 with Retry-After. 0: a quarter of memory_limit, at most 1GiB.
+  # Further writes get 503 with Retry-After; rules and scrapes may exceed it by a quarter, or by one write. 0: a quarter of memory_limit,
+  # at most 1GiB.
   bytes_in_flight_max: 0
   # How long a write may wait to begin, and then for each commit of a shard, before it gets 503 with Retry-After (without a leader, only
   # raft.quorum_wait). A write that is only slow goes on: its retry would cost more.

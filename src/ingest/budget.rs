@@ -28,7 +28,7 @@ pub enum OverBudget {
     MemoryLimit,
 }
 
-/// Reserved bytes. They may exceed the client's share of the budget only if no other reservation holds bytes.
+/// Reserved bytes. They may exceed the client's share of the budget only if no other reservation holds bytes, or for the node's own writes.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<ByteBudget>,
@@ -55,7 +55,10 @@ impl Reservation {
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let mut shares = self.budget.shares.lock();
         let is_alone = shares.used() == self.bytes;
-        if !is_alone && !shares.fits(&self.client, self.bytes, bytes) {
+        // Clients can keep the budget for minutes with uploads that stall. Scrapes and rules still get a quarter of it, or one write.
+        let of_node = (self.client == Client::Node).then(|| shares.of(&self.client));
+        let is_guaranteed = of_node.is_some_and(|held| held == self.bytes || held.saturating_add(bytes) <= shares.capacity() / 4);
+        if !is_alone && !is_guaranteed && !shares.fits(&self.client, self.bytes, bytes) {
             return Err(OverBudget::Share(shares.capacity()));
         }
         if !self.has_memory(&shares, bytes) {
@@ -186,6 +189,16 @@ mod tests {
         assert_eq!(memory.resize(5), Err(OverBudget::Share(100)));
         drop(memory);
         assert_eq!(budget.used(), 10);
+    }
+
+    #[test]
+    fn the_node_writes_although_clients_hold_the_budget() {
+        let budget = ByteBudget::new(100 << 20);
+        let take = |client, mib: usize| Some(budget.reservation(client)).and_then(|mut held| held.grow(mib << 20).ok().map(|()| held));
+        let _stalled = [(1, 75), (2, 18)].map(|(client, mib)| take(Client::numbered(client), mib).expect("its share"));
+        assert!(take(Client::Node, 40).is_some(), "one write of any size");
+        let own = Vec::from_iter(std::iter::from_fn(|| take(Client::Node, 5)));
+        assert_eq!(own.len(), 5);
     }
 
     #[test]
