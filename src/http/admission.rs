@@ -5,7 +5,7 @@
 //! `/-/healthy`, for too long. So only sample writes and queries that parse quickly stay on the async worker.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody};
@@ -190,6 +190,7 @@ pub async fn admit(app: &App, lane: Lane, client: Client, request: Request, next
         slot_pool: app.lanes.of(lane).map_or("", Admission::name),
         encoding: Encoding::negotiate(request.headers()),
         deadline: Instant::now() + lane.delivery_timeout(&app.settings),
+        memory: Weak::new(),
     };
     let admitted = Owner::Client(delivery.client.id()).scope(pin!(try_admit(app, lane, &delivery, request, next))).await;
     let refusal = match admitted {
@@ -325,6 +326,7 @@ impl Call {
 
     async fn run(self, app: &App, admitted: Admitted) -> Result<Response, Failure> {
         let Call { mut parts, body, next, delivery, lane, is_inline } = self;
+        let delivery = Delivery { memory: Arc::downgrade(&admitted.memory), ..delivery };
         // The query may have been evicted from the parse cache while it was queued.
         let is_inline = is_inline && !has_new_pattern(app, &parts);
         parts.extensions.insert(Read { admitted: admitted.clone(), delivery: delivery.clone() });
@@ -408,6 +410,7 @@ mod tests {
                     slot_pool: "queries",
                     encoding: Encoding::Identity,
                     deadline: Instant::now() + minute,
+                    memory: Weak::new(),
                 },
             }
         }

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http_body_util::BodyExt;
+use model::heap::ReadMemory;
 use raft::RateLimitedLog;
 
 use crate::fairness::Client;
@@ -53,6 +54,8 @@ pub struct Delivery {
     pub encoding: Encoding,
     /// By this time the client must have read all but the last pieces.
     pub deadline: Instant,
+    /// What the request holds beside its response, such as the result of a query.
+    pub memory: Weak<ReadMemory>,
 }
 
 /// The writer for a response body.
@@ -122,9 +125,10 @@ pub async fn respond<W>(delivery: Delivery, mut head: Response, write: W) -> Res
 where
     W: FnOnce(&mut AnswerWriter) -> Result<(), QueryFailure> + Send + 'static,
 {
-    let Delivery { budget, client, slot_pool, encoding, deadline } = delivery;
+    let Delivery { budget, client, slot_pool, encoding, deadline, memory } = delivery;
     let (sender, mut receiver) = budget.answer(&client, slot_pool);
-    let sender = Arc::new(sender);
+    let fits = move || memory.upgrade().is_none_or(|memory| memory.bytes() <= ReadMemory::SMALL_BYTES || memory.resize(memory.bytes()));
+    let sender = Arc::new(sender.waiting_only_if(fits));
     let cancel = Cancel::default();
     let deadline = cancel.deadline(deadline);
     spawn_blocking(move || {
@@ -282,7 +286,7 @@ mod tests {
 
     fn to(encoding: Encoding) -> Delivery {
         let deadline = Instant::now() + Duration::from_secs(60);
-        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, slot_pool: "queries", encoding, deadline }
+        Delivery { budget: ReadBudget::new(64 << 20), client: Client::Node, slot_pool: "queries", encoding, deadline, memory: Weak::new() }
     }
 
     fn fill(out: &mut AnswerWriter, bytes: usize) -> Result<(), QueryFailure> {

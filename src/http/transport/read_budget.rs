@@ -187,7 +187,7 @@ impl ReadBudget {
             writer: None,
         };
         state.answers.insert(id, unsent);
-        (AnswerSender { budget: Arc::clone(self), id }, AnswerReceiver { budget: Arc::clone(self), id })
+        (AnswerSender { budget: Arc::clone(self), id, still_fits: Box::new(|| true) }, AnswerReceiver { budget: Arc::clone(self), id })
     }
 
     /// Frees a slot in the pool `slot_pool` by dropping a stalled response that is still being written, if there is one whose client
@@ -236,9 +236,16 @@ impl State {
 pub struct AnswerSender {
     budget: Arc<ReadBudget>,
     id: u64,
+    still_fits: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl AnswerSender {
+    /// Aborts the response if it has to wait when the memory of its read no longer `fits`. That is called under the budget's lock.
+    pub fn waiting_only_if(mut self, fits: impl Fn() -> bool + Send + Sync + 'static) -> AnswerSender {
+        self.still_fits = Box::new(fits);
+        self
+    }
+
     /// Queues a piece. Blocks until there is room, the deadline passes, or the node needs the writer's memory.
     pub fn send(&self, piece: Vec<u8>, deadline: Instant) -> Result<(), QueryFailure> {
         let (length, piece, since) = (piece.len(), Bytes::from(piece), Instant::now());
@@ -265,7 +272,7 @@ impl AnswerSender {
             if Instant::now() >= deadline {
                 return Err(QueryFailure::Timeout("the client took longer than the read may".to_string()));
             }
-            if memory_limiter::must_end_reads() {
+            if memory_limiter::must_end_reads() || !(self.still_fits)() {
                 return Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned()));
             }
             // By now all stalled responses have been dropped.
@@ -484,6 +491,14 @@ mod tests {
         sender.send(vec![1; 90], soon()).expect("fits");
         let late = sender.send(vec![1; 90], Instant::now() + Duration::from_millis(10));
         assert!(matches!(late, Err(QueryFailure::Timeout(_))));
+    }
+
+    #[test]
+    fn a_writer_does_not_wait_with_memory_that_others_need() {
+        let (sender, _receiver) = ReadBudget::new(100).answer(&Client::Node, "queries");
+        let sender = sender.waiting_only_if(|| false);
+        sender.send(vec![1; 90], soon()).expect("it need not wait");
+        assert_eq!(sender.send(vec![1; 90], soon()), Err(QueryFailure::Unavailable(ReadMemory::REFUSAL.to_owned())));
     }
 
     #[test]
