@@ -396,7 +396,7 @@ impl Evaluator {
         flows: &mut Flows,
     ) -> Result<Value, EvalError> {
         let (give_up, timeout) = (Instant::now() + RETRY_TIMEOUT, timeout.min(self.queries.timeout()));
-        let mut memory_retries = 0..2;
+        let give_up_for_memory = Instant::now() + RETRY_INTERVAL;
         loop {
             let query = |deadline: Instant| Query {
                 text: text.to_owned(),
@@ -415,7 +415,7 @@ impl Evaluator {
                 Ok(value) => return Ok(value),
                 // Unlike a lost quorum, this may last for one rule, and says nothing about the others. Other nodes send only the text.
                 Err(QueryFailure::Unavailable(text)) if text.contains(ReadMemory::REFUSAL) => {
-                    memory_retries.next().ok_or(EvalError::Rule(text))?;
+                    (Instant::now() < give_up_for_memory).then_some(()).ok_or(EvalError::Rule(text))?;
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(QueryFailure::Unavailable(_)) if Instant::now() < give_up => {
