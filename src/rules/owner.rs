@@ -6,7 +6,7 @@
 //!
 //! An iteration that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 iterations.
 //! Meanwhile firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its iteration is not
-//! repeated.
+//! repeated, unless a recording rule lacked memory: that is backfilled once the group's rules get memory again.
 //!
 //! Without a quorum of the meta group nothing is sent, because a node cannot tell an outage from a partition in which another node has its
 //! groups. The built-in alert manager adds that time to the ends of its alerts. In an external Alertmanager they expire.
@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::{Due, GroupState, OutgoingAlert};
+use model::heap::ReadMemory;
 use raft::MetaState;
 use raft::meta::kv::KvChange;
 
@@ -67,6 +68,8 @@ struct Owner {
     may_have_missed_iterations: bool,
     /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
+    /// Those in which one lacked memory, as long as that lasts.
+    without_memory: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,
     usage: GroupUsage,
@@ -90,6 +93,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         has_uncommitted_changes: false,
         may_have_missed_iterations: true,
         to_backfill: VecDeque::new(),
+        without_memory: VecDeque::new(),
         wrote: Instant::now(),
         usage: GroupUsage::default(),
         last_eval,
@@ -205,7 +209,22 @@ impl Owner {
             .await;
         self.wrote = since;
         *self.last_eval.lock() = self.stored.state.done_ms;
+        if outcome.is_complete {
+            self.backfill_after_lack_of_memory(eval_ms);
+        }
         outcome
+    }
+
+    /// Each iteration gets one more attempt, because its rule may never fit.
+    fn backfill_after_lack_of_memory(&mut self, eval_ms: i64) {
+        const ITERATIONS_MAX: usize = 100;
+        let recording = self.group.group.rules.iter().zip(&self.stored.state.rules).filter(|(rule, _)| !rule.definition.is_alert());
+        if recording.filter_map(|(_, state)| state.error.as_ref()).any(|error| error.contains(ReadMemory::REFUSAL)) {
+            self.without_memory.drain(..self.without_memory.len().saturating_sub(ITERATIONS_MAX - 1));
+            self.without_memory.push_back(eval_ms);
+        } else {
+            self.to_backfill.append(&mut self.without_memory);
+        }
     }
 
     /// Backfills the recording rules of missed iterations. Returns false if the cluster is unavailable.
