@@ -217,7 +217,7 @@ async fn fields_of_a_later_alertmanager_are_left_out_and_reported() -> TestResul
     let cluster = Cluster::start_with(TERN, 1, &["--alertmanager-config-file", &config.to_string_lossy()]).await?;
     let client = cluster.client(1);
     wait::until("both fields to be reported", Duration::from_secs(60), || async {
-        let status = client.get("/api/v1/status/cluster", &[("nodes", "all")]).await.map_err(|error| error.to_string())?.text();
+        let status = client.get("/api/v1/admin/cluster/members", &[]).await.map_err(|error| error.to_string())?.text();
         if status.contains("field pigeon_configs") && status.contains("field retries") { Ok(()) } else { Err(status) }
     })
     .await?;
