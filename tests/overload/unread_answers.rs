@@ -53,17 +53,16 @@ async fn who_does_not_read_does_not_keep_others_waiting() -> TestResult {
 
 #[tokio::test]
 async fn a_response_that_waits_for_its_client_keeps_no_reservation() -> TestResult {
-    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB", "--query-bytes-in-flight-max", "2MiB"]).await?;
-    // The tree of a query is estimated by its length, so two of these do not fit at once. This one's is larger than the budget.
-    let tree = (0..13).fold("a".to_owned(), |tree, _| format!("({tree}-{tree})"));
+    let cluster = Cluster::start_with(TERN, 1, &["--memory-limit", "512MiB", "--query-bytes-in-flight-max", "1MiB"]).await?;
+    // This tree is larger than the budget, so its writer waits. Its reservation and that of the subquery do not fit at once.
+    let tree = (0..12).fold("a".to_owned(), |tree, _| format!("({tree}-{tree})"));
     let (body, form) = (format!("query={tree}{}", "+".repeat(65_000 - tree.len())), "application/x-www-form-urlencoded");
     let head = format!("POST /api/v1/parse_query HTTP/1.1\r\nhost: x\r\ncontent-type: {form}\r\ncontent-length: {}\r\n\r\n", body.len());
     let (mut unread, mut status) = (TcpStream::connect(cluster.node(1)?.http.address())?, [0; 12]);
     unread.write_all((head + &body).as_bytes())?;
     unread.read_exact(&mut status)?;
     assert_eq!(&status, b"HTTP/1.1 200");
-    let second = format!("query=a{}", "+".repeat(50_000));
-    expect_status(&cluster.client(1).post("/api/v1/parse_query", &[("content-type", form)], second).await?, 200);
+    expect_status(&cluster.client(1).get("/api/v1/query", &[("query", "max_over_time(vector(time())[1900s:1ms])")]).await?, 200);
     drop(unread);
     cluster.finish()
 }
