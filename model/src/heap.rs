@@ -16,7 +16,7 @@ static HOLDER_BYTES_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static IS_SCARCE: AtomicBool = AtomicBool::new(false);
 /// Signed, because two threads of one read may add their changes in the wrong order.
 static ALL_READS: AtomicIsize = AtomicIsize::new(0);
-/// By the remainder of the client's number. Threads of low priority count here, so there is no lock; the few clients that collide count as one.
+/// Bytes of reads, indexed by a hash of the client; clients that collide count as one. It has no lock, to avoid priority inversion.
 static READS_BY_CLIENT: [AtomicIsize; 4096] = [const { AtomicIsize::new(0) }; _];
 
 thread_local! {

@@ -63,7 +63,7 @@ impl Params {
         if let Some((name, _)) = params.iter().find(|(name, value)| name.len() + value.len() > FIELD_BYTES_MAX && !is_promql(name)) {
             return Err(Failure::bad_data(format!("the parameter {name:.100} is longer than {FIELD_BYTES_MAX} bytes")));
         }
-        // The reservation may last as long as the request, so it shrinks to that copy.
+        // The reservation may last as long as the request, so it shrinks to what an error would copy: the query.
         let copied_bytes = params.iter().filter(|(name, _)| is_promql(name)).map(|(_, value)| value.len()).sum();
         heap::request_may_allocate(copied_bytes).then_some(params).ok_or_else(|| Failure::new(Kind::Unavailable, ReadMemory::REFUSAL))
     }

@@ -68,7 +68,7 @@ struct Owner {
     may_have_missed_iterations: bool,
     /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
-    /// Those in which one lacked memory, as long as that lasts.
+    /// Iterations in which a recording rule was refused memory. They are backfilled after the next one that is not.
     without_memory: VecDeque<i64>,
     /// The time of this group's last write, which its queries must see.
     wrote: Instant,

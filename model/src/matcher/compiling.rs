@@ -42,8 +42,8 @@ pub fn compile_for_request(
     regex.filter(|_| heap::request_may_allocate(0)).unwrap_or_else(|| Err(RegexError(ReadMemory::REFUSAL.to_owned())))
 }
 
-/// How often counted repetitions copy a part of `pattern`, at most. One of a character or a class contains no other. All further ones are
-/// taken to be nested.
+/// An upper bound on how often counted repetitions copy a part of `pattern`. Repetitions of a character or class cannot contain each other,
+/// so only the largest counts. Those that may repeat a group are assumed to be nested, and multiply.
 fn copies_max(pattern: &str) -> usize {
     let (mut innermost, mut nested) = (1, 1usize);
     for (before, after) in pattern.split('{').zip(pattern.split('{').skip(1)) {

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Limits on the number and length of reported errors. The log has all errors in full.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_BYTES_MAX: usize = 1000;
-const SUMMARY: &str = "a file has errors, which the log names, and `tern admin status` with the role admin";
+const SUMMARY: &str = "a file has errors; see the log, or run `tern admin status` as an admin";
 
 /// Keeps the notifications and the store up to date until the future is dropped.
 pub async fn publish_config_errors(app: Arc<App>) {

@@ -41,7 +41,7 @@ const SLOT_BYTES_MAX: usize = 1 << 20;
 /// After the first piece, how long the headers are held back in case the response ends.
 const END_WAIT: Duration = Duration::from_millis(50);
 
-/// Any reader can cause that warning.
+/// Rate-limits the warning about aborted responses, which any reader can cause.
 static CUT_SHORT: LazyLock<RateLimitedLog> = LazyLock::new(RateLimitedLog::default);
 
 /// How a response is delivered to its client.
