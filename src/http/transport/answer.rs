@@ -359,7 +359,9 @@ mod tests {
             let looked_at = with_body(deliver(delivery, "x".repeat(length).into_response(), ()).await).await;
             let (response, seen) = (looked_at.0, looked_at.1.len());
             drop(looked_at.1);
-            assert!(seen == seen_length && budget.used() >= length, "{length}: {seen} seen, {} counted", budget.used());
+            // The last piece is not counted between the end of the writer and its flush.
+            let counted = budget.used();
+            assert!(seen == seen_length && counted >= length - PIECE_BYTES, "{length}: {seen} seen, {counted} counted");
             assert_eq!(body_of(response).await.expect("whole").len(), length);
         }
     }
