@@ -1,4 +1,4 @@
-//! One evaluation of a rule group. Its rules run in order: query, update the alerts, write the samples.
+//! The evaluation of one rule: its query, the update of its alerts, and the write of its samples.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,15 +17,13 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::catalog::{Catalog, RuleGroup};
 use super::memory::{EvaluationBudget, GroupMemory, RulesMemory};
-use super::metrics::{GroupMetrics, RuleMetrics};
+use super::metrics::RuleMetrics;
 use super::running_step::{
     INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_what_fits, size_in_samples,
 };
-use super::samples::{SampleWriter, WrittenSeries, staged_bytes};
+use super::samples::{SampleWriter, staged_bytes};
 use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::slots::{Flows, GroupUsage, Slots};
-use super::state::shown_values;
-use super::unwritten::{Unwritten, has_in_templates};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
 use crate::coordination::store::BatchWriter;
@@ -79,7 +77,7 @@ pub struct Evaluator {
 }
 
 /// Why a rule has no result.
-enum EvalError {
+pub enum EvalError {
     /// An error of the rule. It is reported, and the iteration counts as evaluated.
     Rule(String),
     /// A shard has no quorum. The iteration must be evaluated again.
@@ -87,88 +85,26 @@ enum EvalError {
 }
 
 impl EvalError {
-    fn text(self) -> String {
+    pub fn text(self) -> String {
         match self {
             EvalError::Rule(text) | EvalError::Unavailable(text) => text,
         }
     }
 }
 
-/// The result of evaluating a group.
-#[derive(Default)]
-pub struct Outcome {
-    /// False if a rule failed because the cluster was unavailable.
-    pub is_complete: bool,
-    /// Whether to commit the state at once: an alert's state or value has changed, or a rule's health.
+/// What evaluating a rule gave, beside its new state.
+pub struct RuleOutcome {
+    /// False if its query failed because the cluster was unavailable.
+    pub is_available: bool,
+    /// Whether an alert's state has changed.
+    pub has_transition: bool,
+    /// Whether an alert's state or value has changed, or the rule's health.
     pub has_changes: bool,
-    /// To be sent after the state is committed.
+    pub samples: Vec<Sample>,
     pub alerts: Vec<OutgoingAlert>,
-    pub samples: usize,
-    /// How long each rule took.
-    pub rule_seconds: Vec<f64>,
-}
-
-/// Which rules of an iteration are evaluated.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Rules {
-    All,
-    /// For backfilling missed iterations.
-    Recording,
 }
 
 impl Evaluator {
-    /// Evaluates one iteration. `state` is updated rule by rule, so an incomplete iteration can be repeated. Queries see all writes
-    /// acknowledged before `since`, which advances when the group writes.
-    pub async fn evaluate(
-        self: &Arc<Self>,
-        group: &Arc<RuleGroup>,
-        (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, rules, since): (i64, Rules, &mut Instant),
-        metrics: &GroupMetrics,
-        usage: &mut GroupUsage,
-    ) -> Outcome {
-        let mut outcome = Outcome { is_complete: true, ..Outcome::default() };
-        let (mut unwritten, mut written) = (Unwritten::default(), WrittenSeries::default());
-        usage.begin_iteration();
-        for (index, rule) in group.group.rules.iter().enumerate() {
-            if rules == Rules::Recording && rule.definition.is_alert() {
-                continue;
-            }
-            if unwritten.is_full() || unwritten.may_be_read_by(rule) {
-                self.samples.record_replaced(&written, unwritten.samples());
-                written.add(unwritten.samples());
-                if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, usage)).await {
-                    return outcome;
-                }
-            }
-            let start = Instant::now();
-            let is_available =
-                self.evaluate_rule(group, index, (state, memory), (eval_ms, *since, usage), (&mut outcome, &mut unwritten)).await;
-            let took = start.elapsed();
-            outcome.rule_seconds.push(took.as_secs_f64());
-            self.metrics.evaluation.observe(took);
-            metrics.evaluations.add(1);
-            metrics.failures.add(u64::from(state.rules.get(index).is_some_and(|rule| rule.error.is_some())));
-            if !is_available {
-                // The remaining rules would time out too.
-                outcome.is_complete = false;
-                state.keep_stale_markers(unwritten.samples());
-                return outcome;
-            }
-        }
-        self.samples.record_replaced(&written, unwritten.samples());
-        if !self.write_rules(&mut unwritten, (state, memory), &mut outcome, (since, usage)).await {
-            return outcome;
-        }
-        let ended = state.finish_iteration(&group.group, eval_ms, rules == Rules::All);
-        if self.write_stale_markers(&group.id.name, ended.clone(), usage).await {
-            memory.release_ended_series();
-        } else {
-            state.keep_stale_markers(&ended);
-        }
-        outcome
-    }
-
     /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
     pub fn alerts_to_resend(&self, group: &RuleGroup, state: &mut GroupState, eval_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
@@ -176,15 +112,15 @@ impl Evaluator {
         group.group.rules.iter().zip(&mut state.rules).flat_map(|(rule, state)| rule.alerts_to_resend(state, &iteration)).collect()
     }
 
-    /// Returns false if the cluster is unavailable.
-    async fn evaluate_rule(
+    /// Evaluates the rule at `index`, and updates its part of `state`. Its query sees all writes acknowledged before `since`.
+    pub async fn evaluate_rule(
         self: &Arc<Self>,
         group: &Arc<RuleGroup>,
         index: usize,
         (state, memory): (&mut GroupState, &mut GroupMemory),
-        (eval_ms, since, usage): (i64, Instant, &mut GroupUsage),
-        (outcome, unwritten): (&mut Outcome, &mut Unwritten),
-    ) -> bool {
+        (eval_ms, since, is_settling): (i64, Instant, bool),
+        usage: &mut GroupUsage,
+    ) -> RuleOutcome {
         // Cannot fail: the index comes from this list.
         let rule = &group.group.rules[index];
         let timeout = query_timeout(&group.group);
@@ -194,7 +130,6 @@ impl Evaluator {
         // Only a vector is measured and charged, so nothing else may be kept while the step waits.
         let result = result.map_err(EvalError::text).and_then(vector).map(Value::Vector);
         let found = if let Ok(Value::Vector(samples)) = &result { samples.len() } else { 0 };
-        let is_settling = state.is_settling(eval_ms);
         let before = state.take_rule(index);
         let (had_error, values) = (before.error.is_some(), shown_values(&before));
         let allowance = Arc::new(Mutex::new(memory.allow(index, timeout.min(self.queries.timeout()))));
@@ -212,47 +147,9 @@ impl Evaluator {
             self.samples.record_discarded(&rule.definition.name, found, error);
         }
         memory.keep_error(index, &mut step.state.error);
-        outcome.samples += step.samples.len();
-        unwritten.add(index, rule, std::mem::take(&mut step.samples));
-        outcome.has_changes |= step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
-        outcome.alerts.append(&mut step.alerts);
+        let has_changes = step.transition || step.state.error.is_some() != had_error || shown_values(&step.state) != values;
         state.put_rule(index, step.state);
-        is_available
-    }
-
-    /// Writes the buffered samples in one request. Returns false if the cluster is unavailable.
-    async fn write_rules(
-        &self,
-        unwritten: &mut Unwritten,
-        (state, memory): (&mut GroupState, &mut GroupMemory),
-        outcome: &mut Outcome,
-        (since, usage): (&mut Instant, &mut GroupUsage),
-    ) -> bool {
-        let Unwritten { rules, .. } = std::mem::take(unwritten);
-        if rules.is_empty() {
-            return true;
-        }
-        let all = rules.iter().flat_map(|(.., samples)| samples).cloned().collect();
-        let written = self.write(all, None, usage).await;
-        *since = Instant::now();
-        let Err(fault) = written else { return true };
-        outcome.has_changes = true;
-        // Separate writes show which rule is at fault. Writing the others again is harmless.
-        for (index, name, samples) in rules {
-            let error = match &fault {
-                EvalError::Unavailable(error) => {
-                    state.keep_stale_markers(&samples);
-                    Some(error.clone())
-                }
-                EvalError::Rule(_) => self.write(samples, Some(&name), usage).await.err().map(EvalError::text),
-            };
-            if let Some(rule) = state.rules.get_mut(index).filter(|_| error.is_some()) {
-                rule.error = error;
-                memory.keep_error(index, &mut rule.error);
-            }
-        }
-        outcome.is_complete = matches!(fault, EvalError::Rule(_));
-        outcome.is_complete
+        RuleOutcome { is_available, has_transition: step.transition, has_changes, samples: step.samples, alerts: step.alerts }
     }
 
     /// Processes a query result. Templates can be slow and run queries, so they get a blocking thread.
@@ -453,7 +350,7 @@ impl Evaluator {
     }
 
     /// Writes samples, so that the next query sees them. If `rule` is given, rejected samples are recorded under its name.
-    async fn write(&self, samples: Vec<Sample>, rule: Option<&str>, usage: &mut GroupUsage) -> Result<(), EvalError> {
+    pub async fn write(&self, samples: Vec<Sample>, rule: Option<&str>, usage: &mut GroupUsage) -> Result<(), EvalError> {
         if samples.is_empty() {
             return Ok(());
         }
@@ -484,6 +381,21 @@ impl Evaluator {
         }
         !matches!(written, Err(EvalError::Unavailable(_)))
     }
+}
+
+/// The bit patterns of the values of pending and firing alerts.
+fn shown_values(state: &RuleState) -> Vec<u64> {
+    state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
+}
+
+/// Whether a label or annotation of an alerting rule holds this text.
+pub fn has_in_templates(rule: &Rule, part: &str) -> bool {
+    let definition = &rule.definition;
+    let annotations = match &definition.kind {
+        RuleKind::Alert { annotations, .. } => annotations,
+        RuleKind::Record => return false,
+    };
+    definition.labels.values().chain(annotations.values()).any(|text| text.contains(part))
 }
 
 /// The query of a rule or of a template.

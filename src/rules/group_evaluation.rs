@@ -1,31 +1,203 @@
-//! The samples of an evaluation that are not written yet.
+//! One evaluation of a rule group. Its rules run in order, and their samples are written before a rule that may read them.
+//!
+//! Alerts do not depend on the rest of their group: the evaluation pauses so that they are sent before slow rules, and alerting rules are
+//! evaluated although writes fail.
 
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use alerting::rules::{Rule, RuleKind};
+use alerting::rules::{GroupState, OutgoingAlert, Rule};
 use model::labels::METRIC_NAME;
 use model::matcher::MatchOp;
 use promql::ast::VectorSelector;
 use promql::value::Sample;
 
-use super::samples::staged_bytes;
+use super::catalog::RuleGroup;
+use super::evaluation::{EvalError, Evaluator, has_in_templates};
+use super::memory::GroupMemory;
+use super::metrics::GroupMetrics;
+use super::samples::{WrittenSeries, staged_bytes};
+use super::slots::GroupUsage;
 
 /// Buffered samples are flushed at this count or size, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
 const UNWRITTEN_BYTES_MAX: usize = 8 << 20;
 
+/// Which rules of an iteration are evaluated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Rules {
+    All,
+    /// For backfilling missed iterations.
+    Recording,
+    /// While writes fail. Nothing is written, and no alert resolves, because the samples that it needs may be missing too.
+    Alerting,
+}
+
+/// What was unavailable, so that the iteration must be evaluated again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    Queries,
+    Writes,
+}
+
+/// What is to be committed and sent.
+#[derive(Default)]
+pub struct Changes {
+    /// Whether to commit the state at once: an alert's state or value has changed, or a rule's health.
+    pub must_commit: bool,
+    /// To be sent after the state is committed.
+    pub alerts: Vec<OutgoingAlert>,
+}
+
+/// What the owner of a group lends to its evaluation.
+pub struct Context<'a> {
+    pub evaluator: &'a Arc<Evaluator>,
+    pub group: &'a Arc<RuleGroup>,
+    pub metrics: &'a GroupMetrics,
+    /// It is updated rule by rule, so an incomplete iteration can be repeated.
+    pub state: &'a mut GroupState,
+    pub memory: &'a mut GroupMemory,
+    pub usage: &'a mut GroupUsage,
+    /// How long each rule took in the previous iteration. May be short.
+    pub previous_seconds: &'a [f64],
+}
+
+/// An evaluation that is under way, or has ended.
+pub struct GroupEvaluation {
+    eval_ms: i64,
+    rules: Rules,
+    /// Queries see all writes acknowledged before this. It advances when the group writes.
+    pub since: Instant,
+    pub outage: Option<Outage>,
+    pub changes: Changes,
+    /// The number of samples that the rules gave.
+    pub samples: usize,
+    /// How long each rule so far took; 0 if it was skipped.
+    pub rule_seconds: Vec<f64>,
+    unwritten: Unwritten,
+    written: WrittenSeries,
+}
+
+impl GroupEvaluation {
+    pub fn new(eval_ms: i64, rules: Rules, since: Instant) -> GroupEvaluation {
+        let outage = (rules == Rules::Alerting).then_some(Outage::Writes);
+        let (changes, unwritten, written) = Default::default();
+        GroupEvaluation { eval_ms, rules, since, outage, changes, samples: 0, rule_seconds: Vec::new(), unwritten, written }
+    }
+
+    /// Evaluates the remaining rules, and returns true. Or it pauses, and returns false, before a rule that would keep an alert that has
+    /// fired or resolved waiting for longer than `wait_max`.
+    pub async fn run(&mut self, mut context: Context<'_>, wait_max: Duration) -> bool {
+        let Context { evaluator, group, metrics, .. } = context;
+        if self.rule_seconds.is_empty() {
+            context.usage.begin_iteration();
+        }
+        let mut waiting_since: Option<Instant> = None;
+        for (index, rule) in group.group.rules.iter().enumerate().skip(self.rule_seconds.len()) {
+            let expected = context.previous_seconds.get(index).copied().unwrap_or_default();
+            let pauses = waiting_since.is_some_and(|since| since.elapsed().as_secs_f64() + expected > wait_max.as_secs_f64());
+            if self.includes(rule) && (pauses || self.unwritten.is_full() || self.unwritten.may_be_read_by(rule)) {
+                self.write(&mut context).await;
+                if self.rules == Rules::Recording && self.outage.is_some() {
+                    return true;
+                }
+                self.written.add(self.unwritten.samples());
+                self.unwritten = Unwritten::default();
+                if pauses {
+                    return false;
+                }
+            }
+            if !self.includes(rule) {
+                self.rule_seconds.push(0.0);
+                continue;
+            }
+            let (start, is_settling) = (Instant::now(), self.rules == Rules::Alerting || context.state.is_settling(self.eval_ms));
+            let (lent, times) = ((&mut *context.state, &mut *context.memory), (self.eval_ms, self.since, is_settling));
+            let mut outcome = evaluator.evaluate_rule(group, index, lent, times, context.usage).await;
+            let took = start.elapsed();
+            self.rule_seconds.push(took.as_secs_f64());
+            evaluator.metrics.evaluation.observe(took);
+            metrics.evaluations.add(1);
+            metrics.failures.add(u64::from(context.state.rules.get(index).is_some_and(|rule| rule.error.is_some())));
+            if outcome.has_transition && !outcome.alerts.is_empty() {
+                waiting_since.get_or_insert_with(Instant::now);
+            }
+            self.changes.must_commit |= outcome.has_changes;
+            self.changes.alerts.append(&mut outcome.alerts);
+            self.samples += outcome.samples.len();
+            self.unwritten.add(index, rule, outcome.samples);
+            if !outcome.is_available {
+                // The remaining rules would time out too.
+                self.outage = Some(Outage::Queries);
+                context.state.keep_stale_markers(self.unwritten.samples());
+                return true;
+            }
+        }
+        self.write(&mut context).await;
+        self.finish(&mut context).await;
+        true
+    }
+
+    fn includes(&self, rule: &Rule) -> bool {
+        self.rules == Rules::All || rule.definition.is_alert() == (self.rules == Rules::Alerting)
+    }
+
+    /// Writes the buffered samples in one request. If writes are unavailable, only alerting rules remain to be evaluated.
+    async fn write(&mut self, Context { evaluator, state, memory, usage, .. }: &mut Context<'_>) {
+        if self.outage.is_some() || self.unwritten.rules.is_empty() {
+            return state.keep_stale_markers(self.unwritten.samples());
+        }
+        evaluator.samples.record_replaced(&self.written, self.unwritten.samples());
+        let written = evaluator.write(self.unwritten.samples().cloned().collect(), None, usage).await;
+        self.since = Instant::now();
+        let Err(fault) = written else { return };
+        self.changes.must_commit = true;
+        // Separate writes show which rule is at fault. Writing the others again is harmless.
+        for (index, name, samples) in &self.unwritten.rules {
+            let error = match &fault {
+                EvalError::Unavailable(error) => Some(error.clone()),
+                EvalError::Rule(_) => evaluator.write(samples.clone(), Some(name), usage).await.err().map(EvalError::text),
+            };
+            if let Some(rule) = state.rules.get_mut(*index).filter(|_| error.is_some()) {
+                rule.error = error;
+                memory.keep_error(*index, &mut rule.error);
+            }
+        }
+        if matches!(fault, EvalError::Unavailable(_)) {
+            state.keep_stale_markers(self.unwritten.samples());
+            self.outage = Some(Outage::Writes);
+            self.rules = if self.rules == Rules::All { Rules::Alerting } else { self.rules };
+        }
+    }
+
+    /// Marks a complete iteration as done, and ends the series of removed rules.
+    async fn finish(&mut self, Context { evaluator, group, state, memory, usage, .. }: &mut Context<'_>) {
+        (self.unwritten, self.written) = Default::default();
+        if self.outage.is_some() {
+            return;
+        }
+        let ended = state.finish_iteration(&group.group, self.eval_ms, self.rules == Rules::All);
+        if evaluator.write_stale_markers(&group.id.name, ended.clone(), usage).await {
+            memory.release_ended_series();
+        } else {
+            state.keep_stale_markers(&ended);
+        }
+    }
+}
+
 /// Buffered samples. Most rules of a group do not read each other's results, and one write is cheaper than many.
 #[derive(Default)]
-pub struct Unwritten {
+struct Unwritten {
     /// The index, name and samples of each rule.
-    pub rules: Vec<(usize, String, Vec<Sample>)>,
+    rules: Vec<(usize, String, Vec<Sample>)>,
     names: HashSet<String>,
     count: usize,
     bytes: usize,
 }
 
 impl Unwritten {
-    pub fn add(&mut self, index: usize, rule: &Rule, samples: Vec<Sample>) {
+    fn add(&mut self, index: usize, rule: &Rule, samples: Vec<Sample>) {
         if samples.is_empty() {
             return;
         }
@@ -38,15 +210,15 @@ impl Unwritten {
         }
     }
 
-    pub fn samples(&self) -> impl Iterator<Item = &Sample> {
+    fn samples(&self) -> impl Iterator<Item = &Sample> {
         self.rules.iter().flat_map(|(.., samples)| samples)
     }
 
-    pub fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.count >= UNWRITTEN_MAX || self.bytes >= UNWRITTEN_BYTES_MAX
     }
 
-    pub fn may_be_read_by(&self, rule: &Rule) -> bool {
+    fn may_be_read_by(&self, rule: &Rule) -> bool {
         let may_select = |selector: &VectorSelector| {
             // Any selector without an exact metric name is assumed to match. At worst, the samples are written earlier than needed.
             let of_name = selector.matchers.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
@@ -54,16 +226,6 @@ impl Unwritten {
         };
         !self.names.is_empty() && (has_in_templates(rule, "query") || rule.expr.selectors().into_iter().any(may_select))
     }
-}
-
-/// Whether a label or annotation of an alerting rule holds this text.
-pub fn has_in_templates(rule: &Rule, part: &str) -> bool {
-    let definition = &rule.definition;
-    let annotations = match &definition.kind {
-        RuleKind::Alert { annotations, .. } => annotations,
-        RuleKind::Record => return false,
-    };
-    definition.labels.values().chain(annotations.values()).any(|text| text.contains(part))
 }
 
 #[cfg(test)]
@@ -75,7 +237,7 @@ mod tests {
     use model::sample::SampleValue;
 
     use super::*;
-    use alerting::rules::RuleDefinition;
+    use alerting::rules::{RuleDefinition, RuleKind};
     use promql::parser::ParserOptions;
 
     fn rule(name: &str, expr: &str) -> Rule {

@@ -5,8 +5,9 @@
 //! failover, the iterations since then are evaluated again, unless the rules have changed.
 //!
 //! An iteration that fails because a shard has no quorum stays due, and recording rules are backfilled later, for up to 100 iterations.
-//! Meanwhile firing alerts are still sent as firing; in Prometheus they expire. A rule's own error is reported, and its iteration is not
-//! repeated, unless a recording rule lacked memory: that is backfilled once the group's rules get memory again.
+//! Meanwhile firing alerts are still sent as firing; in Prometheus they expire. If only writes fail, new alerts fire too. A rule's own
+//! error is reported, and its iteration is not repeated, unless a recording rule lacked memory: that is backfilled once the group's rules
+//! get memory again.
 //!
 //! Without a quorum of the meta group nothing is sent, because a node cannot tell an outage from a partition in which another node has its
 //! groups. The built-in alert manager adds that time to the ends of its alerts. In an external Alertmanager they expire.
@@ -22,7 +23,8 @@ use raft::MetaState;
 use raft::meta::kv::KvChange;
 
 use super::catalog::RuleGroup;
-use super::evaluation::{Evaluator, Outcome, Rules};
+use super::evaluation::Evaluator;
+use super::group_evaluation::{Changes, Context, GroupEvaluation, Outage, Rules};
 use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
@@ -41,6 +43,8 @@ use crate::system::blocking::spawn_blocking;
 const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
 /// Missed iterations are backfilled in order for this long. Then the newest iteration goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an alert that has fired or resolved may wait for the later rules of its group, so that their alerts share its commit.
+const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
@@ -180,39 +184,50 @@ impl Owner {
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
-        if !self.backfill(due).await {
-            let alerts = self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms);
-            return self.commit_and_send(eval_ms, Outcome { alerts, ..Outcome::default() }).await;
+        let (mut outage, mut changes) = (self.backfill(due).await?, Changes::default());
+        if outage != Some(Outage::Queries) {
+            let (start, rules) = (Instant::now(), if outage.is_some() { Rules::Alerting } else { Rules::All });
+            let evaluation = self.evaluate(eval_ms, rules).await?;
+            (outage, changes) = (evaluation.outage, evaluation.changes);
+            if rules == Rules::All {
+                self.metrics.iterated(eval_ms, start.elapsed(), evaluation.samples);
+                (self.stored.seconds, self.stored.rule_seconds) = (start.elapsed().as_secs_f64(), evaluation.rule_seconds);
+            }
         }
-        let start = Instant::now();
-        let mut outcome = self.evaluate(eval_ms, Rules::All).await;
-        self.may_have_missed_iterations = !outcome.is_complete;
-        if self.may_have_missed_iterations {
-            outcome.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
+        self.may_have_missed_iterations = outage.is_some();
+        if outage.is_some() {
+            changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
         }
-        self.metrics.iterated(eval_ms, start.elapsed(), outcome.samples);
-        self.stored.seconds = start.elapsed().as_secs_f64();
-        self.stored.rule_seconds.clone_from(&outcome.rule_seconds);
-        self.commit_and_send(eval_ms, outcome).await?;
-        self.continue_backfill().await;
+        self.commit_and_send(eval_ms, changes).await?;
+        if outage.is_none() {
+            self.continue_backfill().await;
+        }
         Ok(())
     }
 
-    async fn evaluate(&mut self, eval_ms: i64, rules: Rules) -> Outcome {
+    /// Evaluates an iteration. Alerts that would wait too long for its end are committed and sent meanwhile.
+    async fn evaluate(&mut self, eval_ms: i64, rules: Rules) -> Result<GroupEvaluation, NotOwner> {
         let ago = Duration::from_millis((clock::now_ms() - eval_ms).unsigned_abs());
         // Backfilled iterations read all data that exists now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
-        let mut since = due.max(self.wrote);
-        let outcome = self
-            .evaluator
-            .evaluate(&self.group, (&mut self.stored.state, &mut self.memory), (eval_ms, rules, &mut since), &self.metrics, &mut self.usage)
-            .await;
-        self.wrote = since;
+        let (mut evaluation, mut wait_max) = (GroupEvaluation::new(eval_ms, rules, due.max(self.wrote)), ALERT_WAIT_MAX);
+        while !evaluation.run(self.context(), wait_max).await {
+            let start = Instant::now();
+            self.commit_and_send(eval_ms, std::mem::take(&mut evaluation.changes)).await?;
+            // Each commit holds the group's whole state, which is slow in a storm of alerts.
+            wait_max = start.elapsed().max(ALERT_WAIT_MAX);
+        }
+        self.wrote = evaluation.since;
         *self.last_eval.lock() = self.stored.state.done_ms;
-        if outcome.is_complete {
+        if evaluation.outage.is_none() {
             self.backfill_after_lack_of_memory(eval_ms);
         }
-        outcome
+        Ok(evaluation)
+    }
+
+    fn context(&mut self) -> Context<'_> {
+        let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
+        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, previous_seconds: &stored.rule_seconds }
     }
 
     /// Each iteration gets one more attempt, because its rule may never fit.
@@ -227,20 +242,20 @@ impl Owner {
         }
     }
 
-    /// Backfills the recording rules of missed iterations. Returns false if the cluster is unavailable.
-    async fn backfill(&mut self, due: Due) -> bool {
+    /// Backfills the recording rules of missed iterations, unless an outage prevents it.
+    async fn backfill(&mut self, due: Due) -> Result<Option<Outage>, NotOwner> {
         self.metrics.iterations_missed.add(due.missed);
         let start = Instant::now();
         let mut missing: VecDeque<i64> = due.records.into();
         while start.elapsed() < BACKFILL_TIMEOUT
             && let Some(eval_ms) = missing.pop_front()
         {
-            if !self.evaluate(eval_ms, Rules::Recording).await.is_complete {
-                return false;
+            if let Some(outage) = self.evaluate(eval_ms, Rules::Recording).await?.outage {
+                return Ok(Some(outage));
             }
         }
         self.to_backfill.extend(missing);
-        true
+        Ok(None)
     }
 
     /// Continues the backfill until the next iteration is due. It starts from an empty state, so it writes no stale markers.
@@ -249,20 +264,18 @@ impl Owner {
         while clock::now_ms() < next_ms
             && let Some(eval_ms) = self.to_backfill.pop_front()
         {
-            let nothing = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
-            let outcome = self
-                .evaluator
-                .evaluate(&self.group, nothing, (eval_ms, Rules::Recording, &mut Instant::now()), &self.metrics, &mut self.usage)
-                .await;
-            if !outcome.is_complete {
+            let (state, memory) = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
+            let mut evaluation = GroupEvaluation::new(eval_ms, Rules::Recording, Instant::now());
+            evaluation.run(Context { state, memory, ..self.context() }, Duration::MAX).await;
+            if evaluation.outage.is_some() {
                 return self.to_backfill.push_front(eval_ms);
             }
         }
     }
 
-    async fn commit_and_send(&mut self, eval_ms: i64, outcome: Outcome) -> Result<(), NotOwner> {
+    async fn commit_and_send(&mut self, eval_ms: i64, changes: Changes) -> Result<(), NotOwner> {
         let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
-        let needs_commit = outcome.has_changes || self.has_uncommitted_changes || is_old || !outcome.alerts.is_empty();
+        let needs_commit = changes.must_commit || self.has_uncommitted_changes || is_old || !changes.alerts.is_empty();
         if !needs_commit {
             return Ok(());
         }
@@ -281,7 +294,7 @@ impl Owner {
         };
         match confirmed {
             // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
-            Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), outcome.alerts).await,
+            Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), changes.alerts).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {
                 tracing::warn!(

@@ -110,11 +110,6 @@ impl StoredState {
     }
 }
 
-/// The bit patterns of the values of pending and firing alerts.
-pub fn shown_values(state: &RuleState) -> Vec<u64> {
-    state.alerts.iter().filter(|alert| alert.is_active()).map(|alert| alert.value.to_bits()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use alerting::rules::{Alert, AlertState};

@@ -13,6 +13,8 @@ use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 use tern_jepsen::workload::sample_set::SampleSetLoad;
 
+use super::rules::wait_for_alert;
+use crate::rules::Sink;
 use crate::support::*;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -201,6 +203,46 @@ async fn the_rules_of_a_full_node_move_to_the_others() -> TestResult {
     .await?;
     cluster.terminate(2).await?;
     drop(disks);
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn alerts_fire_and_none_resolves_while_the_writes_of_their_group_fail() -> TestResult {
+    if !is_root() {
+        eprintln!("not run: mounting a disk needs root");
+        return Ok(());
+    }
+    let sink = Sink::start().await?;
+    let mut cluster = Cluster::start_with(TERN, 1, &[&SETTINGS[..], &["--alerting-alertmanagers", &sink.address]].concat()).await?;
+    cluster.terminate(1).await?;
+    let disk = SmallDisk::under(cluster.data_directory(1)?)?;
+    cluster.start_node(1)?;
+    cluster.wait_ready().await?;
+    let client = cluster.client(1);
+    // Older than the first iteration.
+    wait_taken(&cluster, 1, &series("level", 1, now_ms() - 10_000)).await?;
+    let rules = "{record: one, expr: vector(1)}, {alert: High, expr: level and on () one}, {alert: Absent, expr: absent(level)}";
+    expect_status(&client.post("/config/v1/rules/n", &[], format!("{{name: g, interval: 1s, rules: [{rules}]}}")).await?, 202);
+    wait_for_alert(&sink, "High").await?;
+    disk.fill(FREE_BYTES_MIN / 4)?;
+    wait::until("the recording rule to fail", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
+        if rules.contains("nearly full") { Ok(()) } else { Err(rules) }
+    })
+    .await?;
+    assert!(sink.of("Absent").is_empty());
+    delete(&cluster, 1, "level").await?;
+    wait_for_alert(&sink, "Absent").await?;
+    let alerts = client.get("/api/v1/alerts", &[]).await?.text();
+    assert!(alerts.contains(r#""alertname":"High""#), "{alerts}");
+    // The iterations stayed due. Writes are retried for 8 s, so these are some that failed.
+    let now = now_ms() as f64 / 1000.0;
+    disk.empty()?;
+    wait::until("the recording rule to be backfilled", LIMIT, || async {
+        let found = client.number("count_over_time(one[7s])", now).await;
+        if matches!(found, Ok(Some(7.0))) { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await?;
     cluster.finish()
 }
 

@@ -1,11 +1,11 @@
-//! Rules while a shard is unavailable.
+//! Rules while a shard is unavailable, or other rules are slow.
 
 use serde_json::Value;
 use tern_jepsen::client::Client;
 use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 
-use crate::rules::{owner, wait_for_evaluators};
+use crate::rules::{Sink, owner, wait_for_evaluators};
 use crate::scraping::BEGIN_LIMIT;
 use crate::support::*;
 
@@ -16,6 +16,27 @@ async fn expect_number(client: &Client, query: &str, expected: Option<f64>) -> T
     })
     .await?;
     Ok(())
+}
+
+pub async fn wait_for_alert(sink: &Sink, name: &str) -> TestResult {
+    wait::until(name, BEGIN_LIMIT, || std::future::ready(if sink.of(name).is_empty() { Err("not sent".to_owned()) } else { Ok(()) }))
+        .await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_alert_is_sent_before_the_slow_rules_that_follow_it() -> TestResult {
+    let sink = Sink::start().await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--alerting-alertmanagers", &sink.address, "--query-timeout", "2s"]).await?;
+    // Each takes the timeout, and together they outlast the test.
+    let slow = "{record: slow, expr: 'max_over_time(deriv(vector(time())[200s:1ms])[200s:1ms])'}, ".repeat(300);
+    let group = format!("{{name: g, interval: 1h, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
+    expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
+    wait_for_alert(&sink, "First").await?;
+    let rules = cluster.client(1).get("/api/v1/rules", &[]).await?.data()?;
+    let [first, last] = [0, 300].map(|index| &rules["groups"][0]["rules"][index]);
+    assert_eq!([&first["state"], &last["health"]], ["firing", "unknown"]);
+    cluster.finish()
 }
 
 #[tokio::test]
