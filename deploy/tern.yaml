@@ -355,7 +355,8 @@ rules:
   # The default query_offset of rule groups: how far in the past their queries are evaluated.
   query_offset: 0s
   # Maximum concurrent rule queries on this node, in addition to user queries; 0: half the cores. Queries that take more than half a second
-  # have as many slots again, at least two, so that they do not delay the others. So have those under 0.1 s, at least eight.
+  # have as many slots again, at least two, so that they do not delay the others. So have those over 3 s, and those under 0.1 s (at
+  # least eight).
   concurrency: 0
   # Memory for the alerts, running templates and recorded series of all groups that this node evaluates. One group may use three quarters
   # of it. A rule that does not fit reports an error, and leaves out new alerts. The API refuses more rules once the parsed rules take

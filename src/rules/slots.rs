@@ -1,8 +1,9 @@
 //! Limits how many queries and templates of rules run at once, so that slow ones do not delay quick ones: a multilevel feedback queue.
 //!
-//! There are slots for cheap, quick and slow work. Work begins at the level that its last duration calls for, and new work at the first.
-//! If it outlasts the limit of its level, it moves to the next; if no slot is free there, it is cancelled and starts again in one. So
-//! however many rules become slow at once, each holds a slot of the first level only briefly. Within a level, groups share the time.
+//! There are slots for cheap, quick, slow and very slow work. Work begins at the level that its last duration calls for, and new work at
+//! the first. If it outlasts the limit of its level, it moves to the next; if no slot is free there, it is cancelled and starts again in
+//! one. So however many rules become slow at once, each holds a slot of the first level only briefly, and those that never finish wait
+//! only for each other. Within a level, groups share the time.
 //!
 //! Templates wait for queries, but never the reverse. A group holds no slot while it waits for anything else.
 
@@ -21,8 +22,10 @@ const CHEAP: Duration = Duration::from_millis(40);
 /// Work that takes longer is slow.
 pub const SLOW: Duration = Duration::from_millis(500);
 /// How long work may have run at each level but the last.
-const LIMITS: [Duration; 2] = [Duration::from_millis(100), SLOW];
+const LIMITS: [Duration; 3] = [Duration::from_millis(100), SLOW, Duration::from_secs(3)];
 const LEVELS: usize = LIMITS.len() + 1;
+/// From this level on, work is slow, and its wait for a slot counts against its timeout.
+const SLOW_LEVEL: usize = 2;
 /// Slow work that gets no slot is tried as quick work once, and again after so many timeouts.
 const TIMEOUTS_PER_TRIAL: u32 = 16;
 /// Writes up to this size need no slot: they cost about as much as their queries.
@@ -59,14 +62,14 @@ impl Flows {
 }
 
 impl Slots {
-    /// `concurrency` is `rules.concurrency`. Two slow ones at least, so that one that runs until its timeout does not stop the others.
+    /// `concurrency` is `rules.concurrency`. Two at least at the slow levels, so that one that runs until its timeout does not stop the others.
     pub fn for_queries(concurrency: usize) -> Slots {
-        Slots::new([concurrency.max(8), concurrency, concurrency.max(2)])
+        Slots::new([concurrency.max(8), concurrency, concurrency.max(2), concurrency.max(2)])
     }
 
     /// Each slot has a thread. They are many, because templates may wait for queries; [`crate::system::throttle`] shares the cores.
     pub fn for_templates() -> Slots {
-        Slots::new([32, 32, 64])
+        Slots::new([32, 32, 32, 64])
     }
 
     fn new(slots: [usize; LEVELS]) -> Slots {
@@ -92,7 +95,7 @@ impl Slots {
         let mut level = first;
         loop {
             let (acquiring, deadline) = (self.levels[level].acquire(&mut flows.0[level]), Instant::now() + timeout);
-            let (mut slot, deadline) = if level < LIMITS.len() {
+            let (mut slot, deadline) = if level < SLOW_LEVEL {
                 (acquiring.await, Instant::now() + timeout)
             } else if let Ok(slot) = timeout_at(deadline, acquiring).await {
                 (slot, deadline)
@@ -100,7 +103,7 @@ impl Slots {
                 // Perhaps it was slow only because the machine was busy. Each such trial takes a quick slot, so they are rare.
                 let timeouts = timeouts.saturating_add(u32::from(first == level));
                 let is_tried = first == level && (timeouts == 1 || timeouts % TIMEOUTS_PER_TRIAL == 0);
-                self.remember(key, level - usize::from(is_tried), timeouts);
+                self.remember(key, if is_tried { SLOW_LEVEL - 1 } else { level }, timeouts);
                 return None;
             };
             let (mut running, began) = (Box::pin(work(prepare().await, deadline)), Instant::now());
@@ -113,8 +116,10 @@ impl Slots {
                 flows.0[level].charge(took);
                 drop(slot);
                 if output.is_some() {
-                    let needed = usize::from(took > if level == 0 { LIMITS[0] } else { CHEAP }) + usize::from(took > SLOW);
-                    self.remember(key, needed, if took > SLOW { timeouts } else { 0 });
+                    let limits = [if level == 0 { LIMITS[0] } else { CHEAP }, LIMITS[1], LIMITS[2]];
+                    // If the wait has left it too little time, its duration says nothing.
+                    let needed = if Instant::now() < deadline { limits.partition_point(|limit| took > *limit) } else { level };
+                    self.remember(key, needed, if needed >= SLOW_LEVEL { timeouts } else { 0 });
                     return output;
                 }
                 level += 1;
@@ -276,6 +281,14 @@ mod tests {
             let own = beside(&Slots::for_queries(1), (40, 1, 600_000), MINUTE / 4, (20, Duration::from_millis(own_ms))).await;
             let late = own.iter().filter(|time| time.as_secs() >= seconds_max).count();
             assert!(late < own.len() / 4, "{own_ms} ms: {own:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_that_always_time_out_leave_slots_to_a_slow_one() {
+        for (groups, spread) in [(4, Duration::ZERO), (4, MINUTE / 4), (20, Duration::ZERO), (20, MINUTE / 4)] {
+            let own = beside(&Slots::for_queries(1), (groups, 1, 600_000), spread, (1, Duration::from_secs(1))).await;
+            assert!(own[12..].iter().all(|time| time.as_secs() < 5), "{groups} over {spread:?}: {own:?}");
         }
     }
 
