@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use alerting::manager::config::host_or_name;
 use alerting::manager::config::integration::Settings;
-use alerting::manager::notification::Notification;
+use alerting::manager::notification::{Notification, Size};
 use alerting::manager::receivers::exchange::{ReceiverResponse, Request, Step};
 use alerting::manager::receivers::mail::Mail;
-use alerting::manager::receivers::{small_step, step};
+use alerting::manager::receivers::{bounded_step, step};
 use alerting::manager::{AlertSource, Outcome};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -34,6 +34,11 @@ const MEMORY_BYTES_MAX: usize = 256 << 20;
 const MEMORY_DIVISOR: usize = 8;
 /// Notifications whose alerts and requests are up to this size are limited only by their number and do not wait for large ones.
 const SMALL_BYTES: usize = 512 << 10;
+/// Medium notifications get this fraction of the memory of large ones, beside them.
+const MEDIUM_MEMORY_DIVISOR: usize = 4;
+/// A notification that needs more memory to be rendered is rendered again as one of the next size.
+const SMALL_RENDERING_BYTES: usize = 4 << 20;
+const MEDIUM_RENDERING_BYTES: usize = 16 << 20;
 /// A request is in memory twice: here and in the HTTP client.
 const SENT_COPIES: usize = 2;
 /// How often a notification checks whether its receiver is within its share of the memory again.
@@ -51,23 +56,30 @@ pub struct Sender {
     concurrency: usize,
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
     slots: Mutex<HashMap<&'static str, Arc<Slots>>>,
-    memory_kib: Arc<Semaphore>,
-    holders: Mutex<Vec<MemoryHolder>>,
-    /// Large notifications are rendered one at a time for a [`rendering_queue`] and two in all, which bounds their memory and CPU time.
-    large_rendering: ReceiverSemaphore,
+    medium: SharedMemory,
+    large: SharedMemory,
     /// One for each core. Hundreds of notifications may be under way, and their threads would outweigh those of queries.
     small_rendering: ReceiverSemaphore,
     tokens: Mutex<Vec<Token>>,
 }
 
+/// The memory for notifications of one size.
+struct SharedMemory {
+    kib_max: usize,
+    memory_kib: Arc<Semaphore>,
+    holders: Mutex<Vec<MemoryHolder>>,
+    /// They are rendered one at a time for a [`rendering_queue`] and two in all, which bounds their memory and CPU time.
+    rendering: ReceiverSemaphore,
+}
+
 /// Shared fairly among receivers, so that one that hangs does not delay the others.
 struct Slots {
     all: ReceiverSemaphore,
-    /// Large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
+    /// Medium and large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
     large: ReceiverSemaphore,
 }
 
-/// A large notification's part of `memory_kib`.
+/// A notification's part of `memory_kib`.
 struct MemoryHolder {
     kind: &'static str,
     receiver: String,
@@ -89,9 +101,8 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
-            memory_kib: Arc::new(Semaphore::new(memory_kib_max())),
-            holders: Mutex::default(),
-            large_rendering: rendering(1),
+            medium: SharedMemory::new(memory_kib_max() / MEDIUM_MEMORY_DIVISOR),
+            large: SharedMemory::new(memory_kib_max()),
             small_rendering: rendering(std::thread::available_parallelism().map_or(2, usize::from)),
             tokens: Mutex::default(),
         }
@@ -100,24 +111,29 @@ impl Sender {
     /// Sends a notification. `may_send` is checked before every request; if it is false, the result is `None`.
     /// If the text cannot be sent, `notification` is replaced with one that has the default text.
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
-        let mut is_large = notification.rendering_bytes() > SMALL_BYTES;
         let (kind, source, mut waited) = (notification.settings.kind(), notification.source, Duration::ZERO);
-        let mut slots = self.take_slots(kind, source, &notification.receiver, is_large).await?;
+        let mut size = size_of_alerts(notification);
+        let mut slots = self.take_slots(kind, source, &notification.receiver, size > Size::Small).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
-            let turn = if is_large { self.rendering_turn(kind, source, &notification.receiver, !answers.is_empty()).await } else { None };
-            let queue = rendering_queue(&notification.receiver, !answers.is_empty());
-            let rendering = next_step(notification, &answers, &files, is_large);
-            let Some(next) = (if is_large { rendering.await } else { self.in_small_turn(source, &queue, rendering).await }) else {
-                // Release the slots first, so that small notifications can use them while this one waits as a large one.
-                drop(slots);
-                is_large = true;
-                slots = self.take_slots(kind, source, &notification.receiver, is_large).await?;
+            let (has_begun, rendering) = (!answers.is_empty(), next_step(notification, &answers, &files, size));
+            let (turn, next) = match self.memory_for(size) {
+                Some(memory) => (memory.rendering_turn(kind, source, &notification.receiver, has_begun).await, rendering.await),
+                None => (None, self.in_small_turn(source, &rendering_queue(&notification.receiver, has_begun), rendering).await),
+            };
+            let Some(next) = next else {
+                // Release the slots first, so that small notifications can use them while this one waits as a larger one.
+                drop((turn, slots));
+                size = if size == Size::Small { Size::Medium } else { Size::Large };
+                slots = self.take_slots(kind, source, &notification.receiver, true).await?;
                 continue;
             };
-            // Reserved while holding `large_rendering`, so that at most two rendered messages are uncounted. This cannot deadlock: no
-            // task waits for `large_rendering` while it holds memory.
-            let _memory = if is_large { self.reserve(kind, &notification.receiver, next.bytes()).await } else { None };
+            // Reserved during its turn, so that at most two rendered messages of a size are uncounted. This cannot deadlock: no task
+            // waits for a turn while it holds memory.
+            let _memory = match self.memory_for(size) {
+                Some(memory) => memory.reserve(kind, &notification.receiver, next.bytes()).await,
+                None => None,
+            };
             drop(turn);
             if let Step::End(outcome) = next {
                 release(slots, &outcome, waited);
@@ -155,36 +171,13 @@ impl Sender {
         }
     }
 
-    /// Waits for `large_rendering`, and until the receiver is within its share of the memory.
-    /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
-    async fn rendering_turn(&self, kind: &str, source: AlertSource, receiver: &str, has_begun: bool) -> Option<Vec<Permit<String>>> {
-        loop {
-            let turn = self.large_rendering.acquire(source, &rendering_queue(receiver, has_begun)).await;
-            if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
-                return turn;
-            }
-            drop(turn);
-            tokio::time::sleep(SHARE_POLL_INTERVAL).await;
+    /// Small notifications are limited by their number alone.
+    fn memory_for(&self, size: Size) -> Option<&SharedMemory> {
+        match size {
+            Size::Small => None,
+            Size::Medium => Some(&self.medium),
+            Size::Large => Some(&self.large),
         }
-    }
-
-    /// A receiver may hold a quarter of what is free, and all of its kind twice as much as is free: they may have one server, and hang together.
-    fn is_within_share(&self, kind: &str, receiver: &str) -> bool {
-        let (holders, free_kib) = (self.holders.lock(), self.memory_kib.available_permits());
-        let of_kind = || holders.iter().filter(|holder| holder.kind == kind);
-        let kib = |holder: &MemoryHolder| holder.memory.upgrade().map_or(0, |memory| memory.num_permits());
-        of_kind().filter(|holder| holder.receiver == receiver).map(kib).sum::<usize>() <= free_kib / 4
-            && of_kind().map(kib).sum::<usize>() <= 2 * free_kib
-    }
-
-    /// Waits for the memory of a large request of `bytes`.
-    async fn reserve(&self, kind: &'static str, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
-        let kib = ((SENT_COPIES * bytes) >> 10).min(memory_kib_max()) as u32;
-        let memory = Arc::new(Arc::clone(&self.memory_kib).acquire_many_owned(kib).await.ok()?);
-        let mut holders = self.holders.lock();
-        holders.retain(|holder| holder.memory.strong_count() > 0);
-        holders.push(MemoryHolder { kind, receiver: host_or_name(receiver).to_owned(), memory: Arc::downgrade(&memory) });
-        Some(memory)
     }
 
     async fn take_slots(&self, kind: &'static str, source: AlertSource, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
@@ -238,6 +231,49 @@ impl Sender {
     }
 }
 
+impl SharedMemory {
+    fn new(kib_max: usize) -> SharedMemory {
+        SharedMemory { kib_max, memory_kib: Arc::new(Semaphore::new(kib_max)), holders: Mutex::default(), rendering: rendering(1) }
+    }
+
+    /// Waits for `rendering`, and until the receiver is within its share of the memory.
+    /// A notification that `has_begun` does not wait for that: its next step is usually its outcome.
+    async fn rendering_turn(&self, kind: &str, source: AlertSource, receiver: &str, has_begun: bool) -> Option<Vec<Permit<String>>> {
+        loop {
+            let turn = self.rendering.acquire(source, &rendering_queue(receiver, has_begun)).await;
+            if has_begun || self.is_within_share(kind, host_or_name(receiver)) {
+                return turn;
+            }
+            drop(turn);
+            tokio::time::sleep(SHARE_POLL_INTERVAL).await;
+        }
+    }
+
+    /// A receiver may hold a quarter of what is free, and all of its kind twice as much as is free: they may have one server, and hang together.
+    fn is_within_share(&self, kind: &str, receiver: &str) -> bool {
+        let (holders, free_kib) = (self.holders.lock(), self.memory_kib.available_permits());
+        let of_kind = || holders.iter().filter(|holder| holder.kind == kind);
+        let kib = |holder: &MemoryHolder| holder.memory.upgrade().map_or(0, |memory| memory.num_permits());
+        of_kind().filter(|holder| holder.receiver == receiver).map(kib).sum::<usize>() <= free_kib / 4
+            && of_kind().map(kib).sum::<usize>() <= 2 * free_kib
+    }
+
+    /// Waits for the memory of a request of `bytes`.
+    async fn reserve(&self, kind: &'static str, receiver: &str, bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
+        let kib = ((SENT_COPIES * bytes) >> 10).min(self.kib_max) as u32;
+        let memory = Arc::new(Arc::clone(&self.memory_kib).acquire_many_owned(kib).await.ok()?);
+        let mut holders = self.holders.lock();
+        holders.retain(|holder| holder.memory.strong_count() > 0);
+        holders.push(MemoryHolder { kind, receiver: host_or_name(receiver).to_owned(), memory: Arc::downgrade(&memory) });
+        Some(memory)
+    }
+}
+
+/// What is small here is limited by number, so it may be more than in the manager.
+fn size_of_alerts(notification: &Notification) -> Size {
+    if notification.rendering_bytes() <= SMALL_BYTES { Size::Small } else { Size::of(notification.alerts.iter().map(|alert| alert.bytes)) }
+}
+
 fn memory_kib_max() -> usize {
     memory_limiter::capped(MEMORY_BYTES_MAX, MEMORY_DIVISOR) >> 10
 }
@@ -273,12 +309,16 @@ fn release(slots: Vec<Permit<String>>, outcome: &Outcome, waited: Duration) {
     }
 }
 
-/// Runs on a blocking thread, because it renders templates and reads secrets. `None` if the message is too large to count as small.
-async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles, is_large: bool) -> Option<Step> {
+/// Runs on a blocking thread, because it renders templates and reads secrets. `None` if the message is too large for its `size`.
+async fn next_step(notification: &Arc<Notification>, answers: &[ReceiverResponse], files: &SecretFiles, size: Size) -> Option<Step> {
     let (notification, answers, files) = (Arc::clone(notification), answers.to_vec(), files.clone());
-    let rendered = spawn_blocking(move || match is_large {
-        true => Some(step(&notification, &answers, &|file| files.read_text(file))),
-        false => small_step(&notification, &answers, &|file| files.read_text(file)).filter(|next| next.bytes() <= SMALL_BYTES),
+    let rendered = spawn_blocking(move || {
+        let bounded = |bytes_max| bounded_step(&notification, &answers, &|file| files.read_text(file), bytes_max);
+        match size {
+            Size::Small => bounded(SMALL_RENDERING_BYTES).filter(|next| next.bytes() <= SMALL_BYTES),
+            Size::Medium => bounded(MEDIUM_RENDERING_BYTES),
+            Size::Large => Some(step(&notification, &answers, &|file| files.read_text(file))),
+        }
     });
     // A template that panics would panic again, so it is not retried.
     rendered.await.unwrap_or_else(|error| Some(Step::End(Outcome::Refused { cause: error.to_string() })))
@@ -368,8 +408,24 @@ mod tests {
     async fn a_notification_that_has_begun_does_not_wait_for_those_that_have_not() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-        let turn = |has_begun| futures::FutureExt::now_or_never(sender.rendering_turn("email", AlertSource::default(), "team", has_begun));
+        let turn =
+            |has_begun| futures::FutureExt::now_or_never(sender.large.rendering_turn("email", AlertSource::default(), "team", has_begun));
         assert_eq!([false, false, true].map(turn).map(|turn| turn.is_some()), [true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_medium_notification_waits_neither_for_the_turns_nor_for_the_memory_of_large_ones() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let begin = async |size, bytes| {
+            let memory = sender.memory_for(size)?;
+            Some((
+                memory.rendering_turn("email", AlertSource::default(), "team", false).await?,
+                memory.reserve("email", "team", bytes).await?,
+            ))
+        };
+        let _held = begin(Size::Large, MEMORY_BYTES_MAX).await.expect("the first");
+        assert_eq!([Size::Large, Size::Medium].map(|size| futures::FutureExt::now_or_never(begin(size, 1 << 20)).is_some()), [false, true]);
     }
 
     #[tokio::test]
@@ -377,8 +433,8 @@ mod tests {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
         let begin = async |kind: &'static str, team: usize| {
-            let _turn = sender.rendering_turn(kind, AlertSource::default(), &team.to_string(), false).await;
-            sender.reserve(kind, &team.to_string(), 8 << 20).await
+            let _turn = sender.large.rendering_turn(kind, AlertSource::default(), &team.to_string(), false).await;
+            sender.large.reserve(kind, &team.to_string(), 8 << 20).await
         };
         for (teams, other_kind) in [(1, "email"), (20, "pagerduty")] {
             let mut hanging = Box::pin(futures::future::join_all((0..20).map(|number| begin("email", number % teams))));

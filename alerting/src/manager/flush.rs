@@ -1,25 +1,23 @@
 //! Flushes, attempts and their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use super::alert::Alert;
 use super::documents::Key;
 use super::group::{AlertGroupId, Group};
 use super::hash::sha256;
 use super::labels::pairs_bytes;
-use super::notification::{FALLBACK_REASON, Notification, NotificationId, TemplateContext, notified_alerts};
+use super::notification::{FALLBACK_REASON, Notification, NotificationId, SendQueue, Size, TemplateContext, notified_alerts};
 use super::notification_log::{Fingerprints, NotificationLogEntry, PendingNotification, Reason, UnmutedAlerts, idempotency_key};
 use super::recipient::{DueNotification, FlushTrigger, Recipient, recipient, recipients};
 use super::silence::SilenceSet;
 use super::source::{AlertSource, Backlog, Queued, take_turns};
-use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, SendQueue, View};
+use super::state::{MAINTENANCE_MS, Manager, RESOLVED_KEPT_MS, View};
 
 const FIRST_PAUSE_MS: f64 = 500.0;
 const PAUSE_FACTOR: f64 = 1.5;
 const PAUSE_MS_MAX: f64 = 60_000.0;
-/// Attempts with alerts up to this size do not wait for larger ones.
-const SMALL_BYTES: usize = 32 << 10;
 /// The memory of an attempt without its alerts, labels and settings.
 const ATTEMPT_BYTES: usize = 16 << 10;
 /// The longest delay before an attempt that was postponed for lack of memory is considered again.
@@ -277,32 +275,25 @@ impl Manager {
                 let pending = entry.pending.as_ref().filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms);
                 let Some(pending) = pending else { continue };
                 let records = pending.firing.0.iter().chain(&pending.resolved.0).filter_map(|alert| self.current.alerts.get(alert));
-                let is_large = records.map(|record| record.bytes).try_fold(SMALL_BYTES, usize::checked_sub).is_none();
+                let size = Size::of(records.map(|record| record.bytes));
                 let receiver = name.rsplit_once('/').map_or(group.route.receiver.as_str(), |(fallback, _)| fallback);
-                due.push(self.queued(group, pending.source, ((pending.deadline_ms, position, receiver), id, name, is_large)));
+                due.push(self.queued(group, pending.source, ((pending.deadline_ms, position, receiver), id, name, size)));
             }
         }
         due.sort_by_key(|queued| queued.work.0);
         take_turns(&mut due, |_| 1);
-        let owned = |Queued { source, work: ((_, _, receiver), id, name, is_large), .. }| {
-            let queue = SendQueue { sender: source.sender, receiver: str::to_owned(receiver), integration: String::clone(name), is_large };
+        let owned = |Queued { source, work: ((_, _, receiver), id, name, size), .. }| {
+            let queue = SendQueue { sender: source.sender, receiver: str::to_owned(receiver), integration: String::clone(name), size };
             (String::clone(id), queue, source)
         };
         due.into_iter().map(owned).collect()
     }
 
     fn start_attempts(&mut self, now_ms: i64) -> Vec<Notification> {
-        let (mut held, mut notifications) = (self.in_flight_bytes(), Vec::new());
-        let (mut total, mut by_receiver) = (held.values().sum::<usize>(), BTreeMap::<String, usize>::new());
-        for (queue, bytes) in &held {
-            *by_receiver.entry(queue.receiver.clone()).or_default() += *bytes;
-        }
-        let mut postponed = 0;
+        self.in_flight.refresh();
+        let (mut notifications, mut postponed) = (Vec::new(), 0);
         for (id, queue, source) in self.due_attempts(now_ms) {
-            let of_receiver = *by_receiver.get(&queue.receiver).unwrap_or(&0);
-            let free = self.limits.in_flight.saturating_sub(total);
-            // Dozens of receivers that hang can take all the memory between them.
-            let starts = (of_receiver == 0 && !queue.is_large) || may_start(*held.get(&queue).unwrap_or(&0), of_receiver, free);
+            let starts = self.in_flight.may_start(&queue, self.limits.in_flight);
             postponed += usize::from(!starts);
             if !starts && postponed > POSTPONED_SHORT_MAX {
                 continue;
@@ -319,10 +310,7 @@ impl Manager {
                 self.outcome(&notification.id, Outcome::Refused { cause: "its alerts were dropped".to_owned() }, now_ms);
                 continue;
             }
-            *held.entry(queue.clone()).or_default() += *notification.held_bytes;
-            *by_receiver.entry(queue.receiver.clone()).or_default() += *notification.held_bytes;
-            total += *notification.held_bytes;
-            self.in_flight.entry(queue).or_default().push(Arc::downgrade(&notification.held_bytes));
+            self.in_flight.add(queue, &notification.held_bytes);
             notifications.push(notification);
         }
         if postponed > POSTPONED_SHORT_MAX {
@@ -341,14 +329,6 @@ impl Manager {
         for pending in attempts.filter(|pending| !pending.in_flight && pending.next_attempt_ms <= now_ms) {
             pending.next_attempt_ms = next_multiple(now_ms, POSTPONED_LONG_MS);
         }
-    }
-
-    /// The memory held by notifications in flight, by queue.
-    fn in_flight_bytes(&mut self) -> BTreeMap<SendQueue, usize> {
-        self.in_flight.values_mut().for_each(|sizes| sizes.retain(|size| size.strong_count() > 0));
-        self.in_flight.retain(|_, sizes| !sizes.is_empty());
-        let sum = |sizes: &[Weak<usize>]| sizes.iter().filter_map(Weak::upgrade).map(|bytes| *bytes).sum();
-        self.in_flight.iter().map(|(queue, sizes)| (queue.clone(), sum(sizes))).collect()
     }
 
     fn notification(&self, id: &str, name: &str, source: AlertSource, now_ms: i64) -> Option<Notification> {
@@ -456,13 +436,6 @@ impl Manager {
 /// Postponed attempts are due at such a time, so that they are due together and keep their order.
 fn next_multiple(now_ms: i64, interval_ms: i64) -> i64 {
     (now_ms / interval_ms + 1) * interval_ms
-}
-
-/// Whether an attempt may start, given the bytes that its queue and its receiver hold, and those that are free. So that a receiver that
-/// hangs cannot block others, a queue may use a quarter of the memory that other queues leave, and a receiver half of what other receivers
-/// leave (three quarters if the queue has nothing in flight).
-fn may_start(of_queue: usize, of_receiver: usize, free: usize) -> bool {
-    if of_queue == 0 { of_receiver < 3 * free } else { 3 * of_queue < free && of_receiver < free }
 }
 
 /// Activates the fallback receivers that are due. Returns whether there were any.

@@ -1,7 +1,7 @@
 //! A notification: all the data from which a receiver's message is rendered.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use model::labels::{LabelSet, Labels};
 
@@ -22,6 +22,90 @@ use super::source::{AlertSource, Queued, take_turns};
 const COPIES: usize = 3;
 /// Limit on the rendered route labels of one group.
 const ROUTE_LABELS_BYTES_MAX: usize = 16 << 20;
+
+/// A notification does not wait for those of a larger size, because any sender can make them, and they are slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Size {
+    Small,
+    Medium,
+    Large,
+}
+
+impl Size {
+    /// The most bytes of alerts that a medium notification has: over a thousand typical ones.
+    const MEDIUM_BYTES_MAX: usize = 1 << 20;
+    const SMALL_BYTES_MAX: usize = 32 << 10;
+
+    /// By the bytes of each alert. It stops reading them once the answer is known.
+    pub fn of(mut alerts: impl Iterator<Item = usize>) -> Size {
+        match alerts.try_fold(0, |sum, bytes| Some(sum + bytes).filter(|sum| *sum <= Size::MEDIUM_BYTES_MAX)) {
+            Some(..=Size::SMALL_BYTES_MAX) => Size::Small,
+            Some(_) => Size::Medium,
+            None => Size::Large,
+        }
+    }
+}
+
+/// The attempts that share a limit on their memory.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SendQueue {
+    pub sender: Sender,
+    /// The receiver that has the integration, which may be a fallback receiver.
+    pub receiver: String,
+    pub integration: String,
+    pub size: Size,
+}
+
+/// The memory of the attempts in flight. An attempt counts until the driver drops it.
+#[derive(Default)]
+pub(super) struct InFlight {
+    /// The sum, and each attempt.
+    by_queue: BTreeMap<SendQueue, (usize, Vec<Weak<usize>>)>,
+    /// For each size, the bytes of attempts up to that size.
+    by_receiver: BTreeMap<String, [usize; 3]>,
+    total: [usize; 3],
+}
+
+impl InFlight {
+    /// Forgets the attempts that were dropped.
+    pub fn refresh(&mut self) {
+        for (queue, (_, mut attempts)) in std::mem::take(self).by_queue {
+            attempts.retain(|bytes| bytes.strong_count() > 0);
+            if !attempts.is_empty() {
+                let bytes = attempts.iter().filter_map(Weak::upgrade).map(|bytes| *bytes).sum();
+                *self.count(queue, bytes) = attempts;
+            }
+        }
+    }
+
+    pub fn add(&mut self, queue: SendQueue, bytes: &Arc<usize>) {
+        self.count(queue, **bytes).push(Arc::downgrade(bytes));
+    }
+
+    /// Adds to the sums, and returns the attempts of the queue.
+    fn count(&mut self, queue: SendQueue, bytes: usize) -> &mut Vec<Weak<usize>> {
+        for sums in [self.by_receiver.entry(queue.receiver.clone()).or_default(), &mut self.total] {
+            sums[queue.size as usize..].iter_mut().for_each(|sum| *sum += bytes);
+        }
+        let (sum, attempts) = self.by_queue.entry(queue).or_default();
+        *sum += bytes;
+        attempts
+    }
+
+    /// So that a receiver that hangs cannot block others, a queue may use a quarter of the memory that other queues leave, and a receiver
+    /// half of what other receivers leave (three quarters if the queue has nothing in flight). Larger attempts do not count against the
+    /// receiver, and cannot take an eighth of `limit`.
+    pub fn may_start(&self, queue: &SendQueue, limit: usize) -> bool {
+        let size = queue.size as usize;
+        let of_receiver = self.by_receiver.get(&queue.receiver).map_or(0, |sums| sums[size]);
+        let free = limit.saturating_sub(self.total[Size::Large as usize]).max((limit / 8).saturating_sub(self.total[size]));
+        match self.by_queue.get(queue) {
+            // Dozens of receivers that hang can take all the memory between them.
+            None => of_receiver < 3 * free || (of_receiver == 0 && queue.size == Size::Small),
+            Some((of_queue, _)) => 3 * of_queue < free && of_receiver < free,
+        }
+    }
+}
 
 /// Identifies one notification: its group, the integration within the receiver, and the key that every attempt carries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -151,7 +235,7 @@ impl Notification {
         Notification { alerts, left_out, ..self.clone() }
     }
 
-    /// The approximate memory for the copies of its alerts in a rendering. For its texts, see [`super::receivers::small_step`].
+    /// The approximate memory for the copies of its alerts in a rendering. For its texts, see [`super::receivers::bounded_step`].
     pub fn rendering_bytes(&self) -> usize {
         COPIES * self.alerts.iter().map(|alert| alert.bytes).sum::<usize>()
     }

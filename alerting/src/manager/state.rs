@@ -1,16 +1,16 @@
 //! The manager's state: what it contains, how it is loaded, and what a reload preserves.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use super::alert::Alert;
 use super::config::Config;
 use super::documents::{AlertRecord, Change, DocumentError, GroupLog, Key, SILENCES, alert_change, group_bytes, load, write_group};
 use super::group::{AlertGroupId, Group, RouteName, group_id};
 use super::labels::Substitutes;
-use super::notification::{CurrentTemplates, NotificationId};
+use super::notification::{CurrentTemplates, InFlight, NotificationId};
 use super::notification_log::{NotificationLogEntry, UnmutedAlerts};
-use super::quota::{MemoryLimits, Quota, Sender};
+use super::quota::{MemoryLimits, Quota};
 use super::recipient::{FlushTrigger, Timing, recipient, recipients};
 use super::reload::{Matches, PendingReload};
 use super::routing::RoutingTree;
@@ -45,7 +45,7 @@ pub struct Manager {
     pub(super) is_partly_routed: bool,
     pub(super) silence_quota: Quota<String>,
     /// The `held_bytes` of started notifications.
-    pub(super) in_flight: BTreeMap<SendQueue, Vec<Weak<usize>>>,
+    pub(super) in_flight: InFlight,
     /// As of the last tick at which a group was due.
     pub(super) backlog: Backlog,
     /// The alerts that a new leader has yet to match against silences, as a stack, and how long flushes wait for them.
@@ -81,7 +81,7 @@ impl Manager {
             alert_quota: Quota::new(ALERTS_BYTES_MAX),
             is_partly_routed: false,
             silence_quota: Quota::new(SILENCES_BYTES_MAX),
-            in_flight: BTreeMap::new(),
+            in_flight: InFlight::default(),
             backlog: Backlog::default(),
             unmatched: Vec::new(),
             matching_deadline_ms: now_ms,
@@ -432,16 +432,6 @@ impl Manager {
 /// What it takes to route an alert without labels. That is the configuration's cost, so no sender is charged for it.
 pub(super) fn routing_steps_min(current: &Snapshot) -> u64 {
     Matches::find(&current.tree, &current.setup.config.inhibit_rules, &Default::default()).steps
-}
-
-/// The attempts that share a limit on their memory.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SendQueue {
-    pub sender: Sender,
-    /// The receiver that has the integration, which may be a fallback receiver.
-    pub receiver: String,
-    pub integration: String,
-    pub is_large: bool,
 }
 
 /// What a flush sees of a group.

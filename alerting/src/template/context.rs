@@ -94,13 +94,12 @@ pub struct SharedBudget {
     steps_left: Cell<usize>,
     /// For the texts, and for what is made of them.
     bytes_left: Cell<usize>,
-    /// Once a small budget is exceeded it refuses everything, because the message is rendered again with a large one.
-    is_small: bool,
+    /// The size of a budget for a smaller message. Once exceeded it refuses everything, because the message is rendered again.
+    smaller_bytes: Option<usize>,
     is_exceeded: Cell<bool>,
 }
 
-/// The memory limits for rendering a message. Small ones are rendered concurrently, large ones one at a time.
-const SMALL_MESSAGE_BYTES: usize = 4 << 20;
+/// The memory limit for rendering a message.
 const LARGE_MESSAGE_BYTES: usize = 256 << 20;
 /// The fixed overhead of a text in a message, and a factor on its length for its plain and escaped copies.
 const TEXT_BYTES: usize = 512;
@@ -122,7 +121,7 @@ impl SharedBudget {
     pub fn for_groups(groups: usize) -> SharedBudget {
         let steps_left = Cell::new(SHARED_STEPS + GROUP_STEPS * groups);
         let bytes_left = Cell::new(LARGE_MESSAGE_BYTES + GROUP_BYTES * groups);
-        SharedBudget { steps_left, bytes_left, is_small: false, is_exceeded: Cell::new(false) }
+        SharedBudget { steps_left, bytes_left, smaller_bytes: None, is_exceeded: Cell::new(false) }
     }
 
     /// The most that a message may take.
@@ -131,11 +130,11 @@ impl SharedBudget {
     }
 
     /// Unless it [is exceeded](Self::is_exceeded), the results are the same as with [`Self::for_large_message`].
-    pub fn for_small_message() -> SharedBudget {
-        SharedBudget { bytes_left: Cell::new(SMALL_MESSAGE_BYTES), is_small: true, ..SharedBudget::for_groups(1) }
+    pub fn for_smaller_message(bytes: usize) -> SharedBudget {
+        SharedBudget { bytes_left: Cell::new(bytes), smaller_bytes: Some(bytes), ..SharedBudget::for_groups(1) }
     }
 
-    /// Whether a small budget has refused anything.
+    /// Whether a budget for a smaller message has refused anything.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded.get()
     }
@@ -166,7 +165,7 @@ impl SharedBudget {
     }
 
     pub(super) fn record_too_large(&self) {
-        self.is_exceeded.set(self.is_small);
+        self.is_exceeded.set(self.smaller_bytes.is_some());
     }
 
     /// Renders a template of `bytes` bytes within the remaining budget, and charges it. The outer error means that the budget ran out.
@@ -178,10 +177,10 @@ impl SharedBudget {
     ) -> Result<Result<String, E>, String> {
         let allowed = self.steps_left.get() + OWN_STEPS_PER_BYTE * bytes;
         let mut limits = Limits { steps_max: limits.steps_max.min(allowed), ..limits };
-        if self.is_small {
+        if let Some(bytes_max) = self.smaller_bytes {
             // Limiting steps also limits the memory of intermediate values.
-            limits.steps_max = limits.steps_max.min(SMALL_MESSAGE_BYTES / COPIED_BYTES_PER_STEP);
-            limits.output_bytes_max = limits.output_bytes_max.min(SMALL_MESSAGE_BYTES / TEXT_COPIES);
+            limits.steps_max = limits.steps_max.min(bytes_max / COPIED_BYTES_PER_STEP);
+            limits.output_bytes_max = limits.output_bytes_max.min(bytes_max / TEXT_COPIES);
         }
         let work = Work { is_overdrawn: self.steps_left.get() == 0, ..Work::new(limits) };
         let rendered = render(&work);
@@ -359,7 +358,7 @@ mod tests {
 
     #[test]
     fn patterns_that_fail_to_compile_use_up_a_shared_budget() {
-        let budget = SharedBudget::for_small_message();
+        let budget = SharedBudget::for_smaller_message(4 << 20);
         let compile = |pattern: &str| budget.run(1000, Limits::default(), |work| work.compiled(pattern, None).map(|_| String::new()));
         assert!(compile("a{2}").is_ok_and(|compiled| compiled.is_ok()));
         (0..20).for_each(|_| drop(compile("a{1001}")));

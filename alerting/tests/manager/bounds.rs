@@ -5,7 +5,7 @@ use alerting::manager::api::{Parameters, Server, Write, read};
 use alerting::manager::config::Config;
 use alerting::manager::matcher::{all_match, matchers_json, parse_matchers};
 use alerting::manager::receivers::exchange::Step;
-use alerting::manager::receivers::{small_step, step};
+use alerting::manager::receivers::{bounded_step, step};
 use alerting::manager::{Batch, Sender};
 use model::labels::LabelSet;
 use proptest::prelude::*;
@@ -484,7 +484,7 @@ fn a_message_is_small_only_if_what_its_templates_make_is() {
             let notification = notification(list, &settings.replace("COUNT", &count.to_string()), false);
             let large = step(&notification, &[], &read);
             assert!(matches!(large, Step::Request(_)), "{large:?} for {settings:.80}");
-            assert_eq!(small_step(&notification, &[], &read), (count == 2).then_some(large), "{settings:.80}");
+            assert_eq!(bounded_step(&notification, &[], &read, 4 << 20), (count == 2).then_some(large), "{settings:.80}");
         }
     }
 }

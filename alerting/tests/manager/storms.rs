@@ -99,6 +99,21 @@ fn many_receivers_that_hang_leave_memory_to_another() {
 }
 
 #[test]
+fn large_notifications_in_flight_do_not_hold_up_smaller_ones_of_their_receiver() {
+    let receivers = json!([{"name": "team", "webhook_configs": vec![json!({"url": "${sink}/a"}); 7]}]);
+    let config = json!({"route": {"receiver": "team", "group_by": ["n"], "group_wait": "0s"}, "receivers": receivers});
+    let (mut world, mut in_flight) = (World::new(&config.to_string()), Vec::new());
+    world.manager.limit_memory(256 << 20);
+    for (group, count) in [("large", 4000), ("larger", 4000), ("medium", 500), ("small", 1)] {
+        post(&mut world, 0..count, |number| json!({"labels": {"n": group, "a": number}, "annotations": {"a": "a".repeat(500)}}));
+        in_flight.extend((0..3).flat_map(|_| world.manager.tick(START_MS)));
+    }
+    let started = |group| in_flight.iter().filter(|sent| sent.group_labels.get("n") == group).count();
+    assert!(started("larger") < 7, "they have used up the receiver's share");
+    assert_eq!([started("medium"), started("small")], [7, 7]);
+}
+
+#[test]
 fn resolved_alerts_leave_a_large_group_in_parts() {
     let mut world = World::new(CONFIG);
     post(&mut world, 0..12_000, |number| json!({"labels": {"a": number}, "endsAt": "2027-01-15T08:00:00Z"}));

@@ -51,9 +51,9 @@ pub fn step(notification: &Notification, answers: &[ReceiverResponse], read_file
     step_within(notification, answers, read_file, &|| Rc::new(SharedBudget::for_large_message()))
 }
 
-/// Like [`step`], but `None` if rendering needs more than a few MiB.
-pub fn small_step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile) -> Option<Step> {
-    let budget = Rc::new(SharedBudget::for_small_message());
+/// Like [`step`], but `None` if rendering needs more than `bytes_max` of memory.
+pub fn bounded_step(notification: &Notification, answers: &[ReceiverResponse], read_file: ReadFile, bytes_max: usize) -> Option<Step> {
+    let budget = Rc::new(SharedBudget::for_smaller_message(bytes_max));
     let next_step = step_within(notification, answers, read_file, &|| Rc::clone(&budget));
     (!budget.is_exceeded()).then_some(next_step)
 }
