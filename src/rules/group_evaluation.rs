@@ -1,7 +1,7 @@
 //! One evaluation of a rule group. Its rules run in order, and their samples are written before a rule that may read them.
 //!
 //! Alerts do not depend on the rest of their group: the evaluation pauses so that they are sent before slow rules, and alerting rules are
-//! evaluated although writes fail.
+//! evaluated although writes fail. None resolves then.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::samples::{WrittenSeries, staged_bytes};
 use super::slots::GroupUsage;
+use crate::clock;
 
 /// Buffered samples are flushed at this count or size, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
@@ -30,7 +31,7 @@ pub enum Rules {
     All,
     /// For backfilling missed iterations.
     Recording,
-    /// While writes fail. Nothing is written, and no alert resolves, because the samples that it needs may be missing too.
+    /// While writes fail. Nothing is written.
     Alerting,
 }
 
@@ -61,6 +62,10 @@ pub struct Context<'a> {
     pub usage: &'a mut GroupUsage,
     /// How long each rule took in the previous iteration. May be short.
     pub previous_seconds: &'a [f64],
+    /// When the group's firing alerts must be sent again, so that they do not expire.
+    pub renewal_ms: i64,
+    /// Whether writes failed in the previous attempt. Until one succeeds, the samples that alerts need may be missing too.
+    pub writes_failed: bool,
 }
 
 /// An evaluation that is under way, or has ended.
@@ -87,7 +92,7 @@ impl GroupEvaluation {
     }
 
     /// Evaluates the remaining rules, and returns true. Or it pauses, and returns false, before a rule that would keep an alert that has
-    /// fired or resolved waiting for longer than `wait_max`.
+    /// fired or resolved waiting for longer than `wait_max`, and when alerts are due for renewal.
     pub async fn run(&mut self, mut context: Context<'_>, wait_max: Duration) -> bool {
         let Context { evaluator, group, metrics, .. } = context;
         if self.rule_seconds.is_empty() {
@@ -96,7 +101,8 @@ impl GroupEvaluation {
         let mut waiting_since: Option<Instant> = None;
         for (index, rule) in group.group.rules.iter().enumerate().skip(self.rule_seconds.len()) {
             let expected = context.previous_seconds.get(index).copied().unwrap_or_default();
-            let pauses = waiting_since.is_some_and(|since| since.elapsed().as_secs_f64() + expected > wait_max.as_secs_f64());
+            let is_awaited = waiting_since.is_some_and(|since| since.elapsed().as_secs_f64() + expected > wait_max.as_secs_f64());
+            let pauses = is_awaited || clock::now_ms() >= context.renewal_ms;
             if self.includes(rule) && (pauses || self.unwritten.is_full() || self.unwritten.may_be_read_by(rule)) {
                 self.write(&mut context).await;
                 if self.rules == Rules::Recording && self.outage.is_some() {
@@ -112,7 +118,8 @@ impl GroupEvaluation {
                 self.rule_seconds.push(0.0);
                 continue;
             }
-            let (start, is_settling) = (Instant::now(), self.rules == Rules::Alerting || context.state.is_settling(self.eval_ms));
+            let is_settling = context.writes_failed || self.outage.is_some() || context.state.is_settling(self.eval_ms);
+            let start = Instant::now();
             let (lent, times) = ((&mut *context.state, &mut *context.memory), (self.eval_ms, self.since, is_settling));
             let mut outcome = evaluator.evaluate_rule(group, index, lent, times, context.usage).await;
             let took = start.elapsed();

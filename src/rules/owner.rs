@@ -45,6 +45,8 @@ const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an alert that has fired or resolved may wait for the later rules of its group, so that their alerts share its commit.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Alerts expire four times this, or four intervals, after their iteration.
+const RENEWAL_INTERVAL_MIN_MS: i64 = 60_000;
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
@@ -70,6 +72,12 @@ struct Owner {
     has_uncommitted_changes: bool,
     /// Whether iterations may have been missed.
     may_have_missed_iterations: bool,
+    /// Whether the last attempt to evaluate an iteration ended because writes were unavailable.
+    writes_failed: bool,
+    /// The newest iteration that has begun. All alerts are sent as those of this iteration, also during a backfill.
+    iteration_ms: i64,
+    /// If the work of that iteration lasts until then, its firing alerts are sent again.
+    renewal_ms: i64,
     /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
     /// Iterations in which a recording rule was refused memory. They are backfilled after the next one that is not.
@@ -96,6 +104,9 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         written_ms: None,
         has_uncommitted_changes: false,
         may_have_missed_iterations: true,
+        writes_failed: false,
+        iteration_ms: 0,
+        renewal_ms: 0,
         to_backfill: VecDeque::new(),
         without_memory: VecDeque::new(),
         wrote: Instant::now(),
@@ -184,6 +195,7 @@ impl Owner {
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
+        (self.iteration_ms, self.renewal_ms) = (eval_ms, now_ms + self.renewal_interval_ms());
         let (mut outage, mut changes) = (self.backfill(due).await?, Changes::default());
         if outage != Some(Outage::Queries) {
             let (start, rules) = (Instant::now(), if outage.is_some() { Rules::Alerting } else { Rules::All });
@@ -194,13 +206,31 @@ impl Owner {
                 (self.stored.seconds, self.stored.rule_seconds) = (start.elapsed().as_secs_f64(), evaluation.rule_seconds);
             }
         }
-        self.may_have_missed_iterations = outage.is_some();
+        (self.may_have_missed_iterations, self.writes_failed) = (outage.is_some(), outage == Some(Outage::Writes));
         if outage.is_some() {
             changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
         }
-        self.commit_and_send(eval_ms, changes).await?;
-        if outage.is_none() {
-            self.continue_backfill().await;
+        self.commit_and_send(changes).await?;
+        if outage.is_none() { self.continue_backfill().await } else { Ok(()) }
+    }
+
+    fn renewal_interval_ms(&self) -> i64 {
+        self.group.group.interval_ms.max(RENEWAL_INTERVAL_MIN_MS)
+    }
+
+    /// Commits and sends what a paused evaluation has so far, and all alerts if they are due for renewal.
+    async fn send_meanwhile(&mut self, evaluation: &mut GroupEvaluation) -> Result<(), NotOwner> {
+        let mut changes = std::mem::take(&mut evaluation.changes);
+        let renews = clock::now_ms() >= self.renewal_ms;
+        if renews {
+            self.stored.forget_sent();
+            changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, self.iteration_ms));
+            // Otherwise an alert that resolves later in this iteration would count as sent.
+            self.stored.forget_sent();
+        }
+        self.commit_and_send(changes).await?;
+        if renews {
+            self.renewal_ms = clock::now_ms() + self.renewal_interval_ms();
         }
         Ok(())
     }
@@ -213,7 +243,7 @@ impl Owner {
         let (mut evaluation, mut wait_max) = (GroupEvaluation::new(eval_ms, rules, due.max(self.wrote)), ALERT_WAIT_MAX);
         while !evaluation.run(self.context(), wait_max).await {
             let start = Instant::now();
-            self.commit_and_send(eval_ms, std::mem::take(&mut evaluation.changes)).await?;
+            self.send_meanwhile(&mut evaluation).await?;
             // Each commit holds the group's whole state, which is slow in a storm of alerts.
             wait_max = start.elapsed().max(ALERT_WAIT_MAX);
         }
@@ -226,8 +256,10 @@ impl Owner {
     }
 
     fn context(&mut self) -> Context<'_> {
+        let Owner { renewal_ms, writes_failed, .. } = *self;
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
-        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, previous_seconds: &stored.rule_seconds }
+        let (state, previous_seconds) = (&mut stored.state, &stored.rule_seconds);
+        Context { evaluator, group, metrics, state, memory, usage, previous_seconds, renewal_ms, writes_failed }
     }
 
     /// Each iteration gets one more attempt, because its rule may never fit.
@@ -259,26 +291,34 @@ impl Owner {
     }
 
     /// Continues the backfill until the next iteration is due. It starts from an empty state, so it writes no stale markers.
-    async fn continue_backfill(&mut self) {
+    async fn continue_backfill(&mut self) -> Result<(), NotOwner> {
         let next_ms = self.group.group.schedule().next(clock::now_ms());
         while clock::now_ms() < next_ms
             && let Some(eval_ms) = self.to_backfill.pop_front()
         {
             let (state, memory) = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             let mut evaluation = GroupEvaluation::new(eval_ms, Rules::Recording, Instant::now());
-            evaluation.run(Context { state, memory, ..self.context() }, Duration::MAX).await;
+            while !evaluation.run(Context { state, memory, ..self.context() }, Duration::MAX).await {
+                self.send_meanwhile(&mut evaluation).await?;
+            }
             if evaluation.outage.is_some() {
-                return self.to_backfill.push_front(eval_ms);
+                self.to_backfill.push_front(eval_ms);
+                break;
             }
         }
+        Ok(())
     }
 
-    async fn commit_and_send(&mut self, eval_ms: i64, changes: Changes) -> Result<(), NotOwner> {
+    async fn commit_and_send(&mut self, mut changes: Changes) -> Result<(), NotOwner> {
+        let eval_ms = self.iteration_ms;
         let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
         let needs_commit = changes.must_commit || self.has_uncommitted_changes || is_old || !changes.alerts.is_empty();
         if !needs_commit {
             return Ok(());
         }
+        // The firing alerts of a slow iteration must not expire before the next renewal. A stall after the commit does not prolong them.
+        let late_ms = (clock::now_ms() - eval_ms - self.renewal_interval_ms()).max(0);
+        changes.alerts.iter_mut().filter(|alert| alert.ends_ms > eval_ms).for_each(|alert| alert.ends_ms += late_ms);
         self.has_uncommitted_changes = true;
         let confirmed = match self.commit().await {
             Ok(()) => {
@@ -293,8 +333,7 @@ impl Owner {
             Err(error) => Err(error),
         };
         match confirmed {
-            // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
-            Ok(()) => self.send_alerts(eval_ms.max(self.began_ms), changes.alerts).await,
+            Ok(()) => self.send_alerts(changes.alerts).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {
                 tracing::warn!(
@@ -342,10 +381,12 @@ impl Owner {
         }
     }
 
-    async fn send_alerts(&mut self, evaluated_ms: i64, alerts: Vec<OutgoingAlert>) {
+    async fn send_alerts(&mut self, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
         }
+        // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
+        let evaluated_ms = self.iteration_ms.max(self.began_ms);
         let alerts = alerts.into_iter().map(|alert| posted(alert, evaluated_ms)).collect();
         let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
         if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {

@@ -13,7 +13,7 @@ use tern_jepsen::cluster::Cluster;
 use tern_jepsen::wait;
 use tern_jepsen::workload::sample_set::SampleSetLoad;
 
-use super::rules::wait_for_alert;
+use super::rules::wait_for_alerts;
 use crate::rules::Sink;
 use crate::support::*;
 
@@ -221,20 +221,27 @@ async fn alerts_fire_and_none_resolves_while_the_writes_of_their_group_fail() ->
     let client = cluster.client(1);
     // Older than the first iteration.
     wait_taken(&cluster, 1, &series("level", 1, now_ms() - 10_000)).await?;
-    let rules = "{record: one, expr: vector(1)}, {alert: High, expr: level and on () one}, {alert: Absent, expr: absent(level)}";
-    expect_status(&client.post("/config/v1/rules/n", &[], format!("{{name: g, interval: 1s, rules: [{rules}]}}")).await?, 202);
-    wait_for_alert(&sink, "High").await?;
+    let groups = [
+        ("g", "{record: one, expr: vector(1)}, {alert: High, expr: level and on () one}, {alert: Absent, expr: absent(level)}"),
+        // Its backfill writes nothing.
+        ("h", "{alert: AlsoAbsent, expr: absent(level)}, {alert: AlsoHigh, expr: level}"),
+    ];
+    for (name, rules) in groups {
+        expect_status(&client.post("/config/v1/rules/n", &[], format!("{{name: {name}, interval: 1s, rules: [{rules}]}}")).await?, 202);
+    }
+    wait_for_alerts(&sink, &["High", "AlsoHigh"]).await?;
     disk.fill(FREE_BYTES_MIN / 4)?;
-    wait::until("the recording rule to fail", LIMIT, || async {
-        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
-        if rules.contains("nearly full") { Ok(()) } else { Err(rules) }
+    wait::until("both groups to fail", LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?;
+        let groups = rules.data().map_err(|error| error.to_string())?["groups"].take();
+        if (0..2).all(|group| groups[group].to_string().contains("nearly full")) { Ok(()) } else { Err(groups.to_string()) }
     })
     .await?;
     assert!(sink.of("Absent").is_empty());
     delete(&cluster, 1, "level").await?;
-    wait_for_alert(&sink, "Absent").await?;
+    wait_for_alerts(&sink, &["Absent", "AlsoAbsent"]).await?;
     let alerts = client.get("/api/v1/alerts", &[]).await?.text();
-    assert!(alerts.contains(r#""alertname":"High""#), "{alerts}");
+    assert!(alerts.contains(r#""alertname":"High""#) && alerts.contains(r#""alertname":"AlsoHigh""#), "{alerts}");
     // The iterations stayed due. Writes are retried for 8 s, so these are some that failed.
     let now = now_ms() as f64 / 1000.0;
     disk.empty()?;

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 use tern_jepsen::client::Client;
-use tern_jepsen::cluster::Cluster;
+use tern_jepsen::cluster::{Cluster, Ground};
 use tern_jepsen::wait;
 
-use crate::rules::{Sink, owner, wait_for_evaluators};
+use crate::rules::{Sink, owner, time_ms, wait_for_evaluators};
 use crate::scraping::BEGIN_LIMIT;
 use crate::support::*;
 
@@ -18,24 +18,35 @@ async fn expect_number(client: &Client, query: &str, expected: Option<f64>) -> T
     Ok(())
 }
 
-pub async fn wait_for_alert(sink: &Sink, name: &str) -> TestResult {
-    wait::until(name, BEGIN_LIMIT, || std::future::ready(if sink.of(name).is_empty() { Err("not sent".to_owned()) } else { Ok(()) }))
+pub async fn wait_for_alerts(sink: &Sink, names: &[&str]) -> TestResult {
+    let missing = || names.iter().find(|name| sink.of(name).is_empty());
+    wait::until("alerts to be sent", BEGIN_LIMIT, || std::future::ready(missing().map_or(Ok(()), |name| Err(format!("no {name}")))))
         .await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn an_alert_is_sent_before_the_slow_rules_that_follow_it() -> TestResult {
+async fn an_alert_is_sent_and_renewed_while_the_rules_that_follow_it_are_slow() -> TestResult {
     let sink = Sink::start().await?;
-    let cluster = Cluster::start_with(TERN, 1, &["--alerting-alertmanagers", &sink.address, "--query-timeout", "2s"]).await?;
+    let ground = Ground { clocks: Some(0), ..Ground::loopback() };
+    let cluster = Cluster::start_on(ground, TERN, 1, &["--alerting-alertmanagers", &sink.address, "--query-timeout", "2s"]).await?;
     // Each takes the timeout, and together they outlast the test.
     let slow = "{record: slow, expr: 'max_over_time(deriv(vector(time())[200s:1ms])[200s:1ms])'}, ".repeat(300);
-    let group = format!("{{name: g, interval: 1h, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
+    let group = format!("{{name: g, interval: 1m, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
     expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
-    wait_for_alert(&sink, "First").await?;
+    wait_for_alerts(&sink, &["First"]).await?;
     let rules = cluster.client(1).get("/api/v1/rules", &[]).await?.data()?;
     let [first, last] = [0, 300].map(|index| &rules["groups"][0]["rules"][index]);
     assert_eq!([&first["state"], &last["health"]], ["firing", "unknown"]);
+    // The iteration has now taken longer than its alerts last.
+    let (ahead_ms, before_ms) = (300_000, now_ms());
+    cluster.set_clock(1, "+300s x1.0")?;
+    wait::until("the alert to be renewed", BEGIN_LIMIT, || {
+        let ends = Vec::from_iter(sink.of("First").iter().filter_map(|alert| time_ms(&alert["endsAt"]).ok()));
+        let is_renewed = ends.last().is_some_and(|ends_ms| *ends_ms > before_ms + ahead_ms + 120_000);
+        std::future::ready(if is_renewed { Ok(()) } else { Err(format!("it ends at {ends:?}")) })
+    })
+    .await?;
     cluster.finish()
 }
 
