@@ -1,11 +1,11 @@
 //! One evaluation of a rule group. Its rules run in order, and their samples are written before a rule that may read them.
 //!
-//! Alerts do not depend on the rest of their group: the evaluation pauses so that they are sent before slow rules, and alerting rules are
+//! Alerts do not depend on the rest of their group: the evaluation pauses so that they are sent before the next rule, and alerting rules are
 //! evaluated although writes fail. None resolves then.
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use alerting::rules::{GroupState, OutgoingAlert, Rule};
 use model::labels::METRIC_NAME;
@@ -60,8 +60,6 @@ pub struct Context<'a> {
     pub state: &'a mut GroupState,
     pub memory: &'a mut GroupMemory,
     pub usage: &'a mut GroupUsage,
-    /// How long each rule took in the previous iteration. May be short.
-    pub previous_seconds: &'a [f64],
     /// When the group's firing alerts must be sent again, so that they do not expire.
     pub renewal_ms: i64,
     /// Whether writes failed in the previous attempt. Until one succeeds, the samples that alerts need may be missing too.
@@ -91,18 +89,16 @@ impl GroupEvaluation {
         GroupEvaluation { eval_ms, rules, since, outage, changes, samples: 0, rule_seconds: Vec::new(), unwritten, written }
     }
 
-    /// Evaluates the remaining rules, and returns true. Or it pauses, and returns false, before a rule that would keep an alert that has
-    /// fired or resolved waiting for longer than `wait_max`, and when alerts are due for renewal.
-    pub async fn run(&mut self, mut context: Context<'_>, wait_max: Duration) -> bool {
+    /// Evaluates the remaining rules, and returns true. Or it pauses before a rule, and returns false: when alerts are due for renewal, or
+    /// one has fired or resolved and `earliest_pause` has passed.
+    pub async fn run(&mut self, mut context: Context<'_>, earliest_pause: Instant) -> bool {
         let Context { evaluator, group, metrics, .. } = context;
         if self.rule_seconds.is_empty() {
             context.usage.begin_iteration();
         }
-        let mut waiting_since: Option<Instant> = None;
+        let mut is_awaited = false;
         for (index, rule) in group.group.rules.iter().enumerate().skip(self.rule_seconds.len()) {
-            let expected = context.previous_seconds.get(index).copied().unwrap_or_default();
-            let is_awaited = waiting_since.is_some_and(|since| since.elapsed().as_secs_f64() + expected > wait_max.as_secs_f64());
-            let pauses = is_awaited || clock::now_ms() >= context.renewal_ms;
+            let pauses = (is_awaited && Instant::now() >= earliest_pause) || clock::now_ms() >= context.renewal_ms;
             if self.includes(rule) && (pauses || self.unwritten.is_full() || self.unwritten.may_be_read_by(rule)) {
                 self.write(&mut context).await;
                 if self.rules == Rules::Recording && self.outage.is_some() {
@@ -127,9 +123,7 @@ impl GroupEvaluation {
             evaluator.metrics.evaluation.observe(took);
             metrics.evaluations.add(1);
             metrics.failures.add(u64::from(context.state.rules.get(index).is_some_and(|rule| rule.error.is_some())));
-            if outcome.has_transition && !outcome.alerts.is_empty() {
-                waiting_since.get_or_insert_with(Instant::now);
-            }
+            is_awaited |= outcome.has_transition && !outcome.alerts.is_empty();
             self.changes.must_commit |= outcome.has_changes;
             self.changes.alerts.append(&mut outcome.alerts);
             self.samples += outcome.samples.len();

@@ -43,8 +43,9 @@ use crate::system::blocking::spawn_blocking;
 const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
 /// Missed iterations are backfilled in order for this long. Then the newest iteration goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an alert that has fired or resolved may wait for the later rules of its group, so that their alerts share its commit.
-const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Each pause of an evaluation commits the group's whole state, which is slow in a storm of alerts. Once they have taken this long
+/// together, each is followed by as much time for rules.
+const PAUSES_TIME_MAX: Duration = Duration::from_secs(1);
 /// Alerts expire four times this, or four intervals, after their iteration.
 const RENEWAL_INTERVAL_MIN_MS: i64 = 60_000;
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
@@ -235,17 +236,18 @@ impl Owner {
         Ok(())
     }
 
-    /// Evaluates an iteration. Alerts that would wait too long for its end are committed and sent meanwhile.
+    /// Evaluates an iteration. Alerts that fire or resolve are committed and sent before the next rule, as in Prometheus.
     async fn evaluate(&mut self, eval_ms: i64, rules: Rules) -> Result<GroupEvaluation, NotOwner> {
         let ago = Duration::from_millis((clock::now_ms() - eval_ms).unsigned_abs());
         // Backfilled iterations read all data that exists now.
         let due = Instant::now().checked_sub(ago).filter(|_| ago < RECENT).unwrap_or_else(Instant::now);
-        let (mut evaluation, mut wait_max) = (GroupEvaluation::new(eval_ms, rules, due.max(self.wrote)), ALERT_WAIT_MAX);
-        while !evaluation.run(self.context(), wait_max).await {
+        let mut evaluation = GroupEvaluation::new(eval_ms, rules, due.max(self.wrote));
+        let (mut paused, mut earliest_pause) = (Duration::ZERO, Instant::now());
+        while !evaluation.run(self.context(), earliest_pause).await {
             let start = Instant::now();
             self.send_meanwhile(&mut evaluation).await?;
-            // Each commit holds the group's whole state, which is slow in a storm of alerts.
-            wait_max = start.elapsed().max(ALERT_WAIT_MAX);
+            paused += start.elapsed();
+            earliest_pause = Instant::now() + if paused > PAUSES_TIME_MAX { start.elapsed() } else { Duration::ZERO };
         }
         self.wrote = evaluation.since;
         *self.last_eval.lock() = self.stored.state.done_ms;
@@ -258,8 +260,7 @@ impl Owner {
     fn context(&mut self) -> Context<'_> {
         let Owner { renewal_ms, writes_failed, .. } = *self;
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
-        let (state, previous_seconds) = (&mut stored.state, &stored.rule_seconds);
-        Context { evaluator, group, metrics, state, memory, usage, previous_seconds, renewal_ms, writes_failed }
+        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, renewal_ms, writes_failed }
     }
 
     /// Each iteration gets one more attempt, because its rule may never fit.
@@ -298,7 +299,7 @@ impl Owner {
         {
             let (state, memory) = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             let mut evaluation = GroupEvaluation::new(eval_ms, Rules::Recording, Instant::now());
-            while !evaluation.run(Context { state, memory, ..self.context() }, Duration::MAX).await {
+            while !evaluation.run(Context { state, memory, ..self.context() }, Instant::now()).await {
                 self.send_meanwhile(&mut evaluation).await?;
             }
             if evaluation.outage.is_some() {

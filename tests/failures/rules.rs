@@ -35,9 +35,10 @@ async fn an_alert_is_sent_and_renewed_while_the_rules_that_follow_it_are_slow() 
     let group = format!("{{name: g, interval: 1m, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
     expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
     wait_for_alerts(&sink, &["First"]).await?;
+    // This is the state that was committed for the alert. The next commit is a minute away.
     let rules = cluster.client(1).get("/api/v1/rules", &[]).await?.data()?;
-    let [first, last] = [0, 300].map(|index| &rules["groups"][0]["rules"][index]);
-    assert_eq!([&first["state"], &last["health"]], ["firing", "unknown"]);
+    let [first, second] = [0, 1].map(|index| &rules["groups"][0]["rules"][index]);
+    assert_eq!([&first["state"], &second["health"]], ["firing", "unknown"]);
     // The iteration has now taken longer than its alerts last.
     let (ahead_ms, before_ms) = (300_000, now_ms());
     cluster.set_clock(1, "+300s x1.0")?;
