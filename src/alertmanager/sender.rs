@@ -75,7 +75,8 @@ struct SharedMemory {
 /// Shared fairly among receivers, so that one that hangs does not delay the others.
 struct Slots {
     all: ReceiverSemaphore,
-    /// Medium and large notifications may use half of the concurrency, so that a slow receiver does not block small ones.
+    /// Medium notifications may use a quarter of the concurrency and large ones half, so that a slow receiver does not block smaller ones.
+    medium: ReceiverSemaphore,
     large: ReceiverSemaphore,
 }
 
@@ -113,7 +114,7 @@ impl Sender {
     pub async fn send(&self, notification: &mut Arc<Notification>, files: SecretFiles, may_send: impl Fn() -> bool) -> Option<Outcome> {
         let (kind, source, mut waited) = (notification.settings.kind(), notification.source, Duration::ZERO);
         let mut size = size_of_alerts(notification);
-        let mut slots = self.take_slots(kind, source, &notification.receiver, size > Size::Small).await?;
+        let mut slots = self.take_slots(kind, source, &notification.receiver, size).await?;
         let mut answers: Vec<ReceiverResponse> = Vec::new();
         loop {
             let (has_begun, rendering) = (!answers.is_empty(), next_step(notification, &answers, &files, size));
@@ -125,7 +126,7 @@ impl Sender {
                 // Release the slots first, so that small notifications can use them while this one waits as a larger one.
                 drop((turn, slots));
                 size = if size == Size::Small { Size::Medium } else { Size::Large };
-                slots = self.take_slots(kind, source, &notification.receiver, true).await?;
+                slots = self.take_slots(kind, source, &notification.receiver, size).await?;
                 continue;
             };
             // Reserved during its turn, so that at most two rendered messages of a size are uncounted. This cannot deadlock: no task
@@ -180,13 +181,17 @@ impl Sender {
         }
     }
 
-    async fn take_slots(&self, kind: &'static str, source: AlertSource, receiver: &str, is_large: bool) -> Option<Vec<Permit<String>>> {
+    async fn take_slots(&self, kind: &'static str, source: AlertSource, receiver: &str, size: Size) -> Option<Vec<Permit<String>>> {
         let of = |permits| ReceiverSemaphore::new(move || FairSemaphore::leaving_room(permits));
-        let create = || Arc::new(Slots { all: of(self.concurrency), large: of(self.concurrency.div_ceil(2)) });
+        let [all, large, medium] = [1, 2, 4].map(|divisor| self.concurrency.div_ceil(divisor));
+        let create = || Arc::new(Slots { all: of(all), medium: of(medium), large: of(large) });
         let slots = Arc::clone(self.slots.lock().entry(kind).or_insert_with(create));
-        let large_slot = if is_large { slots.large.acquire(source, receiver).await } else { None };
-        let slot = slots.all.acquire(source, receiver).await?;
-        Some(large_slot.into_iter().flatten().chain(slot).collect())
+        let of_size = match size {
+            Size::Small => Vec::new(),
+            Size::Medium => slots.medium.acquire(source, receiver).await?,
+            Size::Large => slots.large.acquire(source, receiver).await?,
+        };
+        Some(of_size.into_iter().chain(slots.all.acquire(source, receiver).await?).collect())
     }
 
     async fn request(
@@ -332,9 +337,9 @@ mod tests {
     async fn a_receiver_that_hangs_leaves_a_slot_to_others() {
         let (timeout, history) = (Duration::ZERO, Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 1, history });
-        for is_large in [false, true] {
+        for size in [Size::Small, Size::Medium, Size::Large] {
             let slot =
-                |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, is_large));
+                |receiver: &str| futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, size));
             let [first, second] = ["https://chat.test/1", "https://chat.test/2"].map(alerting::manager::config::direct_name);
             let _hanging = slot(&first).expect("free");
             assert!(slot(&first).is_none() && slot(&second).is_none() && slot("pager").is_some());
@@ -345,7 +350,7 @@ mod tests {
     async fn receivers_that_begin_to_hang_together_delay_another_only_until_that_shows() {
         let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
-        let take = async |receiver: usize| sender.take_slots("webhook", AlertSource::default(), &receiver.to_string(), false).await;
+        let take = async |receiver: usize| sender.take_slots("webhook", AlertSource::default(), &receiver.to_string(), Size::Small).await;
         let hang = async |receiver| in_slots(&take(receiver).await.expect("slots"), pin!(tokio::time::sleep(timeout))).await;
         let hanging = futures::future::join_all([0; 100].into_iter().chain(1..60).chain(1..60).map(hang));
         let began = tokio::time::Instant::now();
@@ -359,11 +364,11 @@ mod tests {
     #[tokio::test]
     async fn receivers_that_hang_leave_several_slots_to_another_even_after_its_slow_failure() {
         let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
-        for (is_large, hanging, expected) in [(false, 1, 12), (true, 1, 6), (false, 3, 5)] {
+        for (size, hanging, expected) in [(Size::Small, 1, 12), (Size::Large, 1, 6), (Size::Small, 3, 5)] {
             let sender =
                 Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
             let take = |receiver: &str| {
-                futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, is_large)).flatten()
+                futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), receiver, size)).flatten()
             };
             let _hanging = Vec::from_iter((0..300).filter_map(|at| take(&(at % hanging).to_string())));
             release(take("other").expect("free"), &Outcome::Retry { cause: String::new(), after_ms: None }, 2 * HANGS_AFTER);
@@ -392,7 +397,8 @@ mod tests {
         let (timeout, history) = (Duration::from_secs(60), Duration::ZERO);
         let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
         let take = |kind, team: usize| {
-            futures::FutureExt::now_or_never(sender.take_slots(kind, AlertSource::default(), &format!("team {team}"), false)).flatten()
+            futures::FutureExt::now_or_never(sender.take_slots(kind, AlertSource::default(), &format!("team {team}"), Size::Small))
+                .flatten()
         };
         let take_all = |kind| Vec::from_iter((0..300).filter_map(|team| take(kind, team)));
         let hanging = ["slack", "email"].map(take_all);
@@ -411,6 +417,15 @@ mod tests {
         let turn =
             |has_begun| futures::FutureExt::now_or_never(sender.large.rendering_turn("email", AlertSource::default(), "team", has_begun));
         assert_eq!([false, false, true].map(turn).map(|turn| turn.is_some()), [true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn notifications_that_hang_leave_slots_to_smaller_ones_of_their_receiver() {
+        let (timeout, history) = (Duration::ZERO, Duration::ZERO);
+        let sender = Sender::new(&AlertmanagerSettings { config_file: None, allow_link_local: false, timeout, concurrency: 64, history });
+        let take = |size| futures::FutureExt::now_or_never(sender.take_slots("webhook", AlertSource::default(), "team", size)).flatten();
+        let held = [Size::Large, Size::Medium, Size::Small].map(|size| Vec::from_iter(std::iter::from_fn(|| take(size))));
+        assert_eq!(held.each_ref().map(Vec::len), [24, 12, 12]);
     }
 
     #[tokio::test]
