@@ -62,7 +62,7 @@ pub struct Context<'a> {
     pub usage: &'a mut GroupUsage,
     /// When the group's firing alerts must be sent again, so that they do not expire.
     pub renewal_ms: i64,
-    /// Whether writes failed in the previous attempt. Until one succeeds, the samples that alerts need may be missing too.
+    /// Whether writes failed in the previous attempt, or the disk is full. The samples that alerts need may be missing then.
     pub writes_failed: bool,
 }
 

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use alerting::manager::alert::PostedAlert;
 use alerting::rules::{Due, GroupState, OutgoingAlert};
 use model::heap::ReadMemory;
-use raft::MetaState;
 use raft::meta::kv::KvChange;
+use raft::{MetaState, Space};
 
 use super::catalog::RuleGroup;
 use super::evaluation::Evaluator;
@@ -230,6 +230,8 @@ impl Owner {
             self.stored.forget_sent();
         }
         self.commit_and_send(changes).await?;
+        // The end of the iteration is still to be committed.
+        self.has_uncommitted_changes = true;
         if renews {
             self.renewal_ms = clock::now_ms() + self.renewal_interval_ms();
         }
@@ -258,7 +260,8 @@ impl Owner {
     }
 
     fn context(&mut self) -> Context<'_> {
-        let Owner { renewal_ms, writes_failed, .. } = *self;
+        // A full disk may have refused samples for a whole interval before the group's next write.
+        let (renewal_ms, writes_failed) = (self.renewal_ms, self.writes_failed || self.evaluator.node.space() != Space::Ample);
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
         Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, renewal_ms, writes_failed }
     }

@@ -52,6 +52,20 @@ async fn an_alert_is_sent_and_renewed_while_the_rules_that_follow_it_are_slow() 
 }
 
 #[tokio::test]
+async fn the_rules_that_follow_a_new_alert_are_shown_as_evaluated() -> TestResult {
+    let cluster = Cluster::start_with(TERN, 1, &[]).await?;
+    let client = cluster.client(1);
+    let group = "{name: g, interval: 1d, rules: [{alert: First, expr: vector(1)}, {record: second, expr: vector(1)}]}".to_owned();
+    expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+    wait::until("both rules to be healthy", BEGIN_LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
+        if rules.matches(r#""health":"ok""#).count() == 2 { Ok(()) } else { Err(rules) }
+    })
+    .await?;
+    cluster.finish()
+}
+
+#[tokio::test]
 async fn the_series_of_a_group_that_is_deleted_during_an_outage_end_after_it() -> TestResult {
     let mut cluster = Cluster::start_with(TERN, 3, &["--cluster-replication-factor", "1"]).await?;
     wait_for_evaluators(&cluster).await?;
