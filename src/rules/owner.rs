@@ -73,8 +73,8 @@ struct Owner {
     has_uncommitted_changes: bool,
     /// Whether iterations may have been missed.
     may_have_missed_iterations: bool,
-    /// Whether the last attempt to evaluate an iteration ended because writes were unavailable.
-    writes_failed: bool,
+    /// What ended the last attempt to evaluate an iteration.
+    outage: Option<Outage>,
     /// The newest iteration that has begun. All alerts are sent as those of this iteration, also during a backfill.
     iteration_ms: i64,
     /// If the work of that iteration lasts until then, its firing alerts are sent again.
@@ -105,7 +105,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         written_ms: None,
         has_uncommitted_changes: false,
         may_have_missed_iterations: true,
-        writes_failed: false,
+        outage: None,
         iteration_ms: 0,
         renewal_ms: 0,
         to_backfill: VecDeque::new(),
@@ -207,7 +207,9 @@ impl Owner {
                 (self.stored.seconds, self.stored.rule_seconds) = (start.elapsed().as_secs_f64(), evaluation.rule_seconds);
             }
         }
-        (self.may_have_missed_iterations, self.writes_failed) = (outage.is_some(), outage == Some(Outage::Writes));
+        // Iterations also pass while the attempt that ends an outage retries.
+        self.may_have_missed_iterations = outage.is_some() || self.outage.is_some();
+        self.outage = outage;
         if outage.is_some() {
             changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
         }
@@ -261,7 +263,8 @@ impl Owner {
 
     fn context(&mut self) -> Context<'_> {
         // A full disk may have refused samples for a whole interval before the group's next write.
-        let (renewal_ms, writes_failed) = (self.renewal_ms, self.writes_failed || self.evaluator.node.space() != Space::Ample);
+        let writes_failed = self.outage == Some(Outage::Writes) || self.evaluator.node.space() != Space::Ample;
+        let renewal_ms = self.renewal_ms;
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
         Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, renewal_ms, writes_failed }
     }
