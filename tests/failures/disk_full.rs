@@ -250,6 +250,8 @@ async fn alerts_fire_and_none_resolves_while_the_writes_of_their_group_fail() ->
         if matches!(found, Ok(Some(7.0))) { Ok(()) } else { Err(format!("{found:?}")) }
     })
     .await?;
+    cluster.terminate(1).await?;
+    drop(disk);
     cluster.finish()
 }
 
