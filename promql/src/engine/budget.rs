@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use model::heap::{self, ReadMemory};
 use model::histogram::{BUCKETS_MAX, FloatHistogram};
+use model::matcher::compile_in_turn;
 
 use super::column::{Column, SAMPLE_BYTES, is_absent};
 use super::error::QueryError;
@@ -185,6 +186,14 @@ impl Budget {
         Ok(())
     }
 
+    /// Calls `compile` for a regular expression that is compiled during the evaluation, once the node has the memory and a core for that.
+    pub fn compile<T>(&self, pattern: &str, compile: impl Fn() -> T) -> Result<T, QueryError> {
+        self.keep_free(go_regex::parse_bytes_max(pattern))?;
+        let compiled = compile_in_turn(pattern, || self.is_overdue(), compile);
+        self.check()?;
+        compiled.ok_or(QueryError::Canceled(EVALUATION))
+    }
+
     fn check_allocated(&self) -> Result<(), QueryError> {
         self.check_allocated_with(self.kept_free.load(Ordering::Relaxed))
     }
@@ -222,7 +231,7 @@ impl Budget {
     }
 
     /// Whether [`Self::check_time`] would fail. Unlike that, it never sleeps.
-    pub fn is_overdue(&self) -> bool {
+    fn is_overdue(&self) -> bool {
         self.cancel.as_ref().is_some_and(|cancel| cancel.load(Ordering::Relaxed)) || self.deadline.is_some_and(|at| Instant::now() >= at)
     }
 

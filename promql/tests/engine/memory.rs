@@ -202,6 +202,24 @@ fn info_checks_the_deadline_during_a_long_match() {
 }
 
 #[test]
+fn patterns_that_a_query_makes_wait_for_the_scheduler() {
+    thread_local! {
+        static LONG_STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    }
+    model::matcher::schedule_compiling_with(|is_long, _, step| {
+        LONG_STEPS.set(LONG_STEPS.get() + usize::from(is_long));
+        step();
+    });
+    let long = "a".repeat(100_000);
+    let made = format!(r#"info(label_replace(vector(1), "job", "{long}", "", ""))"#);
+    for query in [made, format!(r#"label_replace(vector(1), "x", "", "", "{long}")"#)] {
+        let expr = parse(&query, ParserOptions::experimental()).unwrap();
+        Engine::default().instant(&source(), &expr, 0, &QueryOptions::default()).unwrap();
+        assert_eq!(LONG_STEPS.take(), 1, "{}", &query[..13]);
+    }
+}
+
+#[test]
 fn functions_of_long_labels_check_the_deadline_within_one_call() {
     static CHECKS: AtomicUsize = AtomicUsize::new(0);
     let (mut source, long) = (MemorySource::new(), "1a".repeat(10_000));

@@ -31,7 +31,6 @@ impl<'a> Evaluator<'a> {
             (Function::Absent, [vector]) => self.absent(call, &vector.node, grid, notes),
             (Function::LabelReplace, [vector, target, replacement, source, pattern]) => {
                 let (target, replacement, source) = (text(target)?, text(replacement)?, text(source)?);
-                self.budget.keep_free(go_regex::parse_bytes_max(&text(pattern)?.value))?;
                 let change = LabelReplacement::new(target, replacement, source, text(pattern)?, self.budget)?;
                 self.change_labels(&vector.node, grid, notes, |column, charge| change.apply(column, charge, self.budget))
             }

@@ -72,7 +72,8 @@ impl InfoQuery {
                     return Err(QueryError::execution(format!("the values of {name} in info() exceed {limit} KiB; select fewer series")));
                 }
                 let pattern = values.into_iter().map(regex::escape).collect::<Vec<_>>().join("|");
-                matchers.push(regex_matcher(name, &pattern)?);
+                let analyzed = |matcher: &Matcher| Matcher::analyze(std::slice::from_ref(matcher));
+                matchers.push(budget.compile(&pattern, || regex_matcher(name, &pattern).inspect(analyzed))??);
             }
         }
         if matchers.is_empty() {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use go_regex::AnchoredRegex;
 use model::labels::METRIC_NAME;
-use model::matcher::compile_in_turn;
 
 use super::super::budget::{Budget, Charge};
 use super::super::column::Column;
@@ -26,9 +25,7 @@ impl LabelReplacement {
     /// `pattern` must match the whole value of `source`; `replacement` may name its groups.
     pub fn new(target: &Text, replacement: &Text, source: &Text, pattern: &Text, budget: &Budget) -> Result<LabelReplacement, QueryError> {
         let (name, pattern) = (&target.value, &pattern.value);
-        let compile = || AnchoredRegex::new(pattern).inspect(AnchoredRegex::prepare_slow_search).ok();
-        let regex = compile_in_turn(pattern, || budget.is_overdue(), compile).flatten();
-        budget.check_time()?;
+        let regex = budget.compile(pattern, || AnchoredRegex::new(pattern).inspect(AnchoredRegex::prepare_slow_search).ok())?;
         let regex = regex.ok_or_else(|| QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
         if !target.is_label_name() {
             return Err(QueryError::execution(format!("invalid destination label name in label_replace(): {name}")));
