@@ -56,15 +56,15 @@ pub struct Sender {
     concurrency: usize,
     /// For each kind of integration: when Slack hangs, it does so for hundreds of receivers, and that must not delay PagerDuty.
     slots: Mutex<HashMap<&'static str, Arc<Slots>>>,
-    medium: SharedMemory,
-    large: SharedMemory,
+    medium: MemoryPool,
+    large: MemoryPool,
     /// One for each core. Hundreds of notifications may be under way, and their threads would outweigh those of queries.
     small_rendering: ReceiverSemaphore,
     tokens: Mutex<Vec<Token>>,
 }
 
 /// The memory for notifications of one size.
-struct SharedMemory {
+struct MemoryPool {
     kib_max: usize,
     memory_kib: Arc<Semaphore>,
     holders: Mutex<Vec<MemoryHolder>>,
@@ -102,8 +102,8 @@ impl Sender {
             timeout: settings.timeout,
             concurrency: settings.concurrency,
             slots: Mutex::default(),
-            medium: SharedMemory::new(memory_kib_max() / MEDIUM_MEMORY_DIVISOR),
-            large: SharedMemory::new(memory_kib_max()),
+            medium: MemoryPool::new(memory_kib_max() / MEDIUM_MEMORY_DIVISOR),
+            large: MemoryPool::new(memory_kib_max()),
             small_rendering: rendering(std::thread::available_parallelism().map_or(2, usize::from)),
             tokens: Mutex::default(),
         }
@@ -173,7 +173,7 @@ impl Sender {
     }
 
     /// Small notifications are limited by their number alone.
-    fn memory_for(&self, size: Size) -> Option<&SharedMemory> {
+    fn memory_for(&self, size: Size) -> Option<&MemoryPool> {
         match size {
             Size::Small => None,
             Size::Medium => Some(&self.medium),
@@ -236,9 +236,9 @@ impl Sender {
     }
 }
 
-impl SharedMemory {
-    fn new(kib_max: usize) -> SharedMemory {
-        SharedMemory { kib_max, memory_kib: Arc::new(Semaphore::new(kib_max)), holders: Mutex::default(), rendering: rendering(1) }
+impl MemoryPool {
+    fn new(kib_max: usize) -> MemoryPool {
+        MemoryPool { kib_max, memory_kib: Arc::new(Semaphore::new(kib_max)), holders: Mutex::default(), rendering: rendering(1) }
     }
 
     /// Waits for `rendering`, and until the receiver is within its share of the memory.
