@@ -61,7 +61,7 @@ pub struct Context<'a> {
     pub memory: &'a mut GroupMemory,
     pub usage: &'a mut GroupUsage,
     /// When the group's firing alerts must be sent again, so that they do not expire.
-    pub renewal_ms: i64,
+    pub resend_ms: i64,
     /// Whether writes failed in the previous attempt, or the disk is full. The samples that alerts need may be missing then.
     pub writes_failed: bool,
 }
@@ -89,7 +89,7 @@ impl GroupEvaluation {
         GroupEvaluation { eval_ms, rules, since, outage, changes, samples: 0, rule_seconds: Vec::new(), unwritten, written }
     }
 
-    /// Evaluates the remaining rules, and returns true. Or it pauses before a rule, and returns false: when alerts are due for renewal, or
+    /// Evaluates the remaining rules, and returns true. Or it pauses before a rule, and returns false: when alerts are to be resent, or
     /// one has fired or resolved and `earliest_pause` has passed.
     pub async fn run(&mut self, mut context: Context<'_>, earliest_pause: Instant) -> bool {
         let Context { evaluator, group, metrics, .. } = context;
@@ -98,7 +98,7 @@ impl GroupEvaluation {
         }
         let mut is_awaited = false;
         for (index, rule) in group.group.rules.iter().enumerate().skip(self.rule_seconds.len()) {
-            let pauses = (is_awaited && Instant::now() >= earliest_pause) || clock::now_ms() >= context.renewal_ms;
+            let pauses = (is_awaited && Instant::now() >= earliest_pause) || clock::now_ms() >= context.resend_ms;
             if self.includes(rule) && (pauses || self.unwritten.is_full() || self.unwritten.may_be_read_by(rule)) {
                 self.write(&mut context).await;
                 if self.rules == Rules::Recording && self.outage.is_some() {
@@ -173,15 +173,13 @@ impl GroupEvaluation {
     }
 
     /// Marks a complete iteration as done, and ends the series of removed rules.
-    async fn finish(&mut self, Context { evaluator, group, state, memory, usage, .. }: &mut Context<'_>) {
+    async fn finish(&mut self, Context { evaluator, group, state, usage, .. }: &mut Context<'_>) {
         (self.unwritten, self.written) = Default::default();
         if self.outage.is_some() {
             return;
         }
         let ended = state.finish_iteration(&group.group, self.eval_ms, self.rules == Rules::All);
-        if evaluator.write_stale_markers(&group.id.name, ended.clone(), usage).await {
-            memory.release_ended_series();
-        } else {
+        if !evaluator.write_stale_markers(&group.id.name, ended.clone(), usage).await {
             state.keep_stale_markers(&ended);
         }
     }

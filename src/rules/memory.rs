@@ -115,9 +115,12 @@ impl GroupMemory {
         }
     }
 
-    /// Call it when the series of removed rules have their stale markers.
-    pub fn release_ended_series(&mut self) {
-        self.rules.remove(&ENDED_SERIES);
+    /// Charges [`GroupState::ended_series`], which grows while writes fail.
+    pub fn keep_ended_series(&mut self, ended: &[Labels]) -> Result<(), BudgetExceeded> {
+        let mut lease = self.rules.remove(&ENDED_SERIES).unwrap_or_else(|| self.share.lease());
+        lease.resize(ended.iter().map(series_bytes).sum())?;
+        self.rules.extend((lease.bytes() > 0).then_some((ENDED_SERIES, lease)));
+        Ok(())
     }
 
     /// Starts the budget of an evaluation; end it with [`Self::keep`] or [`Self::restore`]. The timeout is at least [`TIMEOUT_MIN`].
@@ -261,6 +264,14 @@ mod tests {
         assert!(allowance.reserve(100_000).is_ok() && allowance.lease().grow(100_000).is_ok());
         memory.keep(0, &mut allowance, Some(0));
         assert!(memory.allow(0, TIMEOUT_MIN).reserve(100_000).is_err());
+    }
+
+    #[test]
+    fn series_that_wait_for_stale_markers_are_charged_until_they_are_written_or_do_not_fit() {
+        let all = RulesMemory::new(1 << 20);
+        let (mut memory, series) = (GroupMemory::new(&all), Labels::from_pairs([("l", &*"x".repeat(999))]));
+        let charged = [10, 0, 10, 2000].map(|count| (memory.keep_ended_series(&vec![series.clone(); count]).is_ok(), all.budget.used()));
+        assert_eq!(charged, [(true, 10_000), (true, 0), (true, 10_000), (false, 0)]);
     }
 
     #[test]

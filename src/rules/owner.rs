@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerting::manager::alert::PostedAlert;
-use alerting::rules::{Due, GroupState, OutgoingAlert};
+use alerting::rules::{Due, GroupState, OutgoingAlert, RESEND_DELAY_MS};
 use model::heap::ReadMemory;
 use raft::meta::kv::KvChange;
 use raft::{MetaState, Space};
@@ -46,8 +46,6 @@ const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each pause of an evaluation commits the group's whole state, which is slow in a storm of alerts. Once they have taken this long
 /// together, each is followed by as much time for rules.
 const PAUSES_TIME_MAX: Duration = Duration::from_secs(1);
-/// Alerts expire four times this, or four intervals, after their iteration.
-const RENEWAL_INTERVAL_MIN_MS: i64 = 60_000;
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
 /// The clock can be stepped, so it is checked at least this often.
@@ -78,7 +76,7 @@ struct Owner {
     /// The newest iteration that has begun. All alerts are sent as those of this iteration, also during a backfill.
     iteration_ms: i64,
     /// If the work of that iteration lasts until then, its firing alerts are sent again.
-    renewal_ms: i64,
+    resend_ms: i64,
     /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
     /// Iterations in which a recording rule was refused memory. They are backfilled after the next one that is not.
@@ -107,7 +105,7 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         may_have_missed_iterations: true,
         outage: None,
         iteration_ms: 0,
-        renewal_ms: 0,
+        resend_ms: 0,
         to_backfill: VecDeque::new(),
         without_memory: VecDeque::new(),
         wrote: Instant::now(),
@@ -196,7 +194,7 @@ impl Owner {
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
-        (self.iteration_ms, self.renewal_ms) = (eval_ms, now_ms + self.renewal_interval_ms());
+        (self.iteration_ms, self.resend_ms) = (eval_ms, now_ms + self.resend_interval_ms());
         let (mut outage, mut changes) = (self.backfill(due).await?, Changes::default());
         if outage != Some(Outage::Queries) {
             let (start, rules) = (Instant::now(), if outage.is_some() { Rules::Alerting } else { Rules::All });
@@ -217,15 +215,16 @@ impl Owner {
         if outage.is_none() { self.continue_backfill().await } else { Ok(()) }
     }
 
-    fn renewal_interval_ms(&self) -> i64 {
-        self.group.group.interval_ms.max(RENEWAL_INTERVAL_MIN_MS)
+    /// Alerts expire four times this after their iteration.
+    fn resend_interval_ms(&self) -> i64 {
+        self.group.group.interval_ms.max(RESEND_DELAY_MS)
     }
 
-    /// Commits and sends what a paused evaluation has so far, and all alerts if they are due for renewal.
+    /// Commits and sends what a paused evaluation has so far, and all alerts if they are to be resent.
     async fn send_meanwhile(&mut self, evaluation: &mut GroupEvaluation) -> Result<(), NotOwner> {
         let mut changes = std::mem::take(&mut evaluation.changes);
-        let renews = clock::now_ms() >= self.renewal_ms;
-        if renews {
+        let resends = clock::now_ms() >= self.resend_ms;
+        if resends {
             self.stored.forget_sent();
             changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, self.iteration_ms));
             // Otherwise an alert that resolves later in this iteration would count as sent.
@@ -234,8 +233,8 @@ impl Owner {
         self.commit_and_send(changes).await?;
         // The end of the iteration is still to be committed.
         self.has_uncommitted_changes = true;
-        if renews {
-            self.renewal_ms = clock::now_ms() + self.renewal_interval_ms();
+        if resends {
+            self.resend_ms = clock::now_ms() + self.resend_interval_ms();
         }
         Ok(())
     }
@@ -255,6 +254,10 @@ impl Owner {
         }
         self.wrote = evaluation.since;
         *self.last_eval.lock() = self.stored.state.done_ms;
+        if let Err(error) = self.memory.keep_ended_series(&self.stored.state.ended_series) {
+            let series = std::mem::take(&mut self.stored.state.ended_series).len();
+            tracing::warn!(group = self.group.id.name, series, %error, "dropped stale markers that could not be written");
+        }
         if evaluation.outage.is_none() {
             self.backfill_after_lack_of_memory(eval_ms);
         }
@@ -264,9 +267,9 @@ impl Owner {
     fn context(&mut self) -> Context<'_> {
         // A full disk may have refused samples for a whole interval before the group's next write.
         let writes_failed = self.outage == Some(Outage::Writes) || self.evaluator.node.space() != Space::Ample;
-        let renewal_ms = self.renewal_ms;
+        let resend_ms = self.resend_ms;
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
-        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, renewal_ms, writes_failed }
+        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, resend_ms, writes_failed }
     }
 
     /// Each iteration gets one more attempt, because its rule may never fit.
@@ -323,8 +326,8 @@ impl Owner {
         if !needs_commit {
             return Ok(());
         }
-        // The firing alerts of a slow iteration must not expire before the next renewal. A stall after the commit does not prolong them.
-        let late_ms = (clock::now_ms() - eval_ms - self.renewal_interval_ms()).max(0);
+        // The firing alerts of a slow iteration must not expire before they are resent. A stall after the commit does not prolong them.
+        let late_ms = (clock::now_ms() - eval_ms - self.resend_interval_ms()).max(0);
         changes.alerts.iter_mut().filter(|alert| alert.ends_ms > eval_ms).for_each(|alert| alert.ends_ms += late_ms);
         self.has_uncommitted_changes = true;
         let confirmed = match self.commit().await {

@@ -55,7 +55,8 @@ fn check_compressed(value: &[u8]) -> std::io::Result<()> {
 }
 
 impl StoredState {
-    /// If it is too large for a value of the store, alerts are left out, and their rules get an error. Fails if that does not help.
+    /// If it is too large for a value of the store, pending stale markers are left out, and then alerts, whose rules get an error. Fails if
+    /// that does not help.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         self.encode_whole().or_else(|error| {
             let rules = self.state.rules.iter().enumerate();
@@ -64,17 +65,18 @@ impl StoredState {
             );
             alerts.sort_by_key(|(.., alert)| alert.active_ms);
             let mut selection = Selection::new(alerts.iter().map(|(rule, _, alert)| (*rule, &alert.labels, alert_bytes(alert))));
-            let mut encoded = Err(error);
+            let encode = |selection: &Selection| {
+                self.with_only(&selection.positions().map(|position| (alerts[position].0, alerts[position].1)).collect()).encode_whole()
+            };
+            let mut encoded = if self.state.ended_series.is_empty() { Err(error) } else { encode(&selection) };
             while encoded.is_err() && selection.shrink() {
-                encoded = self
-                    .with_only(&selection.positions().map(|position| (alerts[position].0, alerts[position].1)).collect())
-                    .encode_whole();
+                encoded = encode(&selection);
             }
             encoded
         })
     }
 
-    /// A copy with only the alerts that have these indexes of rule and alert.
+    /// A copy with only the alerts that have these indexes of rule and alert, and without pending stale markers.
     fn with_only(&self, kept: &HashSet<(usize, usize)>) -> StoredState {
         let copy = |(rule, state): (usize, &RuleState)| {
             let alerts = state.alerts.iter().enumerate().filter(|(index, _)| kept.contains(&(rule, *index)));
@@ -83,7 +85,7 @@ impl StoredState {
             let error = state.error.clone().or_else(|| (missing > 0).then(|| format!("{missing} {NOT_STORED}")));
             RuleState { alerts, error, series: None, ..*state }
         };
-        let (rules, ended_series) = (self.state.rules.iter().enumerate().map(copy).collect(), self.state.ended_series.clone());
+        let (rules, ended_series) = (self.state.rules.iter().enumerate().map(copy).collect(), Vec::new());
         let (definition, rule_seconds, error) = (self.definition.clone(), self.rule_seconds.clone(), self.error.clone());
         StoredState { state: GroupState { rules, ended_series, ..self.state }, definition, rule_seconds, error, ..*self }
     }
@@ -135,6 +137,17 @@ mod tests {
         assert!(value.len() <= VALUE_BYTES_MAX);
         assert_eq!(rule.alerts.iter().filter(|alert| alert.labels.get("instance") != "large").count(), 1000);
         assert_eq!(rule.error, Some(format!("{} {NOT_STORED}", 1100 - rule.alerts.len())));
+    }
+
+    #[test]
+    fn alerts_are_stored_rather_than_stale_markers_that_do_not_fit() {
+        let alert = serde_json::json!({"labels": {"alertname": "Full"}, "value": "1", "state": "firing", "active_ms": 0});
+        let rules = vec![RuleState { alerts: vec![serde_json::from_value(alert).expect("an alert")], ..RuleState::default() }];
+        let series = |number: u64| Labels::from_pairs([("id", &*crate::coordination::ownership::hash(&number.to_le_bytes()).to_string())]);
+        let ended_series = (0..VALUE_BYTES_MAX as u64 / 4).map(series).collect();
+        let stored = StoredState { state: GroupState { rules, ended_series, ..GroupState::default() }, ..StoredState::default() };
+        let read = StoredState::decode(&stored.encode().expect("it fits")).expect("valid").state;
+        assert_eq!((read.rules[0].alerts.len(), &read.rules[0].error, read.ended_series.len()), (1, &None, 0));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub async fn wait_for_alerts(sink: &Sink, names: &[&str]) -> TestResult {
 }
 
 #[tokio::test]
-async fn an_alert_is_sent_and_renewed_while_the_rules_that_follow_it_are_slow() -> TestResult {
+async fn an_alert_is_sent_and_resent_while_the_rules_that_follow_it_are_slow() -> TestResult {
     let sink = Sink::start().await?;
     let ground = Ground { clocks: Some(0), ..Ground::loopback() };
     let cluster = Cluster::start_on(ground, TERN, 1, &["--alerting-alertmanagers", &sink.address, "--query-timeout", "2s"]).await?;
@@ -42,10 +42,10 @@ async fn an_alert_is_sent_and_renewed_while_the_rules_that_follow_it_are_slow() 
     // The iteration has now taken longer than its alerts last.
     let (ahead_ms, before_ms) = (300_000, now_ms());
     cluster.set_clock(1, "+300s x1.0")?;
-    wait::until("the alert to be renewed", BEGIN_LIMIT, || {
+    wait::until("the alert to be resent", BEGIN_LIMIT, || {
         let ends = Vec::from_iter(sink.of("First").iter().filter_map(|alert| time_ms(&alert["endsAt"]).ok()));
-        let is_renewed = ends.last().is_some_and(|ends_ms| *ends_ms > before_ms + ahead_ms + 120_000);
-        std::future::ready(if is_renewed { Ok(()) } else { Err(format!("it ends at {ends:?}")) })
+        let is_resent = ends.last().is_some_and(|ends_ms| *ends_ms > before_ms + ahead_ms + 120_000);
+        std::future::ready(if is_resent { Ok(()) } else { Err(format!("it ends at {ends:?}")) })
     })
     .await?;
     cluster.finish()

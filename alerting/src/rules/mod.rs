@@ -54,5 +54,5 @@ pub use problem::{Problem, RuleLocation};
 pub use schedule::{Due, Schedule};
 pub use selection::{Selection, target_of};
 pub use state::{Alert, AlertState, GroupState, RuleState};
-pub use step::{Iteration, OutgoingAlert, Reserve, Step, template_samples, vector};
+pub use step::{Iteration, OutgoingAlert, RESEND_DELAY_MS, Reserve, Step, template_samples, vector};
 pub use view::{alert_json, rule_json};

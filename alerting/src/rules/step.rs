@@ -42,11 +42,14 @@ pub struct Iteration<'a> {
     pub reserve: Option<&'a Reserve<'a>>,
 }
 
+/// The default of Prometheus' `--rules.alert.resend-delay`, in milliseconds.
+pub const RESEND_DELAY_MS: i64 = 60_000;
+
 /// See [`Iteration::reserve`].
 pub type Reserve<'a> = dyn Fn(usize) -> Result<(), String> + 'a;
 
 impl<'a> Iteration<'a> {
-    /// An iteration of a group, with Prometheus' resend delay of a minute.
+    /// An iteration of a group, with [`RESEND_DELAY_MS`].
     pub fn of(group: &Group, time_ms: i64, external_labels: &'a LabelSet, external_url: &'a str) -> Iteration<'a> {
         Iteration {
             time_ms,
@@ -56,7 +59,7 @@ impl<'a> Iteration<'a> {
             external_labels,
             alert_labels: external_labels,
             external_url,
-            resend_delay_ms: 60_000,
+            resend_delay_ms: RESEND_DELAY_MS,
             is_settling: false,
             series_left_out: None,
             query: None,
