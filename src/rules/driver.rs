@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::catalog::{Catalog, RuleGroup};
 use super::deleted::clean_up;
-use super::evaluation::Evaluator;
+use super::evaluation::{Evaluator, SharedBarrier};
 use super::files::{self, RuleSources};
 use super::keys::{RULES, RuleGroupId, STATES};
 use super::loading::LastEvalTime;
@@ -21,7 +21,6 @@ use super::memory::RulesMemory;
 use super::metrics::RuleMetrics;
 use super::owner;
 use super::samples::SampleWriter;
-use super::shared_barrier::SharedBarrier;
 use super::slots::Slots;
 use super::views::{GroupView, Views};
 use super::{ConfiguredLabels, SendAlerts};

@@ -22,7 +22,6 @@ use super::running_step::{
     INLINE_BYTES_MAX, INLINE_SAMPLES_MAX, RunningStep, added_bytes, alert_bytes, copied_bytes, hold_what_fits, size_in_samples,
 };
 use super::samples::{SampleWriter, staged_bytes};
-use super::shared_barrier::{AGE_MAX, SharedBarrier};
 use super::slots::{Flows, GroupUsage, Slots};
 use super::{ConfiguredLabels, SendAlerts};
 use crate::config::Consistency;
@@ -32,6 +31,7 @@ use crate::ingest::origin::{Origin, Origins, Protocol};
 use crate::ingest::write_report::WriteFailure;
 use crate::query::admission::Admission;
 use crate::query::failure::QueryFailure;
+use crate::query::replicas::Replicas;
 use crate::query::runner::{Query, Runner, Times};
 use crate::system::blocking::WaitingThread;
 
@@ -40,9 +40,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The query timeout is the group's interval, but at least this.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// A barrier that ended longer ago is not reused, because its replicas may have moved.
+const BARRIER_AGE_MAX: Duration = Duration::from_secs(1);
 const TOO_MANY_SLOW: &str = "timed out in the queue: the templates of too many rules are slow; simplify them";
 
-fn query_timeout(group: &Group) -> Duration {
+pub fn query_timeout(group: &Group) -> Duration {
     QUERY_TIMEOUT_MIN.max(Duration::from_millis(group.interval_ms.unsigned_abs()))
 }
 
@@ -105,7 +107,7 @@ pub struct RuleOutcome {
 }
 
 impl Evaluator {
-    /// Returns the firing alerts to resend while the cluster is unavailable, so that they do not resolve.
+    /// The alerts to resend although the rules were not evaluated, so that they do not expire.
     pub fn alerts_to_resend(&self, group: &RuleGroup, state: &mut GroupState, eval_ms: i64) -> Vec<OutgoingAlert> {
         let external_labels = self.external_labels();
         let iteration = self.iteration(group, &external_labels, eval_ms, false);
@@ -258,7 +260,7 @@ impl Evaluator {
             }
             let result = self.query(RuleQuery::of(rule), (query_ms, since), QUERY_TIMEOUT_MIN, &mut flows).await;
             if matches!(result, Err(EvalError::Unavailable(_))) {
-                // The remaining rules would time out too, and meanwhile the group's alerts would expire.
+                // The remaining rules would time out too.
                 return false;
             }
             let result = result.map_err(EvalError::text);
@@ -338,7 +340,7 @@ impl Evaluator {
         let pass = || self.barrier.pass(&self.queries, since, Instant::now() + timeout);
         let (replicas, passed) = (pass().await?, Instant::now());
         let prepare = async || -> Result<_, QueryFailure> {
-            let (admitted, is_recent) = (self.admission.enter(&Client::Node).await?, passed.elapsed() < AGE_MAX);
+            let (admitted, is_recent) = (self.admission.enter(&Client::Node).await?, passed.elapsed() < BARRIER_AGE_MAX);
             Ok((admitted, if is_recent { replicas.clone() } else { pass().await? }))
         };
         let run = async |prepared: Result<_, QueryFailure>, deadline: tokio::time::Instant| {
@@ -380,6 +382,35 @@ impl Evaluator {
             tracing::warn!(group, %error, "failed to write stale markers");
         }
         !matches!(written, Err(EvalError::Unavailable(_)))
+    }
+}
+
+/// One read barrier for all rules that are due together: it asks every peer about every shard, which costs more than a cheap rule. One that
+/// started after an iteration was due covers all writes acknowledged before that iteration.
+#[derive(Default)]
+pub struct SharedBarrier {
+    /// Locked while a barrier is in progress. Later callers wait, and reuse it if they can.
+    newest: Mutex<Option<BarrierResult>>,
+}
+
+/// A failure is shared like a success.
+struct BarrierResult {
+    began: Instant,
+    ended: Instant,
+    replicas: Result<Replicas, QueryFailure>,
+}
+
+impl SharedBarrier {
+    /// Returns replicas that have all writes acknowledged before `since`.
+    async fn pass(&self, queries: &Runner, since: Instant, deadline: Instant) -> Result<Replicas, QueryFailure> {
+        let mut newest = self.newest.lock().await;
+        if let Some(passed) = newest.as_ref().filter(|passed| passed.began >= since && passed.ended.elapsed() < BARRIER_AGE_MAX) {
+            return passed.replicas.clone();
+        }
+        let began = Instant::now();
+        let replicas = queries.read_barrier(Consistency::Strong, deadline).await.map(|(replicas, _)| replicas);
+        *newest = Some(BarrierResult { began, ended: Instant::now(), replicas: replicas.clone() });
+        replicas
     }
 }
 

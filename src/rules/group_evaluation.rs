@@ -19,7 +19,6 @@ use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
 use super::samples::{WrittenSeries, staged_bytes};
 use super::slots::GroupUsage;
-use crate::clock;
 
 /// Buffered samples are flushed at this count or size, even if no later rule reads them.
 const UNWRITTEN_MAX: usize = 50_000;
@@ -60,8 +59,6 @@ pub struct Context<'a> {
     pub state: &'a mut GroupState,
     pub memory: &'a mut GroupMemory,
     pub usage: &'a mut GroupUsage,
-    /// When the group's firing alerts must be sent again, so that they do not expire.
-    pub resend_ms: i64,
     /// Whether writes failed in the previous attempt, or the disk is full. The samples that alerts need may be missing then.
     pub writes_failed: bool,
 }
@@ -89,8 +86,8 @@ impl GroupEvaluation {
         GroupEvaluation { eval_ms, rules, since, outage, changes, samples: 0, rule_seconds: Vec::new(), unwritten, written }
     }
 
-    /// Evaluates the remaining rules, and returns true. Or it pauses before a rule, and returns false: when alerts are to be resent, or
-    /// one has fired or resolved and `earliest_pause` has passed.
+    /// Evaluates the remaining rules, and returns true. Or it pauses before a rule, and returns false: when an alert has fired or resolved
+    /// and `earliest_pause` has passed.
     pub async fn run(&mut self, mut context: Context<'_>, earliest_pause: Instant) -> bool {
         let Context { evaluator, group, metrics, .. } = context;
         if self.rule_seconds.is_empty() {
@@ -98,7 +95,7 @@ impl GroupEvaluation {
         }
         let mut is_awaited = false;
         for (index, rule) in group.group.rules.iter().enumerate().skip(self.rule_seconds.len()) {
-            let pauses = (is_awaited && Instant::now() >= earliest_pause) || clock::now_ms() >= context.resend_ms;
+            let pauses = is_awaited && Instant::now() >= earliest_pause;
             if self.includes(rule) && (pauses || self.unwritten.is_full() || self.unwritten.may_be_read_by(rule)) {
                 self.write(&mut context).await;
                 if self.rules == Rules::Recording && self.outage.is_some() {

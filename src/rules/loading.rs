@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use alerting::rules::{Group, GroupState};
+use alerting::rules::{AlertState, Group, GroupState, OutgoingAlert};
 use raft::meta::kv::KvEntry;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::catalog::RuleGroup;
-use super::evaluation::Evaluator;
+use super::evaluation::{Evaluator, query_timeout};
 use super::keys::{RuleGroupId, STATES};
 use super::memory::{GroupMemory, StateTooLarge};
 use super::state::StoredState;
@@ -76,7 +77,18 @@ impl Committed {
         run_in_slot(&DECODING, move || StoredState { node, error, ..committed.decode() }.encode()).await.ok()?.ok()
     }
 
-    /// The state for the current rules of the group.
+    /// The firing alerts of the rules that the group still has, as an evaluation at `time_ms` would send them. Blocks.
+    pub fn firing_alerts(&self, evaluator: &Evaluator, group: &RuleGroup, time_ms: i64) -> Vec<OutgoingAlert> {
+        let StoredState { definition, mut state, .. } = self.decode();
+        if definition != group.text && !definition.is_empty() {
+            let Ok(before) = evaluator.catalog.group_of_state(&group.id, &definition) else { return Vec::new() };
+            state = state.take_over(&before, &group.group);
+        }
+        state.rules.iter_mut().for_each(|rule| rule.alerts.retain(|alert| alert.state == AlertState::Firing));
+        evaluator.alerts_to_resend(group, &mut state, time_ms)
+    }
+
+    /// The state for the current rules of the group. No rule is evaluated meanwhile, so restoring series gets the time of one query.
     pub async fn load(&self, evaluator: &Arc<Evaluator>, group: &Arc<RuleGroup>) -> Result<(StoredState, GroupMemory), LoadError> {
         let mut restores_series = true;
         loop {
@@ -88,11 +100,11 @@ impl Committed {
             match rules {
                 StoredRules::New => return Ok((stored, memory)),
                 StoredRules::Same => {
-                    evaluator.restore_series(&group.group, &mut stored.state, &mut memory).await;
+                    _ = timeout(query_timeout(&group.group), evaluator.restore_series(&group.group, &mut stored.state, &mut memory)).await;
                     return Ok((stored, memory));
                 }
                 StoredRules::Former(before, lease) => {
-                    evaluator.restore_series(&before, &mut stored.state, &mut memory).await;
+                    _ = timeout(query_timeout(&group.group), evaluator.restore_series(&before, &mut stored.state, &mut memory)).await;
                     stored.state = std::mem::take(&mut stored.state).take_over(&before, &group.group);
                     self.skip_uncommitted(&mut stored.state, &group.group);
                     // The rules have other indexes now.

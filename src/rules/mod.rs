@@ -2,7 +2,7 @@
 //!
 //! Rule [`files`], the ruler API and the native API write groups to the replicated store ([`keys`]). Every node parses all of them
 //! ([`catalog`]) and finds those that it owns in the list of [`crate::coordination::members`]. [`driver`] runs a task for each ([`owner`]),
-//! which evaluates the group ([`group_evaluation`]), commits its [`state`], and then sends its alerts ([`SendAlerts`]). The crate `alerting` has
+//! which evaluates the group ([`group_evaluation`]), commits its [`state`], and then sends its alerts ([`sending`]). The crate `alerting` has
 //! the semantics of rules; this module adds time, storage and network.
 //!
 //! An *iteration* is one scheduled evaluation of a group. Its timestamp depends only on the group, so it is the same on every node.
@@ -16,12 +16,12 @@ mod views;
 mod files;
 mod metrics;
 mod samples;
-mod shared_barrier;
 mod slots;
 mod running_step;
 mod evaluation;
 mod group_evaluation;
 mod loading;
+mod sending;
 mod owner;
 mod deleted;
 mod driver;

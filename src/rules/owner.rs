@@ -16,11 +16,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerting::manager::alert::PostedAlert;
-use alerting::rules::{Due, GroupState, OutgoingAlert, RESEND_DELAY_MS};
+use alerting::rules::{Due, GroupState};
 use model::heap::ReadMemory;
+use raft::Space;
 use raft::meta::kv::KvChange;
-use raft::{MetaState, Space};
+use tokio::sync::Mutex;
 
 use super::catalog::RuleGroup;
 use super::evaluation::Evaluator;
@@ -29,18 +29,15 @@ use super::keys::RuleGroupId;
 use super::loading::{Committed, LastEvalTime, LoadError, WRITE_INTERVAL_MS};
 use super::memory::GroupMemory;
 use super::metrics::GroupMetrics;
+use super::sending::{AlertSender, SLEEP_MAX, check_owner, resend_before_expiry};
 use super::slots::GroupUsage;
 use super::state::StoredState;
-use crate::alertmanager::CALL_TIME_MAX;
 use crate::clock;
-use crate::coordination::members::{MEMBERS, Members};
+use crate::coordination::members::Members;
 use crate::coordination::ownership::{self, Epoch};
 use crate::coordination::store::{self, StoreError};
 use crate::system::blocking::spawn_blocking;
 
-/// The timeout for sending alerts. After it, they are sent again at the next iteration, from the first one. So it must not end a call that
-/// the alert manager would still finish, or the last alerts of a large group would never arrive.
-const SEND_TIMEOUT: Duration = CALL_TIME_MAX;
 /// Missed iterations are backfilled in order for this long. Then the newest iteration goes first, so that its alerts are not delayed.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each pause of an evaluation commits the group's whole state, which is slow in a storm of alerts. Once they have taken this long
@@ -48,8 +45,6 @@ const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSES_TIME_MAX: Duration = Duration::from_secs(1);
 /// An iteration older than this needs a new read barrier, so that it reads all data that exists now.
 const RECENT: Duration = Duration::from_secs(2);
-/// The clock can be stepped, so it is checked at least this often.
-pub const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 /// This node no longer owns the group, or another node has written its state.
 struct NotOwner;
@@ -58,6 +53,7 @@ struct Owner {
     evaluator: Arc<Evaluator>,
     group: Arc<RuleGroup>,
     metrics: Arc<GroupMetrics>,
+    sender: Arc<Mutex<AlertSender>>,
     stored: StoredState,
     memory: GroupMemory,
     /// The version of the state that was last read or written.
@@ -75,8 +71,6 @@ struct Owner {
     outage: Option<Outage>,
     /// The newest iteration that has begun. All alerts are sent as those of this iteration, also during a backfill.
     iteration_ms: i64,
-    /// If the work of that iteration lasts until then, its firing alerts are sent again.
-    resend_ms: i64,
     /// Iterations of recording rules that are still to be backfilled, oldest first.
     to_backfill: VecDeque<i64>,
     /// Iterations in which a recording rule was refused memory. They are backfilled after the next one that is not.
@@ -91,10 +85,13 @@ struct Owner {
 pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics: Arc<GroupMetrics>, last_eval: LastEvalTime) {
     let memory = GroupMemory::new(&evaluator.memory);
     let (committed, epoch) = Committed::read(&evaluator, &group.id, &last_eval);
+    let sender = Arc::new(Mutex::new(AlertSender::new(Arc::clone(&evaluator), Arc::clone(&group))));
+    let has_alerting_rules = group.group.rules.iter().any(|rule| rule.definition.is_alert());
     let mut owner = Owner {
         evaluator,
         group,
         metrics,
+        sender: Arc::clone(&sender),
         stored: StoredState::default(),
         memory,
         epoch,
@@ -105,17 +102,21 @@ pub async fn run_group(evaluator: Arc<Evaluator>, group: Arc<RuleGroup>, metrics
         may_have_missed_iterations: true,
         outage: None,
         iteration_ms: 0,
-        resend_ms: 0,
         to_backfill: VecDeque::new(),
         without_memory: VecDeque::new(),
         wrote: Instant::now(),
         usage: GroupUsage::default(),
         last_eval,
     };
-    if owner.take_over(committed).await.is_err() {
-        return;
+    let evaluations = async {
+        if owner.take_over(committed).await.is_ok() {
+            while owner.next_iteration().await.is_ok() {}
+        }
+    };
+    tokio::select! {
+        () = evaluations => {}
+        () = resend_before_expiry(&sender), if has_alerting_rules => {}
     }
-    while owner.next_iteration().await.is_ok() {}
 }
 
 impl Owner {
@@ -194,7 +195,7 @@ impl Owner {
         if self.may_have_missed_iterations {
             self.stored.state.end_absence(eval_ms, self.group.group.interval_ms);
         }
-        (self.iteration_ms, self.resend_ms) = (eval_ms, now_ms + self.resend_interval_ms());
+        self.iteration_ms = eval_ms;
         let (mut outage, mut changes) = (self.backfill(due).await?, Changes::default());
         if outage != Some(Outage::Queries) {
             let (start, rules) = (Instant::now(), if outage.is_some() { Rules::Alerting } else { Rules::All });
@@ -212,29 +213,8 @@ impl Owner {
             changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, eval_ms));
         }
         self.commit_and_send(changes).await?;
-        if outage.is_none() { self.continue_backfill().await } else { Ok(()) }
-    }
-
-    /// Alerts expire four times this after their iteration.
-    fn resend_interval_ms(&self) -> i64 {
-        self.group.group.interval_ms.max(RESEND_DELAY_MS)
-    }
-
-    /// Commits and sends what a paused evaluation has so far, and all alerts if they are to be resent.
-    async fn send_meanwhile(&mut self, evaluation: &mut GroupEvaluation) -> Result<(), NotOwner> {
-        let mut changes = std::mem::take(&mut evaluation.changes);
-        let resends = clock::now_ms() >= self.resend_ms;
-        if resends {
-            self.stored.forget_sent();
-            changes.alerts.extend(self.evaluator.alerts_to_resend(&self.group, &mut self.stored.state, self.iteration_ms));
-            // Otherwise an alert that resolves later in this iteration would count as sent.
-            self.stored.forget_sent();
-        }
-        self.commit_and_send(changes).await?;
-        // The end of the iteration is still to be committed.
-        self.has_uncommitted_changes = true;
-        if resends {
-            self.resend_ms = clock::now_ms() + self.resend_interval_ms();
+        if outage.is_none() {
+            self.continue_backfill().await;
         }
         Ok(())
     }
@@ -248,7 +228,9 @@ impl Owner {
         let (mut paused, mut earliest_pause) = (Duration::ZERO, Instant::now());
         while !evaluation.run(self.context(), earliest_pause).await {
             let start = Instant::now();
-            self.send_meanwhile(&mut evaluation).await?;
+            self.commit_and_send(std::mem::take(&mut evaluation.changes)).await?;
+            // The end of the iteration is still to be committed.
+            self.has_uncommitted_changes = true;
             paused += start.elapsed();
             earliest_pause = Instant::now() + if paused > PAUSES_TIME_MAX { start.elapsed() } else { Duration::ZERO };
         }
@@ -267,9 +249,8 @@ impl Owner {
     fn context(&mut self) -> Context<'_> {
         // A full disk may have refused samples for a whole interval before the group's next write.
         let writes_failed = self.outage == Some(Outage::Writes) || self.evaluator.node.space() != Space::Ample;
-        let resend_ms = self.resend_ms;
         let Owner { evaluator, group, metrics, stored, memory, usage, .. } = self;
-        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, resend_ms, writes_failed }
+        Context { evaluator, group, metrics, state: &mut stored.state, memory, usage, writes_failed }
     }
 
     /// Each iteration gets one more attempt, because its rule may never fit.
@@ -301,49 +282,48 @@ impl Owner {
     }
 
     /// Continues the backfill until the next iteration is due. It starts from an empty state, so it writes no stale markers.
-    async fn continue_backfill(&mut self) -> Result<(), NotOwner> {
+    async fn continue_backfill(&mut self) {
         let next_ms = self.group.group.schedule().next(clock::now_ms());
         while clock::now_ms() < next_ms
             && let Some(eval_ms) = self.to_backfill.pop_front()
         {
             let (state, memory) = (&mut GroupState::default(), &mut GroupMemory::new(&self.evaluator.memory));
             let mut evaluation = GroupEvaluation::new(eval_ms, Rules::Recording, Instant::now());
-            while !evaluation.run(Context { state, memory, ..self.context() }, Instant::now()).await {
-                self.send_meanwhile(&mut evaluation).await?;
-            }
+            // Recording rules give no alerts, so it does not pause.
+            evaluation.run(Context { state, memory, ..self.context() }, Instant::now()).await;
             if evaluation.outage.is_some() {
                 self.to_backfill.push_front(eval_ms);
                 break;
             }
         }
-        Ok(())
     }
 
     async fn commit_and_send(&mut self, mut changes: Changes) -> Result<(), NotOwner> {
-        let eval_ms = self.iteration_ms;
+        let (eval_ms, mut sender) = (self.iteration_ms, Arc::clone(&self.sender).lock_owned().await);
         let is_old = self.written_ms.is_none_or(|written_ms| eval_ms - written_ms >= WRITE_INTERVAL_MS);
         let needs_commit = changes.must_commit || self.has_uncommitted_changes || is_old || !changes.alerts.is_empty();
         if !needs_commit {
+            sender.postpone_resend(&self.stored.state);
             return Ok(());
         }
-        // The firing alerts of a slow iteration must not expire before they are resent. A stall after the commit does not prolong them.
-        let late_ms = (clock::now_ms() - eval_ms - self.resend_interval_ms()).max(0);
-        changes.alerts.iter_mut().filter(|alert| alert.ends_ms > eval_ms).for_each(|alert| alert.ends_ms += late_ms);
+        sender.prolong(&mut changes.alerts, eval_ms);
         self.has_uncommitted_changes = true;
         let confirmed = match self.commit().await {
             Ok(()) => {
-                (self.has_uncommitted_changes, self.written_ms) = (false, Some(eval_ms));
+                (self.has_uncommitted_changes, self.written_ms, sender.is_state_stored) = (false, Some(eval_ms), true);
                 Ok(())
             }
             // The store is full. The owner sends the alerts anyway: a duplicate is better than a missed one.
             Err(StoreError::Refused(error)) => {
                 tracing::error!(group = self.group.id.name, error, "failed to store the state of a rule group; its alerts are sent anyway");
+                sender.is_state_stored = false;
                 confirm_owner(&self.evaluator, &self.group.id, &mut self.epoch, &self.unanswered).await
             }
             Err(error) => Err(error),
         };
-        match confirmed {
-            Ok(()) => self.send_alerts(changes.alerts).await,
+        let is_sent = match confirmed {
+            // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
+            Ok(()) => sender.send(changes.alerts, eval_ms.max(self.began_ms)).await,
             Err(StoreError::Conflict(_)) => return Err(NotOwner),
             Err(error) => {
                 tracing::warn!(
@@ -351,9 +331,13 @@ impl Owner {
                     %error,
                     "failed to commit the state of a rule group; its alerts are not sent yet"
                 );
-                self.stored.forget_sent();
+                false
             }
+        };
+        if !is_sent {
+            self.stored.forget_sent();
         }
+        sender.postpone_resend(&self.stored.state);
         Ok(())
     }
 
@@ -390,30 +374,6 @@ impl Owner {
             }
         }
     }
-
-    async fn send_alerts(&mut self, alerts: Vec<OutgoingAlert>) {
-        if alerts.is_empty() {
-            return;
-        }
-        // The first iteration may predate this task. Its alerts are stamped later, to supersede any that a former owner still sends.
-        let evaluated_ms = self.iteration_ms.max(self.began_ms);
-        let alerts = alerts.into_iter().map(|alert| posted(alert, evaluated_ms)).collect();
-        let sent = tokio::time::timeout(SEND_TIMEOUT, (self.evaluator.send_alerts)(alerts)).await;
-        if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no answer within {SEND_TIMEOUT:?}"))) {
-            tracing::warn!(
-                group = self.group.id.name,
-                error,
-                "failed to send a rule group's alerts to the alert manager; retrying at the next evaluation"
-            );
-            self.stored.forget_sent();
-        }
-    }
-}
-
-/// Fails with a conflict if this copy of the store gives the group to another node.
-fn check_owner(evaluator: &Evaluator, meta: &MetaState, id: &RuleGroupId) -> Result<(), StoreError> {
-    let is_owner = Members::of(meta).evaluator(&id.path()) == Some(evaluator.node.id());
-    if is_owner { Ok(()) } else { Err(StoreError::Conflict(MEMBERS.to_owned())) }
 }
 
 /// Checks the conditions of a commit by a linearizable read.
@@ -431,17 +391,6 @@ fn aligned_start_ms(eval_ms: i64, interval_ms: i64) -> i64 {
     let steps = [1000, 500, 250, 100, 50];
     let step = steps.into_iter().find(|step| step * 16 <= interval_ms).unwrap_or(1);
     eval_ms + (-eval_ms).rem_euclid(step)
-}
-
-fn posted(alert: OutgoingAlert, evaluated_ms: i64) -> PostedAlert {
-    PostedAlert {
-        labels: alert.labels,
-        annotations: alert.annotations,
-        starts_ms: Some(alert.starts_ms),
-        ends_ms: Some(alert.ends_ms),
-        generator_url: alert.generator_url,
-        evaluated_ms: Some(evaluated_ms),
-    }
 }
 
 #[cfg(test)]

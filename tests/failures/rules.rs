@@ -25,29 +25,65 @@ pub async fn wait_for_alerts(sink: &Sink, names: &[&str]) -> TestResult {
     Ok(())
 }
 
+/// Waits until the last alert of this name that was sent lasts beyond `after_ms`.
+async fn wait_for_end_after(sink: &Sink, name: &str, after_ms: i64) -> TestResult {
+    wait::until("the alert to be resent", BEGIN_LIMIT, || {
+        let ends = Vec::from_iter(sink.of(name).iter().filter_map(|alert| time_ms(&alert["endsAt"]).ok()));
+        std::future::ready(if ends.last().is_some_and(|ends_ms| *ends_ms > after_ms) {
+            Ok(())
+        } else {
+            Err(format!("it ends at {ends:?}"))
+        })
+    })
+    .await?;
+    Ok(())
+}
+
 #[tokio::test]
-async fn an_alert_is_sent_and_resent_while_the_rules_that_follow_it_are_slow() -> TestResult {
+async fn an_alert_is_sent_and_resent_while_a_rule_that_follows_it_is_slow() -> TestResult {
     let sink = Sink::start().await?;
     let ground = Ground { clocks: Some(0), ..Ground::loopback() };
-    let cluster = Cluster::start_on(ground, TERN, 1, &["--alerting-alertmanagers", &sink.address, "--query-timeout", "2s"]).await?;
-    // Each takes the timeout, and together they outlast the test.
-    let slow = "{record: slow, expr: 'max_over_time(deriv(vector(time())[200s:1ms])[200s:1ms])'}, ".repeat(300);
-    let group = format!("{{name: g, interval: 1m, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
+    let cluster = Cluster::start_on(ground, TERN, 1, &["--alerting-alertmanagers", &sink.address]).await?;
+    // It takes its timeout, which outlasts the test.
+    let slow = "{record: slow, expr: 'max_over_time(deriv(vector(time())[200s:1ms])[200s:1ms])'}";
+    let group = format!("{{name: g, interval: 2m, rules: [{{alert: First, expr: vector(1)}}, {slow}]}}");
     expect_status(&cluster.client(1).post("/config/v1/rules/n", &[], group).await?, 202);
     wait_for_alerts(&sink, &["First"]).await?;
-    // This is the state that was committed for the alert. The next commit is a minute away.
+    // This is the state that was committed for the alert.
     let rules = cluster.client(1).get("/api/v1/rules", &[]).await?.data()?;
     let [first, second] = [0, 1].map(|index| &rules["groups"][0]["rules"][index]);
     assert_eq!([&first["state"], &second["health"]], ["firing", "unknown"]);
-    // The iteration has now taken longer than its alerts last.
-    let (ahead_ms, before_ms) = (300_000, now_ms());
-    cluster.set_clock(1, "+300s x1.0")?;
-    wait::until("the alert to be resent", BEGIN_LIMIT, || {
-        let ends = Vec::from_iter(sink.of("First").iter().filter_map(|alert| time_ms(&alert["endsAt"]).ok()));
-        let is_resent = ends.last().is_some_and(|ends_ms| *ends_ms > before_ms + ahead_ms + 120_000);
-        std::future::ready(if is_resent { Ok(()) } else { Err(format!("it ends at {ends:?}")) })
+    // The alert lasts 480 s at most.
+    let before_ms = now_ms();
+    cluster.set_clock(1, "+400s x1.0")?;
+    wait_for_end_after(&sink, "First", before_ms + 800_000).await?;
+    cluster.finish()
+}
+
+#[tokio::test]
+async fn alerts_fire_and_are_resent_although_the_series_of_changed_groups_take_long_to_restore() -> TestResult {
+    let sink = Sink::start().await?;
+    let cluster = Cluster::start_with(TERN, 1, &["--alerting-alertmanagers", &sink.address]).await?;
+    let (client, sample_ms) = (cluster.client(1), now_ms());
+    // Each takes its timeout once the series exists, and together they outlast the test.
+    let slow = format!("{{record: slow, expr: 'max_over_time(deriv((x @ {})[200s:1ms])[200s:1ms])'}}, ", sample_ms / 1000 + 1).repeat(8);
+    let store = async |name: &str, interval: &str, rules: &str| -> TestResult {
+        let group = format!("{{name: {name}, interval: {interval}, rules: [{rules}]}}");
+        expect_status(&client.post("/config/v1/rules/n", &[], group).await?, 202);
+        Ok(())
+    };
+    store("daily", "1d", &format!("{slow}{{alert: Old, expr: vector(1)}}")).await?;
+    store("often", "5s", &slow).await?;
+    wait::until("all rules to be healthy", BEGIN_LIMIT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.text();
+        if rules.matches(r#""health":"ok""#).count() == 17 { Ok(()) } else { Err(rules) }
     })
     .await?;
+    expect_status(&client.ingest(&Value::Array(vec![element("x", &[], sample_ms, 1)])).await?, 204);
+    store("daily", "1d", "{alert: Old, expr: vector(1)}").await?;
+    store("often", "5s", "{alert: New, expr: vector(1)}").await?;
+    wait_for_end_after(&sink, "Old", sample_ms + 4 * 86_400_000).await?;
+    wait_for_alerts(&sink, &["New"]).await?;
     cluster.finish()
 }
 
