@@ -18,7 +18,7 @@ use crate::web_client::answer::read_whole;
 
 /// Alerts in one request.
 const BATCH_MAX: usize = 256;
-/// No more alerts are added to a request once it has this size.
+/// The size of a request, unless one alert is larger.
 const BATCH_BYTES: usize = 4 << 20;
 /// The pause after a failure. The queue is sent again, so that a resolved alert is delivered even if the next evaluation is far away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,6 +42,8 @@ pub struct Alertmanager {
 enum Failure {
     /// Not recoverable: the alerts are dropped.
     Refused(String),
+    /// Status 413, usually from a proxy.
+    TooLarge(String),
     Failed(String),
 }
 
@@ -61,9 +63,11 @@ impl Alertmanager {
 
     /// Sends what is queued until it is aborted.
     pub async fn send_all(&self, client: &WebClient, timeout: Duration) {
+        let mut bytes_max = BATCH_BYTES;
         loop {
-            let batch = self.next_batch();
+            let batch = self.next_batch(bytes_max);
             if batch.is_empty() {
+                bytes_max = BATCH_BYTES;
                 self.wake_up.notified().await;
                 continue;
             }
@@ -72,7 +76,12 @@ impl Alertmanager {
             self.latency.observe_since(start);
             match answer.unwrap_or_else(|_| Err(Failure::Failed(format!("no answer within {timeout:?}")))) {
                 Ok(()) => self.sent.add(count),
-                Err(Failure::Refused(answer)) => {
+                // Large alerts must not take the others of their request along.
+                Err(Failure::TooLarge(_)) if count > 1 => {
+                    bytes_max = batch.iter().map(|queued| queued.alert.len()).sum::<usize>() / 2;
+                    self.dropped.add(self.queue.lock().put_back(batch) as u64);
+                }
+                Err(Failure::Refused(answer) | Failure::TooLarge(answer)) => {
                     self.dropped.add(count);
                     tracing::error!(url = self.url, answer, "an Alertmanager rejected alerts; they are dropped");
                 }
@@ -87,12 +96,11 @@ impl Alertmanager {
         }
     }
 
-    fn next_batch(&self) -> Vec<Queued<Bytes>> {
+    fn next_batch(&self, bytes_max: usize) -> Vec<Queued<Bytes>> {
         let (mut count, mut bytes) = (0, 0);
         self.queue.lock().take_while(|json| {
-            let fits = count < BATCH_MAX && bytes < BATCH_BYTES;
             (count, bytes) = (count + 1, bytes + json.len());
-            fits
+            count == 1 || (count <= BATCH_MAX && bytes <= bytes_max)
         })
     }
 
@@ -110,6 +118,7 @@ impl Alertmanager {
         match status.as_u16() {
             // Recoverable: it may be overloaded, or its credentials may be being rotated.
             401 | 403 | 429 | 500.. => Err(Failure::Failed(text)),
+            413 => Err(Failure::TooLarge(text)),
             _ => Err(Failure::Refused(text)),
         }
     }
@@ -134,7 +143,45 @@ fn alert_json(alert: &PostedAlert) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::BodyExt;
+    use hyper::body::Incoming;
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    /// Answers like a proxy with nginx's default limit for bodies.
+    async fn serve_up_to_a_mebibyte(listener: TcpListener) {
+        let answer = async |request: hyper::Request<Incoming>| {
+            let bytes = request.into_body().collect().await.expect("a body").to_bytes().len();
+            hyper::Response::builder().status(if bytes > 1 << 20 { 413 } else { 200 }).body(String::new())
+        };
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer)));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_alert_that_is_too_large_by_itself_is_dropped() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let alertmanager = Alertmanager::new(format!("http://{}", listener.local_addr().expect("bound")));
+        tokio::spawn(serve_up_to_a_mebibyte(listener));
+        let sizes = [10, 2 << 20, 10].into_iter().chain([100_000; 30]);
+        alertmanager.queue(sizes.map(|bytes| queued(&PostedAlert { generator_url: "x".repeat(bytes), ..PostedAlert::default() })));
+        let (client, counts) = (WebClient::new(&Default::default()), || (alertmanager.sent.get(), alertmanager.dropped.get()));
+        let all_done = async {
+            while counts().0 + counts().1 < 33 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            () = alertmanager.send_all(&client, Duration::from_secs(60)) => {}
+            () = all_done => {}
+        }
+        assert_eq!(counts(), (32, 1));
+    }
 
     #[test]
     fn alerts_have_the_form_of_the_api() {
