@@ -97,10 +97,12 @@ impl AlertSender {
     }
 
     async fn resend(&mut self) -> Result<(), StoreError> {
+        // Before the check of the ownership, so that a stall after it does not prolong the alerts.
+        let now_ms = clock::now_ms();
         store::read(&self.evaluator.node, store::deadline()).await?;
         check_owner(&self.evaluator, &self.evaluator.node.meta(), &self.group.id)?;
         let (committed, _) = Committed::read(&self.evaluator, &self.group.id, &LastEvalTime::default());
-        let (evaluator, group, now_ms) = (Arc::clone(&self.evaluator), Arc::clone(&self.group), clock::now_ms());
+        let (evaluator, group) = (Arc::clone(&self.evaluator), Arc::clone(&self.group));
         let alerts = spawn_blocking(move || committed.firing_alerts(&evaluator, &group, now_ms)).await.unwrap_or_default();
         let is_sent = self.send(alerts, self.evaluated_ms).await;
         self.resend_ms = now_ms + if is_sent { 2 * self.period_ms() } else { RESEND_DELAY_MS / 2 };
