@@ -24,7 +24,7 @@ use crate::web_client::answer::read_whole;
 /// The limit for concurrent requests of one shard. The samples of a series are sent in order.
 const REQUESTS_MAX: usize = 8;
 /// A request is full at this size, however few samples it has: one sample can take a megabyte, and stores refuse more than 32 MiB.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
+pub const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// Prometheus rejects samples that are this much older than its newest one as "out of bounds", and those beyond its out-of-order window as
 /// "too old sample".
 pub const OUT_OF_BOUNDS_AGE_MS: i64 = 3_600_000;
@@ -89,9 +89,9 @@ impl RequestSize {
         self.bytes += sample.histogram.as_deref().map_or(0, Histogram::memory_bytes);
     }
 
-    /// Whether it has `samples_max` samples, or [`REQUEST_BYTES_MAX`].
-    pub fn is_full(&self, samples_max: usize) -> bool {
-        self.samples >= samples_max || self.bytes >= REQUEST_BYTES_MAX
+    /// Whether it has `samples_max` samples, or `bytes_max`.
+    pub fn is_full(&self, samples_max: usize, bytes_max: usize) -> bool {
+        self.samples >= samples_max || self.bytes >= bytes_max
     }
 }
 
@@ -216,10 +216,10 @@ impl Endpoint {
         }
     }
 
-    /// Sends metric metadata. It is sent periodically, so a failure is only logged.
-    pub async fn send_metadata(&self, entries: &[Arc<Metadata>]) {
+    /// Sends metric metadata, in requests of about `bytes_max` at most. It is sent periodically, so a failure is only logged.
+    pub async fn send_metadata(&self, entries: &[Arc<Metadata>], bytes_max: usize) {
         let most = usize::try_from(self.config.metadata_config.max_samples_per_send).unwrap_or(usize::MAX).max(1);
-        for entries in entries.chunks(most) {
+        for entries in metadata_requests(entries, most, bytes_max) {
             let sent = tokio::time::timeout(
                 self.config.remote_timeout,
                 self.post(write_request::encode_metadata(entries.iter().map(Arc::as_ref))),
@@ -282,6 +282,20 @@ fn encode(samples: &[OutgoingSample]) -> Vec<u8> {
     write_request::encode(&all)
 }
 
+/// The entries of each request. One that is larger than `bytes_max` is sent alone.
+fn metadata_requests(entries: &[Arc<Metadata>], entries_max: usize, bytes_max: usize) -> impl Iterator<Item = &[Arc<Metadata>]> {
+    let size = |entry: &Metadata| entry.metric.len() + entry.help.len() + entry.unit.len();
+    let (mut count, mut bytes) = (0, 0);
+    entries.chunk_by(move |last, next| {
+        (count, bytes) = (count + 1, bytes + size(last));
+        let fits = count < entries_max && bytes + size(next) <= bytes_max;
+        if !fits {
+            (count, bytes) = (0, 0);
+        }
+        fits
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -324,6 +338,16 @@ mod tests {
             }
         });
         (address, taken)
+    }
+
+    #[test]
+    fn requests_of_metadata_are_limited_by_number_and_bytes() {
+        let entry = |bytes| {
+            let (metric, unit) = Default::default();
+            Arc::new(Metadata { metric, metric_type: storage::MetricType::Gauge, help: "x".repeat(bytes), unit })
+        };
+        let entries = [1, 1, 1, 1, 60, 60, 500, 50, 50].map(entry);
+        assert_eq!(Vec::from_iter(metadata_requests(&entries, 3, 100).map(<[_]>::len)), [3, 2, 1, 1, 2]);
     }
 
     #[tokio::test]

@@ -16,7 +16,7 @@ use storage::{Shard, Skipped, histogram};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::checkpoint::{Position, Round};
-use super::endpoint::{OutgoingSample, RequestSize};
+use super::endpoint::{OutgoingSample, REQUEST_BYTES_MAX, RequestSize};
 use crate::system::memory_limiter;
 
 /// The size of the label cache. Strings of the index count too: the cache may outlive their series.
@@ -32,13 +32,18 @@ const READ_BYTES_MAX: usize = 64 << 20;
 /// So many readers have a whole fraction of `memory_limit` each: those of one endpoint and three shards. More of them share that much.
 const READERS_WITH_WHOLE_FRACTION: usize = 3;
 
-/// Each [`EntryReader`] of the node holds a clone.
-static READERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+/// Each reader of the node holds a clone, whether it reads the log or stored samples.
+pub static READERS: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
 /// [`memory_limiter::capped`] for one reader.
 fn capped(bytes: usize, divisor: usize) -> usize {
     let readers = (Arc::strong_count(&READERS) - 1).max(READERS_WITH_WHOLE_FRACTION);
     memory_limiter::capped(bytes, divisor * readers / READERS_WITH_WHOLE_FRACTION)
+}
+
+/// The size of a request that no read of the log limits: one of stored samples, of which a reader holds four copies, or of metadata.
+pub fn request_bytes_max() -> usize {
+    capped(REQUEST_BYTES_MAX, 256)
 }
 
 /// The transformations that are applied to series before they are sent.
@@ -230,7 +235,7 @@ impl EntryReader {
         let mut sizes = vec![RequestSize::default(); requests];
         let too_much = self.queue.iter().find(|(_, hash, sample)| {
             let size = &mut sizes[(hash % requests as u64) as usize];
-            let was_full = size.is_full(samples_max);
+            let was_full = size.is_full(samples_max, REQUEST_BYTES_MAX);
             size.add(sample);
             was_full || sample.time_ms > end_ms
         });

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::checkpoint::{Checkpoint, Position};
 use super::endpoint::{Endpoint, OUT_OF_BOUNDS_AGE_MS, Request};
-use super::entries::{EntryReader, Relabeling};
+use super::entries::{EntryReader, Relabeling, request_bytes_max};
 use super::stored::{Backfill, StoredSamples};
 use crate::clock;
 use crate::coordination::ownership::Epoch;
@@ -362,7 +362,7 @@ fn send_metadata(endpoint: &Arc<Endpoint>, replica: &Arc<Shard>) -> impl Future<
             return;
         }
         loop {
-            endpoint.send_metadata(&replica.metadata(None)).await;
+            endpoint.send_metadata(&replica.metadata(None), request_bytes_max()).await;
             sleep(config.send_interval.max(POLL_INTERVAL)).await;
         }
     }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::endpoint::{Endpoint, Request, RequestSize};
-use super::entries::Relabeling;
+use super::entries::{READERS, Relabeling, request_bytes_max};
 use crate::query::admission::QueryDeadline;
 use crate::query::shards::ordered::OrderedCursor;
 use crate::self_metrics::SelfMetrics;
@@ -37,6 +37,7 @@ impl StoredSamples {
         let Self { replica, endpoint, relabeling, metrics } = self;
         let ((sender, requests), samples_max) = (channel(1), endpoint.request_samples());
         let reading = spawn_blocking(move || {
+            let _counted = Arc::clone(&READERS);
             let last_ms = replica.newest_ms().unwrap_or(i64::MIN).min(range_ms.end - 1);
             for span_ms in (range_ms.start..=last_ms).step_by(SPAN_MS as usize) {
                 let range = (span_ms, span_ms.saturating_add(SPAN_MS).min(range_ms.end) - 1);
@@ -56,7 +57,7 @@ impl StoredSamples {
                     for sample in relabeling.samples_of(series) {
                         size.add(&sample);
                         samples.push(sample);
-                        if size.is_full(samples_max) {
+                        if size.is_full(samples_max, request_bytes_max()) {
                             size = RequestSize::default();
                             sender.blocking_send((span_ms, Request::new(std::mem::take(&mut samples))))?;
                         }
