@@ -31,6 +31,7 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
 
 /// All containers as one group.
 pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
+    budget.check_json_together(&[containers, networks])?;
     let containers = parse_list(containers, "the list of containers")?;
     let networks = network_labels(networks, PREFIX)?;
     // Once for each container, because many may share the networks of one.

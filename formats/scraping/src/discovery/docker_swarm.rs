@@ -85,6 +85,7 @@ fn tcp_ports(service: &Value) -> impl Iterator<Item = &Value> {
 
 /// Role `services`: each published port at each virtual address.
 pub fn services(port: u16, services: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
+    budget.check_json_together(&[services, networks])?;
     let networks = network_labels(networks, PREFIX)?;
     let mut targets = Vec::new();
     for service in &parse_list(services, "the list of services")? {
@@ -117,6 +118,7 @@ pub fn tasks(
     networks: &[u8],
     mut budget: DiscoveryBudget,
 ) -> Result<TargetGroup, DiscoveryError> {
+    budget.check_json_together(&[tasks, services, nodes, networks])?;
     let networks = network_labels(networks, PREFIX)?;
     let services = by_id(parse_list(services, "the list of services")?);
     let nodes = by_id(parse_list(nodes, "the list of nodes")?);

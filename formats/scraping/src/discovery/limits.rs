@@ -112,14 +112,19 @@ impl DiscoveryBudget {
     }
 
     /// Fails if the parsed JSON would not fit. Reserves nothing, because the tree is freed once the targets are built.
-    pub fn check_json(mut self, text: &[u8]) -> Result<(), DiscoveryError> {
+    pub fn check_json(self, text: &[u8]) -> Result<(), DiscoveryError> {
+        self.check_json_together(&[text])
+    }
+
+    /// The same for answers that are parsed at once.
+    pub(super) fn check_json_together(self, texts: &[&[u8]]) -> Result<(), DiscoveryError> {
         let bytes = |byte| match byte {
             b'{' => OBJECT_BYTES,
             b'[' => 2 * VALUE_BYTES,
             b',' => VALUE_BYTES,
             _ => 0,
         };
-        self.take(text.len() + outside_strings(text).map(bytes).sum::<usize>())
+        self.check_bytes(texts.iter().map(|text| text.len() + outside_strings(text).map(bytes).sum::<usize>()).sum())
     }
 
     /// Parses YAML, and fails as soon as the tree does not fit. Reserves nothing.

@@ -474,3 +474,14 @@ fn what_becomes_no_label_is_not_kept() {
     let reference = |namespace: &str| kept(&format!(r#"{{"endpoints": [{{"targetRef": {{"namespace": "{namespace}"}}}}]}}"#));
     assert!(reference(&"x".repeat(10_000)) == reference("") && reference("x") != reference(""));
 }
+
+#[test]
+fn the_answers_of_a_docker_engine_share_one_budget() {
+    let labels = serde_json::Map::from_iter((0..1000).map(|number| (format!("l{number}"), "1".into())));
+    let (answer, budget) = (serde_json::json!([{"Labels": labels}]).to_string().into_bytes(), DiscoveryBudget::new(150_000));
+    for (networks, fits) in [(&b"[]"[..], true), (&answer, false)] {
+        assert_eq!(docker::group(&DockerSd::default(), &answer, networks, budget).is_ok(), fits);
+        assert_eq!(docker_swarm::services(80, &answer, networks, budget).is_ok(), fits);
+        assert_eq!(docker_swarm::tasks(80, b"[]", b"[]", &answer, networks, budget).is_ok(), fits);
+    }
+}
