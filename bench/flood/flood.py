@@ -4,6 +4,7 @@
 It starts its own node on loopback, with small limits, 20 000 series, 20 000 alerts and 1 000 silences. Exit code 1: memory passed what the
 limits allow; /-/healthy, a small write or a small query failed or took longer than 200 ms; or an answer held what its client may not see.
 Then a new node is flooded by each kind of source in sources.py. There a healthy job must also keep its scrapes, and find a new target.
+Last, a node of 1 GiB gets large samples while its remote_write stores are slow (stores.py).
 With --nodes 5 the flooded node lacks replicas of two shards, and memory and health are watched on all nodes.
 With --memory-limit the nodes have no other limits than the defaults, and must stay below it.
 It also times the disk, and as root counts stalls of the machine itself. They explain slow answers, but do not excuse them.
@@ -30,6 +31,7 @@ from urllib.parse import quote
 
 import generate as make
 import sources
+import stores
 import yaml
 
 LATENCY_MAX = 0.2
@@ -73,17 +75,17 @@ def write_accounts(binary, path):
 
 
 @contextlib.contextmanager
-def cluster(arguments, failures, scrape_configs=None):
+def cluster(arguments, failures, config=None):
     """Starts the nodes, and kills them at the end. Their panics are added to `failures`."""
     # Or the disk would still be freeing the files of the previous nodes.
     os.sync()
     with tempfile.TemporaryDirectory(prefix="tern-flood-") as folder:
-        binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), LIMITS | SCRAPE_LIMITS if scrape_configs else LIMITS
+        binary, folder, flags = os.path.abspath(arguments.tern), Path(folder), LIMITS | SCRAPE_LIMITS if config else LIMITS
         if arguments.memory_limit:
             flags = {"memory-limit": f"{arguments.memory_limit}MiB"}
         write_accounts(binary, folder / "accounts")
-        if scrape_configs:
-            (folder / "prometheus.yml").write_text(json.dumps({"scrape_configs": scrape_configs}))
+        if config:
+            (folder / "prometheus.yml").write_text(json.dumps(config))
             flags = {"prometheus-config": folder / "prometheus.yml", **flags}
         with contextlib.ExitStack() as held:
             free_port = lambda: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
@@ -374,9 +376,15 @@ def flood_routes(nodes, arguments, ways):
 
 def flood_from_source(kind, arguments, failures):
     server, listener = sources.Server(kind, arguments.seed), socket.create_server(("127.0.0.1", 0), backlog=4096)
-    with listener, cluster(arguments, failures, sources.scrape_configs(kind, listener.getsockname()[1])) as nodes:
+    with listener, cluster(arguments, failures, {"scrape_configs": sources.scrape_configs(kind, listener.getsockname()[1])}) as nodes:
         memory_max = arguments.memory_limit or max(map(Node.memory_mib, nodes)) + SCRAPE_GROWTH_MAX_MIB
         failures += watched(nodes, arguments, kind, "-", memory_max, serve_sources(nodes[0], server, listener, max(arguments.seconds, 8)))
+
+
+def flood_beside_stores(arguments, failures):
+    arguments = argparse.Namespace(**vars(arguments) | {"memory_limit": arguments.memory_limit or 1024})
+    with socket.create_server(("127.0.0.1", 0), backlog=4096) as listener, cluster(arguments, failures, stores.config(listener.getsockname()[1])) as nodes:
+        failures += watched(nodes, arguments, "stores", "write", arguments.memory_limit, stores.flood(nodes[0], listener, ATTACKER, 8 * arguments.seconds))
 
 
 def main():
@@ -385,7 +393,7 @@ def main():
     parser.add_argument("--nodes", type=int, default=1, help="of the cluster; the first one is flooded")
     parser.add_argument("--memory-limit", type=int, metavar="MIB", help="of each node, in place of the small limits")
     parser.add_argument("--seconds", type=float, default=8, help="of each way with each role")
-    parser.add_argument("--ways", nargs="+", choices=WAYS + SOURCES, default=WAYS + SOURCES)
+    parser.add_argument("--ways", nargs="+", choices=[*WAYS, *SOURCES, "stores"], default=[*WAYS, *SOURCES, "stores"])
     parser.add_argument("--seed", type=int, default=0, help="for the answers of service discovery")
     parser.add_argument("--roles", nargs="+", default=ROLES)
     parser.add_argument("--same-address", action="store_true", help="the other client has the attacker's address, as behind a proxy")
@@ -397,6 +405,8 @@ def main():
             failures += flood_routes(nodes, arguments, ways)
     for kind in filter(SOURCES.__contains__, arguments.ways):
         flood_from_source(kind, arguments, failures)
+    if "stores" in arguments.ways:
+        flood_beside_stores(arguments, failures)
     print("\n".join(failures) or "All within bounds.")
     sys.exit(1 if failures else 0)
 
