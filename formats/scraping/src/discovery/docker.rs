@@ -9,14 +9,22 @@ use crate::prometheus_config::service_discovery::DockerSd;
 use crate::target_group::{ADDRESS, TargetGroup};
 
 use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
-use super::limits::DiscoveryBudget;
+use super::limits::{DiscoveryBudget, value_bytes};
 
 const PREFIX: &str = "__meta_docker_";
 /// The longest chain of containers that is followed, in which each shares the network of the next one. A chain may be a circle.
 const SHARING_CONTAINERS_MAX: usize = 16;
 
+/// Parses a list. The labels of an object are copied several times before a target is charged, so it may have only a part of the budget.
+pub(super) fn parse_objects(body: &[u8], what: &str, budget: DiscoveryBudget) -> Result<Vec<Value>, DiscoveryError> {
+    let objects = parse_list(body, what)?;
+    let largest = objects.iter().map(value_bytes).max().unwrap_or(0);
+    budget.for_one_object().check_bytes(largest).map_err(|error| DiscoveryError(format!("an element of {what}: {error}")))?;
+    Ok(objects)
+}
+
 /// The labels of each network by its id; `prefix` is that of the kind of discovery.
-pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String, LabelSet>, DiscoveryError> {
+pub(super) fn network_labels(body: &[u8], prefix: &str, budget: DiscoveryBudget) -> Result<HashMap<String, LabelSet>, DiscoveryError> {
     let network = |network: &Value| {
         let mut meta = MetaLabels::new(prefix);
         meta.set_all(network, &[("network_id", "/Id"), ("network_name", "/Name"), ("network_scope", "/Scope")]);
@@ -26,14 +34,14 @@ pub(super) fn network_labels(body: &[u8], prefix: &str) -> Result<HashMap<String
         meta.set_map("network_label_", network, "/Labels");
         (text(network, "/Id"), meta.labels)
     };
-    Ok(parse_list(body, "the list of networks")?.iter().map(network).collect())
+    Ok(parse_objects(body, "the list of networks", budget)?.iter().map(network).collect())
 }
 
 /// All containers as one group.
 pub fn group(config: &DockerSd, containers: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     budget.check_json_together(&[containers, networks])?;
-    let containers = parse_list(containers, "the list of containers")?;
-    let networks = network_labels(networks, PREFIX)?;
+    let containers = parse_objects(containers, "the list of containers", budget)?;
+    let networks = network_labels(networks, PREFIX, budget)?;
     // Once for each container, because many may share the networks of one.
     let networking: Vec<Networking<'_>> = {
         let by_id: HashMap<String, usize> = containers.iter().map(|container| text(container, "/Id")).zip(0..).collect();

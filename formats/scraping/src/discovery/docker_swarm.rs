@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::target_group::{ADDRESS, TargetGroup};
 
-use super::docker::network_labels;
-use super::json::{DiscoveryError, MetaLabels, address, list, parse_list, text};
+use super::docker::{network_labels, parse_objects};
+use super::json::{DiscoveryError, MetaLabels, address, list, text};
 use super::limits::DiscoveryBudget;
 
 const PREFIX: &str = "__meta_dockerswarm_";
@@ -58,7 +58,8 @@ pub fn nodes(port: u16, nodes: &[u8], mut budget: DiscoveryBudget) -> Result<Tar
         meta.labels.set(ADDRESS, address(&text(node, "/Status/Addr"), port));
         meta.labels
     };
-    budget.collect(parse_list(nodes, "the list of nodes")?.iter().map(target)).map(group)
+    let nodes = parse_objects(nodes, "the list of nodes", budget)?;
+    budget.collect(nodes.iter().map(target)).map(group)
 }
 
 fn service_labels(service: &Value) -> MetaLabels<'static> {
@@ -86,9 +87,9 @@ fn tcp_ports(service: &Value) -> impl Iterator<Item = &Value> {
 /// Role `services`: each published port at each virtual address.
 pub fn services(port: u16, services: &[u8], networks: &[u8], mut budget: DiscoveryBudget) -> Result<TargetGroup, DiscoveryError> {
     budget.check_json_together(&[services, networks])?;
-    let networks = network_labels(networks, PREFIX)?;
+    let networks = network_labels(networks, PREFIX, budget)?;
     let mut targets = Vec::new();
-    for service in &parse_list(services, "the list of services")? {
+    for service in &parse_objects(services, "the list of services", budget)? {
         let mut common = service_labels(service);
         let fields = [
             ("service_task_container_hostname", "/Spec/TaskTemplate/ContainerSpec/Hostname"),
@@ -119,15 +120,15 @@ pub fn tasks(
     mut budget: DiscoveryBudget,
 ) -> Result<TargetGroup, DiscoveryError> {
     budget.check_json_together(&[tasks, services, nodes, networks])?;
-    let networks = network_labels(networks, PREFIX)?;
-    let services = by_id(parse_list(services, "the list of services")?);
-    let nodes = by_id(parse_list(nodes, "the list of nodes")?);
+    let networks = network_labels(networks, PREFIX, budget)?;
+    let services = by_id(parse_objects(services, "the list of services", budget)?);
+    let nodes = by_id(parse_objects(nodes, "the list of nodes", budget)?);
     // Once for each, because what becomes no label is not charged.
     let services: HashMap<_, _> =
         services.iter().map(|(id, it)| (id, (service_labels(it).labels, Vec::from_iter(tcp_ports(it))))).collect();
     let nodes: HashMap<_, _> = nodes.iter().map(|(id, node)| (id, (node_labels(node).labels, text(node, "/Status/Addr")))).collect();
     let mut targets = Vec::new();
-    for task in &parse_list(tasks, "the list of tasks")? {
+    for task in &parse_objects(tasks, "the list of tasks", budget)? {
         let published = || list(task, "/Status/PortStatus/Ports").iter().filter(|port| text(port, "/Protocol") == "tcp");
         let has_address = |attachment: &Value| list(attachment, "/Addresses").iter().any(Value::is_string);
         // Only targets are charged for the labels of their service and node.

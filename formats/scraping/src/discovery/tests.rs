@@ -476,12 +476,16 @@ fn what_becomes_no_label_is_not_kept() {
 }
 
 #[test]
-fn the_answers_of_a_docker_engine_share_one_budget() {
-    let labels = serde_json::Map::from_iter((0..1000).map(|number| (format!("l{number}"), "1".into())));
-    let (answer, budget) = (serde_json::json!([{"Labels": labels}]).to_string().into_bytes(), DiscoveryBudget::new(150_000));
-    for (networks, fits) in [(&b"[]"[..], true), (&answer, false)] {
-        assert_eq!(docker::group(&DockerSd::default(), &answer, networks, budget).is_ok(), fits);
-        assert_eq!(docker_swarm::services(80, &answer, networks, budget).is_ok(), fits);
-        assert_eq!(docker_swarm::tasks(80, b"[]", b"[]", &answer, networks, budget).is_ok(), fits);
+fn the_answers_of_a_docker_engine_share_one_budget_of_which_an_object_gets_a_part() {
+    let budget = DiscoveryBudget::new(1_500_000);
+    let answer = |objects: usize, labels: usize| {
+        let labels = serde_json::Map::from_iter((0..labels).map(|number| (format!("l{number}"), "1".into())));
+        serde_json::to_vec(&vec![serde_json::json!({"Labels": labels}); objects]).unwrap()
+    };
+    let (many, large, none) = (answer(20, 500), answer(1, 2000), answer(0, 0));
+    for (first, networks, fits) in [(&many, &none, true), (&many, &many, false), (&large, &none, false), (&none, &large, false)] {
+        assert_eq!(docker::group(&DockerSd::default(), first, networks, budget).is_ok(), fits);
+        assert_eq!(docker_swarm::services(80, first, networks, budget).is_ok(), fits);
+        assert_eq!(docker_swarm::tasks(80, b"[]", b"[]", first, networks, budget).is_ok(), fits);
     }
 }
